@@ -26,7 +26,7 @@ Exit codes:
   0  there is a leader, and reads and writes work
   1  they do not, for 3 seconds or --timeout, whichever is less; with --strict also: something needs to be seen to")]
 pub struct Status {
-    /// Fail also when all works, but a node is down, or not ready, or a disk is full
+    /// Fail also when all works, but a node is down, frozen or behind, or its disk is full or hangs
     #[arg(long)]
     strict: bool,
 
@@ -55,9 +55,13 @@ struct ClusterJson {
 }
 
 impl ClusterJson {
-    /// What only the node that was asked knows. For how long somebody is away both say, and not the same.
+    /// What only the node that was asked knows. Both say for how long a node is away or how much it lacks, and not the same.
     fn add_problems(&mut self, others: Vec<String>) {
-        let what = |problem: &str| problem.split(", or cut off").next().map(String::from);
+        let what = |problem: &str| {
+            let details = [", or cut off", " the leader for ", " catch up on ", " hangs, "];
+            let end = details.iter().find_map(|details| problem.find(details));
+            problem[..end.unwrap_or(problem.len())].to_owned()
+        };
         let is_new = |problem: &String| self.problems.iter().all(|known| what(known) != what(problem));
         let new: Vec<String> = others.into_iter().filter(is_new).collect();
         self.problems.extend(new);
@@ -183,11 +187,15 @@ mod tests {
 
     #[test]
     fn nobody_is_down_twice() {
-        let text = r#"{"summary": "", "works": true, "problems": ["a is down, or cut off, for 2 seconds"], "node": "b",
-            "leader": "b", "term": 1, "keys": 0, "quorum": 2, "members": []}"#;
+        let text = r#"{"summary": "", "works": true, "problems": ["a is down, or cut off, for 2 seconds",
+            "d has to catch up on 7 entries"], "node": "b", "leader": "b", "term": 1, "keys": 0, "quorum": 2, "members": []}"#;
         let mut cluster: ClusterJson = serde_json::from_str(text).expect("JSON");
-        let others = ["a is down, or cut off, since before this node started", "the disk of c is full"];
+        let others = [
+            "a is down, or cut off, since before this node started",
+            "d has to catch up on 9 entries",
+            "the disk of c is full",
+        ];
         cluster.add_problems(others.map(String::from).to_vec());
-        assert_eq!(cluster.problems[1..], ["the disk of c is full"]);
+        assert_eq!(cluster.problems[2..], ["the disk of c is full"]);
     }
 }

@@ -223,7 +223,8 @@ impl<S: Storage> Raft<S> {
         let Some(progress) = leader.progress.get(&peer) else { return };
         let (round, commit_index) = (leader.reads.round, self.commit_index.min(progress.match_index()));
         let is_full = self.storage.is_full();
-        self.send(peer, Message::Heartbeat { commit_index, round, is_full, time: LogicalTime::default() });
+        let (time, troubles) = (LogicalTime::default(), Vec::new());
+        self.send(peer, Message::Heartbeat { commit_index, round, is_full, time, troubles });
     }
 
     /// Sends every peer what it lacks, as far as its window allows, and the commit index when that is all there is.

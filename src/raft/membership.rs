@@ -16,7 +16,7 @@
 //! written at once, also by a new leader: an older copy of a directory is noticed by what stands in the log, and the
 //! process that it forgets may end soon.
 
-use crate::limits::NODES_MAX;
+use crate::limits::{JOIN_PAUSE_MS, NODES_MAX};
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entry, EntryKind};
 use crate::raft::members::{Configuration, Member, configuration_entry};
 use crate::raft::message::{JoinError, RemoveError};
@@ -176,11 +176,11 @@ impl<S: Storage> Raft<S> {
         let timeout = self.config.election_timeout_ms;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
         let (since, was_refused) = *leader.removals.entry(name.to_owned()).or_insert((now, false));
-        let is_refused = was_refused || now - since >= timeout && !self.can_do_without(name, since);
+        let is_refused = was_refused || now - since >= timeout && !self.can_do_without(now, name, since);
         if let Role::Leader(leader) = &mut self.role {
             leader.removals.insert(name.to_owned(), (since, is_refused));
         }
-        if is_own && !is_refused && self.can_do_without(name, since) {
+        if is_own && !is_refused && self.can_do_without(now, name, since) {
             self.transfer_leadership(now, None);
         }
         if is_refused { Err(RemoveError::IsNeeded) } else { Ok(()) }
@@ -189,17 +189,17 @@ impl<S: Storage> Raft<S> {
     /// Whether a majority of the others has been heard since then, and has space for what is written. That they were there
     /// before says nothing: one may have just died, and then this one is needed. So it is while another one lacks entries, unless
     /// it is silent itself.
-    fn can_do_without(&self, name: &str, since: Millis) -> bool {
+    fn can_do_without(&self, now: Millis, name: &str, since: Millis) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let voters = self.members.members().iter().filter(|member| member.votes);
         let (own, rest): (Vec<&Member>, Vec<&Member>) = voters.partition(|member| member.name == name);
         let heard = |member: &Member| {
             leader.progress.get(&member.id).filter(|progress| progress.last_contact > since)
         };
-        let is_silent = own.iter().all(|member| member.id != self.config.id && heard(member).is_none());
+        let is_silent = own.iter().all(|member| self.presence(now, member.id).is_silent);
         let is_there = |member: &&&Member| {
-            member.id == self.config.id
-                || heard(member).is_some_and(|it| it.is_full == Some(false) && (it.keeps_up || is_silent))
+            member.id == self.config.id && (!self.is_disk_stalled(now) || is_silent)
+                || heard(member).is_some_and(|it| it.is_full == Some(false) && (it.keeps_up() || is_silent))
         };
         rest.iter().filter(is_there).count() >= majority(rest.len())
     }
@@ -218,7 +218,7 @@ impl<S: Storage> Raft<S> {
         let is_silent = silent_ms >= self.config.election_timeout_ms;
         // The time of the last contact begins with the office.
         let is_heard = !is_silent && progress.is_some_and(|progress| progress.match_index() > Index(0));
-        let keeps_up = is_heard && progress.is_some_and(|progress| progress.keeps_up);
+        let keeps_up = is_heard && progress.is_some_and(Progress::keeps_up);
         Presence { silent_ms, is_silent, is_heard, keeps_up }
     }
 
@@ -228,8 +228,9 @@ impl<S: Storage> Raft<S> {
         self.write_news(now)?;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
         let applicants = std::mem::take(&mut leader.applicants);
-        // Whoever wished for it has been told that it is not done, or has given up.
-        leader.removals.retain(|_, (since, _)| now - *since < 2 * self.config.election_timeout_ms);
+        // The operator has been told that it is not done, or has given up. A refusal answers a repetition of the request.
+        let timeout = self.config.election_timeout_ms;
+        leader.removals.retain(|_, (since, _)| now - *since < timeout + timeout.max(2 * JOIN_PAUSE_MS));
         let removals = leader.removals.clone();
         let is_settled = self.has_committed_in_term() && self.members_index <= self.commit_index;
         if !is_settled || self.is_transferring() {
@@ -238,7 +239,7 @@ impl<S: Storage> Raft<S> {
         let presence = |id| self.presence(now, id);
         let is_to_go = |member: &&Member| {
             let wish = removals.get(&member.name).filter(|(_, is_refused)| !is_refused);
-            wish.is_some_and(|(since, _)| self.can_do_without(&member.name, *since))
+            wish.is_some_and(|(since, _)| self.can_do_without(now, &member.name, *since))
         };
         let gone = self.members.members().iter().filter(|member| member.id != self.config.id).find(is_to_go);
         let next = match gone.map(|member| member.name.clone()) {

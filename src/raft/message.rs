@@ -95,6 +95,10 @@ pub enum Message {
         /// protocol leaves it at 0, and looks at it nowhere.
         #[serde(default, deserialize_with = "logical_time")]
         time: LogicalTime,
+        /// The members that do not count, so that every node can say what the next failure would do. The protocol leaves it
+        /// empty, too.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        troubles: Vec<Trouble>,
     },
     /// Answers [`Message::Heartbeat`].
     HeartbeatResponse {
@@ -199,6 +203,29 @@ pub enum Message {
 
 fn logical_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<LogicalTime, D::Error> {
     counter(deserializer).map(LogicalTime)
+}
+
+/// Why a member does not count: see [`Raft::troubles`](crate::raft::raft::Raft::troubles).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
+pub struct Trouble {
+    /// The member.
+    pub id: NodeId,
+    /// It has not answered for so many milliseconds, which is an election timeout or more.
+    pub silent_ms: Option<u64>,
+    /// It lacks so many entries, and writes would have to wait for it. Of the leader: its disk has not stored them.
+    pub lag: Option<u64>,
+    /// Its disk has no space for more data. It still takes entries, as long as its reserve lasts.
+    pub is_full: bool,
+    /// It has refused what the leader sent last.
+    pub refuses: bool,
+}
+
+impl Trouble {
+    /// Nothing is wrong with this member.
+    #[must_use]
+    pub fn none(id: NodeId) -> Trouble {
+        Trouble { id, silent_ms: None, lag: None, is_full: false, refuses: false }
+    }
 }
 
 /// Why a leader stays in office although it was asked to hand it over.

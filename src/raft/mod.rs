@@ -74,6 +74,7 @@
 mod append;
 mod election;
 pub mod entry;
+mod health;
 pub mod in_flight;
 mod invariants;
 pub mod members;

@@ -54,11 +54,10 @@ pub struct Progress {
     refusals: Refusals,
     /// Of a full peer: from where on it lacks entries that are no longer than this snapshot.
     pub(super) spared: Option<(Index, SnapshotMeta)>,
-    /// What the log held at some heartbeat, and when that was: how long the peer takes for that says whether it keeps up.
+    /// What the log held at the beginning or at some heartbeat, and when that was: how long the peer takes for that says whether it keeps up.
     goal: (Millis, Index),
-    /// The peer has what the log held a moment ago, and would not hold anybody up (thesis, section 4.2.1): it took less than
-    /// an election timeout for the last goal, and not longer yet for the present one.
-    pub keeps_up: bool,
+    /// The peer took less than an election timeout for the last goal, and not longer yet for the present one.
+    was_in_time: bool,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -98,9 +97,9 @@ impl Progress {
             snapshot_taken_at: None,
             refusals: Refusals::default(),
             spared: None,
-            // The first one begins with the first heartbeat.
-            goal: (Millis::NEVER, Index(u64::MAX)),
-            keeps_up: false,
+            // Even where the log is empty, the peer has to acknowledge something.
+            goal: (now, next_index.prev().max(Index(1))),
+            was_in_time: false,
         }
     }
 
@@ -114,6 +113,13 @@ impl Progress {
     #[must_use]
     pub fn next_index(&self) -> Index {
         self.next_index
+    }
+
+    /// Whether the peer has what the log held a moment ago, so that writes would not have to wait for it (thesis, section
+    /// 4.2.1).
+    #[must_use]
+    pub fn keeps_up(&self) -> bool {
+        self.was_in_time || self.match_index >= self.goal.1
     }
 
     /// Whether messages go out without waiting for answers.
@@ -241,8 +247,8 @@ impl Progress {
         self.refusals.handle_time(now);
         let (since, index) = self.goal;
         let (is_reached, is_late) = (self.match_index >= index, now - since >= timeout);
-        if is_reached || is_late || since == Millis::NEVER {
-            self.keeps_up = is_reached && !is_late;
+        if is_reached || is_late {
+            self.was_in_time = is_reached && !is_late;
             self.goal = (now, last_index);
         }
     }

@@ -1,7 +1,7 @@
 //! The core: one node's protocol state, what goes in and what comes out. Its parts are in the files beside this one:
 //! elections in `election`, replication in `append`, snapshots in `snapshot`, reads in `read_index`, handing over in
 //! `transfer`, followers with full disks in `room`, who belongs to the cluster in `members` and `membership`, what is known
-//! of peers' processes and disks in `peers`, what everybody may see in `view`.
+//! of peers' processes and disks in `peers`, which members count in `health`, what everybody may see in `view`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -66,6 +66,7 @@ pub(super) struct SyncPoint {
     /// The last entry that was written when the sync began, and is still the same.
     pub(super) last_index: Index,
     term: Term,
+    pub(super) began: Millis,
     /// The promises that were made until then.
     messages: Vec<Envelope>,
 }
@@ -220,7 +221,7 @@ impl<S: Storage> Raft<S> {
             Message::AppendEntriesResponse { outcome } => {
                 self.handle_append_entries_response(now, from, outcome);
             }
-            Message::Heartbeat { commit_index, round, is_full, time: _ } => {
+            Message::Heartbeat { commit_index, round, is_full, .. } => {
                 self.follow_leader(now, from)?;
                 self.handle_heartbeat(from, commit_index, round, is_full)?;
             }
@@ -378,6 +379,7 @@ impl<S: Storage> Raft<S> {
             self.sync_point = Some(SyncPoint {
                 last_index: self.storage.last_index(),
                 term: self.term(),
+                began: now,
                 messages: std::mem::take(&mut self.outbox_after_sync),
             });
             if self.storage.is_dirty() {

@@ -41,12 +41,12 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Writes the time into the heartbeats among these messages.
-    pub(super) fn time_heartbeats(&self, now: Millis, messages: &mut [Envelope]) {
+    /// Writes the time, and which members do not count, into the heartbeats among these messages.
+    pub(super) fn complete_heartbeats(&self, now: Millis, messages: &mut [Envelope]) {
         for envelope in messages {
-            if let Message::Heartbeat { time, .. } = &mut envelope.message
-                && self.holds_office()
-            {
+            let Message::Heartbeat { time, troubles, .. } = &mut envelope.message else { continue };
+            *troubles = self.raft.troubles(now);
+            if self.holds_office() {
                 *time = self.clock.read(now);
             }
         }

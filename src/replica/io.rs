@@ -235,16 +235,12 @@ pub struct ReplicaStatus {
 /// What a leader knows of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerStatus {
-    /// Its disk has no space for what the leader sends.
-    pub is_full: bool,
     /// The peer.
     pub id: NodeId,
     /// Its log is known to equal the leader's up to here.
     pub match_index: Index,
     /// When it last answered.
     pub last_contact: Option<Millis>,
-    /// It has everything, or gets what is new as fast as it is written.
-    pub keeps_up: bool,
 }
 
 /// What waits on a node, for limits and metrics. All of it is bounded, and 0 on an idle node.

@@ -9,7 +9,7 @@ use crate::kv::history::History;
 use crate::kv::store::Store;
 use crate::limits::WRITE_SEQ_START_BITS;
 use crate::raft::members::Membership;
-use crate::raft::message::{Envelope, Message};
+use crate::raft::message::{Envelope, Message, Trouble};
 use crate::raft::raft::{Config, Raft};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{Index, Life, NodeId, Term};
@@ -73,6 +73,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) keys_per_turn: usize,
     /// The term and leader that everything offered and asked was meant for.
     view: (Term, Option<NodeId>),
+    /// The members that do not count, as that leader said last.
+    pub(super) reported: Vec<Trouble>,
     pub(super) snapshots: Snapshots,
     /// The last life of each peer that this process met.
     lives: BTreeMap<NodeId, Life>,
@@ -123,6 +125,7 @@ impl<S: NodeStorage> Replica<S> {
             history: History::new(store.applied_index(), config.history_bytes),
             keys_per_turn: config.keys_per_turn,
             view: (raft.term(), raft.leader()),
+            reported: Vec::new(),
             snapshots: Snapshots::new(config.snapshot_log_bytes),
             lives: BTreeMap::new(),
             replies: Vec::new(),
@@ -161,16 +164,23 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// What the protocol says to itself. The leader's heartbeats also say what time it is.
-    fn step(&mut self, now: Millis, envelope: Envelope) -> Result<(), StorageError> {
+    /// What the protocol says to itself. The leader's heartbeats also say what time it is, and which members count.
+    fn step(&mut self, now: Millis, mut envelope: Envelope) -> Result<(), StorageError> {
         let Envelope { from, to, term, .. } = envelope;
-        let time = if let Message::Heartbeat { time, .. } = envelope.message { time } else { LogicalTime(0) };
+        let news = match &mut envelope.message {
+            Message::Heartbeat { time, troubles, .. } => Some((*time, std::mem::take(troubles))),
+            _ => None,
+        };
         self.raft.step(now, envelope)?;
-        let view = (self.raft.term(), self.raft.leader());
-        if time > LogicalTime::default() && to == self.raft.id() && view == (term, Some(from)) {
-            self.clock.hear(term, time);
-        }
         self.on_view();
+        if let Some((time, troubles)) =
+            news.filter(|_| to == self.raft.id() && self.view == (term, Some(from)))
+        {
+            self.reported = troubles;
+            if time > LogicalTime::default() {
+                self.clock.hear(term, time);
+            }
+        }
         Ok(())
     }
 
@@ -352,7 +362,7 @@ impl<S: NodeStorage> Replica<S> {
         self.go_on_with_hand_overs(now);
         let first = out.len();
         self.raft.drain_immediate(now, out)?;
-        self.time_heartbeats(now, &mut out[first..]);
+        self.complete_heartbeats(now, &mut out[first..]);
         Ok(())
     }
 
@@ -444,6 +454,7 @@ impl<S: NodeStorage> Replica<S> {
             return;
         }
         self.view = view;
+        self.reported.clear();
         self.writes.offer_again();
         self.reads.ask_again();
         self.leadership = Leadership::default();

@@ -1,10 +1,12 @@
 //! What a replica says about itself.
 
+use crate::raft::message::Trouble;
 use crate::raft::progress::Progress;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::NodeId;
 use crate::replica::io::{InFlight, PeerStatus, ReplicaStatus, Standing};
 use crate::replica::replica::Replica;
+use crate::util::time::Millis;
 
 impl<S: NodeStorage> Replica<S> {
     /// What this node knows of the cluster and itself.
@@ -12,10 +14,8 @@ impl<S: NodeStorage> Replica<S> {
     pub fn status(&self) -> ReplicaStatus {
         let peer = |(id, progress): (NodeId, &Progress)| PeerStatus {
             id,
-            is_full: progress.is_resting(),
             match_index: progress.match_index(),
             last_contact: Some(progress.last_contact),
-            keeps_up: progress.keeps_up || progress.match_index() == self.raft.last_index(),
         };
         let storage = self.raft.storage();
         ReplicaStatus {
@@ -43,6 +43,12 @@ impl<S: NodeStorage> Replica<S> {
             data_bytes: self.store.data_bytes(),
             peers: self.raft.peers().map(peer).collect(),
         }
+    }
+
+    /// The members that do not count, as the leader sees them. A leader of an older version tells of none.
+    #[must_use]
+    pub fn troubles(&self, now: Millis) -> Vec<Trouble> {
+        if self.raft.is_leader() { self.raft.troubles(now) } else { self.reported.clone() }
     }
 
     /// What this node is to its cluster.

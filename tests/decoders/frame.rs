@@ -6,7 +6,7 @@ use keva::net::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_fram
 use keva::raft::entry::Entries;
 use keva::raft::message::{
     AppendOutcome, Envelope, HandOverError, JoinError, Message, ReadContext, ReadRound, RemoveError,
-    SnapshotOutcome,
+    SnapshotOutcome, Trouble,
 };
 use keva::raft::storage::{SnapshotMeta, StorageError};
 use keva::raft::types::{EntryId, Incarnation, Index, Life, NodeId, Term};
@@ -43,6 +43,7 @@ fn message(rng: &mut Rng, kind: u64) -> Message {
             round: ReadRound(rng.range(0, 9)),
             is_full: false,
             time: LogicalTime(rng.range(0, 9)),
+            troubles: vec![Trouble { lag: Some(index.0), ..Trouble::none(NodeId(3)) }; index.0 as usize % 2],
         },
         7 => Message::HeartbeatResponse {
             round: ReadRound(rng.range(0, 9)),

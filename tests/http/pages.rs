@@ -75,13 +75,7 @@ pub(crate) fn status() -> ReplicaStatus {
         leader_is_full: false,
         keys: 5,
         data_bytes: 50,
-        peers: vec![PeerStatus {
-            id: NodeId(2),
-            is_full: false,
-            match_index: Index(17),
-            last_contact: None,
-            keeps_up: true,
-        }],
+        peers: vec![PeerStatus { id: NodeId(2), match_index: Index(17), last_contact: None }],
     }
 }
 
@@ -203,20 +197,8 @@ fn cluster_status() {
         keys: 5,
         data_bytes: 50,
         peers: vec![
-            PeerStatus {
-                id: NodeId(2),
-                is_full: false,
-                match_index: Index(20),
-                last_contact: Some(Millis(990)),
-                keeps_up: true,
-            },
-            PeerStatus {
-                id: NodeId(3),
-                is_full: false,
-                match_index: Index(0),
-                last_contact: None,
-                keeps_up: true,
-            },
+            PeerStatus { id: NodeId(2), match_index: Index(20), last_contact: Some(Millis(990)) },
+            PeerStatus { id: NodeId(3), match_index: Index(0), last_contact: None },
         ],
     };
     let page = |status: &ReplicaStatus| json(&describe(StatusPage::Cluster, &view_of(status, &nodes, link)));

@@ -3,9 +3,9 @@
 use keva::net::api::{Member, NodeView, StatusPage, describe};
 use keva::net::peer::PeerLinkStatus;
 use keva::raft::members;
-use keva::raft::message::JoinError;
+use keva::raft::message::{JoinError, Trouble};
 use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{PeerStatus, ReplicaStatus, Standing};
+use keva::replica::io::{ReplicaStatus, RoleName, Standing};
 use keva::secrets::Validity;
 use keva::util::time::Millis;
 
@@ -17,48 +17,9 @@ use crate::support::http::{node, view};
 #[test]
 fn what_is_wrong_is_in_the_summary() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
-    let full = |id| PeerStatus {
-        id: NodeId(id),
-        is_full: true,
-        match_index: Index(17),
-        last_contact: None,
-        keeps_up: true,
-    };
     let healthy = ReplicaStatus { peers: Vec::new(), ..status() };
-    let frozen = |id| PeerStatus { last_contact: Some(Millis(0)), is_full: false, ..full(id) };
-    let behind = |id| PeerStatus { keeps_up: false, is_full: false, ..full(id) };
     for (status, summary, works, problem) in [
-        (
-            ReplicaStatus { peers: vec![frozen(3)], ..healthy.clone() },
-            "the next failure",
-            true,
-            Some("c has not answered for 1 second"),
-        ),
-        (
-            ReplicaStatus { peers: vec![frozen(2), frozen(3)], ..healthy.clone() },
-            "do not",
-            false,
-            Some("b has not"),
-        ),
-        (
-            ReplicaStatus { peers: vec![behind(3), behind(2)], ..healthy.clone() },
-            "the next failure",
-            true,
-            Some("b has to catch up on 4 entries"),
-        ),
         (healthy.clone(), "work; 1 more node may fail", true, None),
-        (
-            ReplicaStatus { peers: vec![full(3)], ..healthy.clone() },
-            "the next failure",
-            true,
-            Some("disk of c"),
-        ),
-        (
-            ReplicaStatus { peers: vec![full(2), full(3)], ..healthy.clone() },
-            "writes do not",
-            false,
-            Some("of b"),
-        ),
         (ReplicaStatus { is_full: true, ..healthy.clone() }, "writes do not", false, Some("disk of a")),
         (ReplicaStatus { leader: None, ..healthy.clone() }, "no leader", false, None),
         (
@@ -103,6 +64,36 @@ fn what_is_wrong_is_in_the_summary() {
         let first = json["problems"][0].as_str();
         assert_eq!(first.is_some(), problem.is_some(), "{json}");
         assert!(problem.is_none_or(|part| first.is_some_and(|text| text.contains(part))), "{json}");
+    }
+}
+
+/// The leader and a follower say the same of a member that does not count.
+#[test]
+fn troubles_are_in_the_summary() {
+    let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
+    let frozen = |id| Trouble { silent_ms: Some(1_000), ..Trouble::none(NodeId(id)) };
+    let behind = |id| Trouble { lag: Some(4), ..Trouble::none(NodeId(id)) };
+    let full = |id| Trouble { is_full: true, ..Trouble::none(NodeId(id)) };
+    let refuses = |id| Trouble { refuses: true, ..full(id) };
+    let follower = ReplicaStatus { id: NodeId(2), role: RoleName::Follower, peers: Vec::new(), ..status() };
+    for (troubles, summary, problem) in [
+        (vec![frozen(3)], "work; the next failure", "c has not answered the leader for 1 second"),
+        (vec![frozen(2), frozen(3)], "reads and writes do not work", "b has not"),
+        (vec![behind(3), behind(2)], "work; the next failure", "b has to catch up on 4 entries"),
+        (vec![behind(1)], "work; the next failure", "the disk of a hangs"),
+        (vec![full(3), full(2)], "work; the next failure", "the disk of b is full"),
+        (vec![refuses(3)], "work; the next failure", "the disk of c is full"),
+        (vec![refuses(2), refuses(3)], "reads work, writes do not", "the disk of b is full"),
+    ] {
+        for status in [status(), follower.clone()] {
+            let member = |node| Member::new(Millis(1_000), &status, &nodes, node, Some(LINK)).with(&troubles);
+            let view = view(status.clone(), nodes.iter().map(member).collect());
+            let json = json(&describe(StatusPage::Cluster, &view));
+            assert!(json["summary"].as_str().is_some_and(|text| text.contains(summary)), "{json}");
+            assert!(json["problems"][0].as_str().is_some_and(|text| text.contains(problem)), "{json}");
+            assert_eq!(json["works"], summary.starts_with("work;"), "{json}");
+            assert_eq!(json["failures_tolerated"], 0, "{json}");
+        }
     }
 }
 

@@ -183,7 +183,7 @@ impl Node {
         for applicant in applicants {
             let _ = self.raft.apply_for_membership(self.clock, applicant);
         }
-        // Only the second heartbeat finds out who had everything at the first one.
+        // The plan is looked at with each heartbeat.
         for _ in 0..2 {
             self.clock = self.clock.after(WAIT_TIME_MS);
             self.raft.handle_deadline(self.clock).expect("memory does not fail");

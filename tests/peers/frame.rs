@@ -99,6 +99,7 @@ fn message() -> impl Strategy<Value = Message> {
                 round: ReadRound(round),
                 is_full: commit % 2 == 1,
                 time: LogicalTime(time),
+                troubles: Vec::new(),
             }
         }),
         (0..=COUNTER_MAX).prop_map(|round| Message::HeartbeatResponse {
@@ -319,8 +320,13 @@ fn impossible_numbers_are_refused() {
     let late = EntryId::new(Term(u64::MAX), Index(1));
     let outcome = AppendOutcome::Rejected { prev_index: Index(1), hint: huge };
     let snapshot = SnapshotMeta::default();
-    let heartbeat =
-        |commit_index, time| Message::Heartbeat { commit_index, round: ReadRound(0), is_full: false, time };
+    let heartbeat = |commit_index, time| Message::Heartbeat {
+        commit_index,
+        round: ReadRound(0),
+        is_full: false,
+        time,
+        troubles: Vec::new(),
+    };
     let install = |snapshot, offset| Message::InstallSnapshot { snapshot, offset, chunk: Vec::new() };
     let installed = |snapshot, outcome| Message::InstallSnapshotResponse { snapshot, outcome };
     for message in [

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::cluster::{Cluster, wait_for};
+use crate::support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
 use crate::support::http_client::{HttpClient, Request};
+use crate::support::http_message::Answer;
 use crate::support::round::Round;
 use crate::watch::Watcher;
 
@@ -112,14 +113,20 @@ fn lives_end_on_every_node() {
 /// Every node tells about the cluster, and the leader can be told to go.
 #[test]
 fn pages_about_the_cluster() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time(LONG_WAIT_TIME));
     let leader = cluster.leader();
     let [next, other] = cluster.others(leader)[..] else { panic!("three nodes") };
     let name = |position: usize| format!("host{}", position + 1);
     let mut round = Round::new(&cluster);
     round.put("k", "v");
+    let page_in = |answer: &Answer| serde_json::from_slice::<serde_json::Value>(&answer.body).expect("JSON");
+    // A node is ready before its link to the other follower stands, and before the leader has said that both count.
+    wait_for("all nodes to find nothing wrong", || {
+        let answers = round.ask_all("GET", "/v1/cluster", &[]);
+        answers.iter().all(|answer| page_in(answer)["problems"][0].is_null()).then_some(())
+    });
     for answer in round.ask_all("GET", "/v1/cluster", &[]) {
-        let page: serde_json::Value = serde_json::from_slice(&answer.body).expect("JSON");
+        let page = page_in(&answer);
         assert_eq!((answer.status, &page["leader"]), (200, &name(leader).into()));
         assert_eq!(
             (&page["failures_tolerated"], page["members"].as_array().map(Vec::len)),

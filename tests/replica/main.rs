@@ -6,6 +6,7 @@ mod expiry;
 mod faults;
 mod founding;
 mod hand_over;
+mod health;
 mod idempotency;
 mod limits;
 mod listing;

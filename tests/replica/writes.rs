@@ -421,6 +421,7 @@ fn a_write_is_not_sent_at_its_deadline() {
         round: Default::default(),
         is_full: false,
         time: Default::default(),
+        troubles: Vec::new(),
     };
     let status = cluster.replica(leader).status();
     cluster.heal();

@@ -45,7 +45,9 @@ pub struct Faults {
     pub unreadable: Option<Index>,
     /// The next syncs fail. All copies of the disk share it, so that a test can switch it while a node has the disk.
     pub failing_sync: Arc<AtomicBool>,
-    /// No space for growth, nor for another snapshot. Shared like the one above.
+    /// A sync that begins does not end. Shared like the one above.
+    pub hangs: Arc<AtomicBool>,
+    /// No space for growth, nor for another snapshot. Shared like the ones above.
     pub full: Arc<AtomicBool>,
     /// No space for anything. Shared like the ones above.
     pub stuffed: Arc<AtomicBool>,
@@ -316,6 +318,10 @@ impl Storage for MemoryStorage {
         self.syncs += u64::from(self.dirty);
         self.dirty = false;
         Ok(())
+    }
+
+    fn is_syncing(&mut self) -> Result<bool, StorageError> {
+        Ok(self.faults.hangs.load(Ordering::SeqCst))
     }
 }
 

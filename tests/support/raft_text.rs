@@ -105,7 +105,7 @@ pub fn envelope_text(envelope: &Envelope) -> String {
         Message::AppendEntriesResponse { outcome: AppendOutcome::Rejected { prev_index, hint } } => {
             format!(" reject={prev_index} hint={hint}")
         }
-        Message::Heartbeat { commit_index, round, is_full, time } => {
+        Message::Heartbeat { commit_index, round, is_full, time, .. } => {
             let full = if *is_full { " full" } else { "" };
             let time = if time.0 > 0 { format!(" time={}", time.0) } else { String::new() };
             format!(" commit={commit_index} round={}{full}{time}", round.0)
@@ -263,7 +263,13 @@ fn parse_message(name: &str, fields: &Fields<'_>) -> Result<Message, String> {
             let round = ReadRound(fields.number("round")?);
             let is_full = fields.has("full");
             let commit_index = Index(fields.number("commit")?);
-            Message::Heartbeat { commit_index, round, is_full, time: LogicalTime::default() }
+            Message::Heartbeat {
+                commit_index,
+                round,
+                is_full,
+                time: LogicalTime::default(),
+                troubles: Vec::new(),
+            }
         }
         "HeartbeatResponse" => {
             let round = ReadRound(fields.number("round")?);

@@ -105,7 +105,7 @@ fn row(view: &NodeView<'_>, member: &Member<'_>) -> String {
     )
 }
 
-/// Every node knows about its own disk and the leader's, and the leader about all.
+/// Every node knows about its own disk, and hears from the leader about the others.
 fn disk(view: &NodeView<'_>, member: &Member<'_>) -> &'static str {
     let status = &view.status;
     let is_full = if member.number == status.id {
@@ -113,7 +113,7 @@ fn disk(view: &NodeView<'_>, member: &Member<'_>) -> &'static str {
     } else if Some(member.number) == status.leader {
         Some(status.leader_is_full)
     } else {
-        (status.role == RoleName::Leader && member.connected).then_some(member.is_full)
+        (status.leader.is_some() && member.is_there()).then_some(member.is_full())
     };
     match is_full {
         Some(true) => "<b class=\"bad\">full</b>",

@@ -25,10 +25,8 @@ impl Summary {
         let (status, members) = (&view.status, &view.members);
         let (count, quorum) = (view.voters().count(), view.voters().count() / 2 + 1);
         let is_there = |member: &&Member<'_>| member.is_there();
-        let is_full = |member: &&Member<'_>| member.is_full && is_there(member);
         let there = view.voters().filter(is_there).count();
-        let able = there - view.voters().filter(is_full).count();
-        let is_behind = |member: &&Member<'_>| is_there(member) && member.is_behind && !member.is_full;
+        let able = view.voters().filter(is_there).filter(|voter| !voter.trouble.refuses).count();
         let ready = view.voters().filter(|voter| voter.counts()).count();
         let has_leader =
             members.iter().any(|member| Some(member.number) == status.leader && member.connected);
@@ -79,22 +77,12 @@ impl Summary {
         let relatives = relatives.collect::<Vec<&str>>().join(", ");
         problems.extend(Some(two_clusters(&relatives)).filter(|_| !relatives.is_empty()));
         problems.extend(refused);
-        problems.extend(members.iter().filter(|member| member.is_frozen).map(frozen));
-        let behind = members.iter().filter(|member| member.votes).filter(is_behind);
-        problems.extend(behind.map(|member| {
-            let lag = member.lag.unwrap_or_default();
-            format!("{} has to catch up on {lag} entries, and does not count until then", member.identity)
-        }));
-        let full = members.iter().filter(is_full);
-        problems.extend(full.map(|member| format!("the disk of {} is full", member.identity)));
+        problems.extend(members.iter().filter(|member| member.connected).filter_map(|it| trouble(view, it)));
         let own = view.own_identity();
         problems
             .extend(status.join_error.map(|it| format!("{own} cannot join the cluster: {}", describe(it))));
         let certificate = view.certificate.and_then(|certificate| certificate.problem(view.second));
         problems.extend(certificate.map(|problem| format!("the certificate of {own} {problem}")));
-        if status.is_full {
-            problems.push(format!("the disk of {own} is full"));
-        }
         if status.leader_is_full && status.leader != Some(status.id) {
             problems.push(String::from("the leader's disk is full"));
         }
@@ -211,9 +199,22 @@ fn absence(member: &Member<'_>, members: &[Member<'_>]) -> String {
     }
 }
 
-fn frozen(member: &Member<'_>) -> String {
-    let silence = in_words(member.silent_ms.unwrap_or_default());
-    format!("{} has not answered for {silence}, although its connection stands", member.identity)
+/// Why a member does not count although it is connected.
+fn trouble(view: &NodeView<'_>, member: &Member<'_>) -> Option<String> {
+    let (name, status) = (member.identity, &view.status);
+    if let Some(silent_ms) = member.trouble.silent_ms {
+        return Some(format!("{name} has not answered the leader for {}", in_words(silent_ms)));
+    }
+    if member.is_full() || member.number == status.id && status.is_full {
+        return Some(format!("the disk of {name} is full"));
+    }
+    let lag = member.trouble.lag.filter(|_| member.votes)?;
+    Some(match status.leader == Some(member.number) {
+        true => {
+            format!("the disk of {name} hangs, and {name} does not count until it has stored {lag} entries")
+        }
+        false => format!("{name} has to catch up on {lag} entries, and does not count until then"),
+    })
 }
 
 fn in_words(millis: u64) -> String {

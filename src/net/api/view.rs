@@ -5,6 +5,7 @@ use serde::{Serialize, Serializer};
 use crate::net::metrics::{Responses, StorageUse, Traffic, TurnTimes};
 use crate::net::peer::PeerLinkStatus;
 use crate::raft::members;
+use crate::raft::message::Trouble;
 use crate::raft::types::{Index, NodeId};
 use crate::replica::io::{InFlight, ReplicaStatus};
 use crate::secrets::Validity;
@@ -131,15 +132,9 @@ pub struct Member<'a> {
     /// For how long nothing has come from it.
     #[serde(skip)]
     pub(super) silent_ms: Option<u64>,
-    /// On the leader: its disk has no room for more data.
+    /// What the leader finds wrong with it.
     #[serde(skip)]
-    pub(super) is_full: bool,
-    /// On the leader: the link stands, and it has not answered for a whole election timeout.
-    #[serde(skip)]
-    pub(super) is_frozen: bool,
-    /// On the leader: others would have to wait for it.
-    #[serde(skip)]
-    pub(super) is_behind: bool,
+    pub(super) trouble: Trouble,
 }
 
 impl<'a> Member<'a> {
@@ -162,8 +157,6 @@ impl<'a> Member<'a> {
         let known = if is_own { Some(status.last_index) } else { peer.map(|peer| peer.match_index) };
         let answered = peer.and_then(|peer| peer.last_contact);
         let heard = link.and_then(|link| link.last_contact);
-        let own = members.iter().find(|member| member.id == status.id);
-        let timeout = own.map_or(u64::MAX, |own| own.wait_time_ms);
         Member {
             identity: &node.name,
             number: node.id,
@@ -194,20 +187,30 @@ impl<'a> Member<'a> {
             last_contact_ms: if is_own { Some(0) } else { answered.or(heard).map(|time| now - time) },
             version: if is_own { Some(env!("KEVA_VERSION")) } else { link.and_then(|link| link.version) },
             silent_ms: answered.max(heard).map(|time| now - time),
-            is_full: peer.is_some_and(|peer| peer.is_full),
-            is_frozen: connected && answered.is_some_and(|time| now - time >= timeout),
-            is_behind: peer.is_some_and(|peer| !peer.keeps_up),
+            trouble: Trouble::none(node.id),
         }
+    }
+
+    /// With what the leader says of it, if it is among these.
+    #[must_use]
+    pub fn with(self, troubles: &[Trouble]) -> Member<'a> {
+        let trouble = troubles.iter().find(|trouble| trouble.id == self.number);
+        Member { trouble: trouble.copied().unwrap_or(self.trouble), ..self }
     }
 
     /// Whether it answers.
     pub(super) fn is_there(&self) -> bool {
-        self.connected && !self.is_frozen
+        self.connected && self.trouble.silent_ms.is_none()
     }
 
-    /// Whether another node may fail in reliance on it: it answers, has everything, and has space for more.
+    /// Whether its disk has no space for more data.
+    pub(super) fn is_full(&self) -> bool {
+        self.trouble.is_full || self.trouble.refuses
+    }
+
+    /// Whether another node may fail in reliance on it: it answers, has caught up, and its disk works.
     pub(super) fn counts(&self) -> bool {
-        self.is_there() && !self.is_behind && !self.is_full
+        self.is_there() && self.trouble.lag.is_none() && !self.is_full()
     }
 }
 

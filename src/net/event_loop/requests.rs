@@ -87,7 +87,10 @@ impl<S: NodeStorage> Node<S> {
         let (raft, status) = (self.replica.raft(), self.replica.status());
         let nodes = self.observer.members();
         let link = |id| self.peers.status().chain([self.peers.own_status()]).find(|link| link.id == id);
-        let member = |node: &'a members::Member| Member::new(self.now, &status, nodes, node, link(node.id));
+        let troubles = self.replica.troubles(self.now);
+        let member = |node: &'a members::Member| {
+            Member::new(self.now, &status, nodes, node, link(node.id)).with(&troubles)
+        };
         NodeView {
             members: nodes.iter().map(member).collect(),
             named: self.peers.named().collect(),

@@ -1,0 +1,37 @@
+//! Which members the cluster cannot rely on when another one fails. Only the leader knows; its heartbeats tell the others.
+//!
+//! A member *counts* when it has answered within an election timeout, has what the log held a moment ago, and its disk takes
+//! more. Nothing here decides about safety: it is for operators, who must know whether they may stop the next node.
+
+use crate::raft::message::Trouble;
+use crate::raft::progress::Progress;
+use crate::raft::raft::Raft;
+use crate::raft::storage::Storage;
+use crate::raft::types::{Index, NodeId};
+use crate::util::time::Millis;
+
+impl<S: Storage> Raft<S> {
+    /// On the leader: the members that do not count. Nothing elsewhere.
+    #[must_use]
+    pub fn troubles(&self, now: Millis) -> Vec<Trouble> {
+        let timeout = self.config.election_timeout_ms;
+        let lag = |index: Index| self.last_index().0.saturating_sub(index.0);
+        let of_peer = |(id, progress): (NodeId, &Progress)| Trouble {
+            id,
+            silent_ms: Some(now - progress.last_contact).filter(|silent_ms| *silent_ms >= timeout),
+            lag: (!progress.keeps_up()).then(|| lag(progress.match_index())),
+            is_full: progress.is_full == Some(true),
+            refuses: progress.is_resting(),
+        };
+        let own = Trouble {
+            lag: (self.is_leader() && self.is_disk_stalled(now)).then(|| lag(self.synced_index)),
+            ..Trouble::none(self.id())
+        };
+        self.peers().map(of_peer).chain([own]).filter(|it| *it != Trouble::none(it.id)).collect()
+    }
+
+    /// Whether a sync of this node's disk has gone on for an election timeout.
+    pub(super) fn is_disk_stalled(&self, now: Millis) -> bool {
+        self.sync_point.as_ref().is_some_and(|point| now - point.began >= self.config.election_timeout_ms)
+    }
+}

@@ -1,0 +1,76 @@
+//! Which members count: the leader knows it at once, and the other nodes from its next heartbeat.
+
+use std::sync::atomic::Ordering;
+
+use keva::raft::message::{Message, RemoveError, Trouble};
+use keva::raft::types::NodeId;
+use keva::replica::io::{Outcome, Request};
+
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS};
+use crate::support::memory_storage::Faults;
+
+/// A cluster in which all members count, with its leader first.
+fn healthy() -> (Cluster, [NodeId; 3]) {
+    let (mut cluster, leader) = Cluster::with_leader(3, 1);
+    cluster.settle();
+    cluster.run(2);
+    let others = cluster.others(leader);
+    (cluster, [leader, others[0], others[1]])
+}
+
+fn faults(cluster: &Cluster, id: NodeId) -> Faults {
+    cluster.replica(id).raft().storage().faults.clone()
+}
+
+fn troubles(cluster: &Cluster, id: NodeId) -> Vec<Trouble> {
+    cluster.replica(id).troubles(cluster.clock(id))
+}
+
+/// A majority has committed the write, and the third node has yet to acknowledge it.
+#[test]
+fn a_write_on_its_way_makes_no_member_lag() {
+    let (mut cluster, [leader, _, slow]) = healthy();
+    cluster.lose(move |it| it.from == slow && matches!(it.message, Message::AppendEntriesResponse { .. }));
+    cluster.write(leader, "k", "v");
+    assert_eq!(troubles(&cluster, leader), []);
+}
+
+#[test]
+fn every_node_knows_which_member_does_not_count() {
+    type Case = (usize, fn(&mut Cluster, NodeId), fn(&Trouble) -> bool);
+    let hang: fn(&mut Cluster, NodeId) =
+        |cluster, id| faults(cluster, id).hangs.store(true, Ordering::SeqCst);
+    let cases: [Case; 4] = [
+        (2, Cluster::pause, |it| it.silent_ms >= Some(ELECTION_TIMEOUT_MS)),
+        (2, hang, |it| it.lag == Some(1) && it.silent_ms.is_none()),
+        (0, hang, |it| it.lag == Some(1)),
+        (2, |cluster, id| faults(cluster, id).full.store(true, Ordering::SeqCst), |it| it.is_full),
+    ];
+    for (position, fail, is_expected) in cases {
+        let (mut cluster, ids @ [leader, witness, _]) = healthy();
+        let failing = ids[position];
+        fail(&mut cluster, failing);
+        cluster.write(witness, "k", "v");
+        cluster.run(3 * ELECTION_TIMEOUT_MS);
+        for id in [leader, witness] {
+            let said = troubles(&cluster, id);
+            assert!(matches!(&said[..], [it] if it.id == failing && is_expected(it)), "{id}: {said:?}");
+        }
+        cluster.unpause();
+        let disk = faults(&cluster, failing);
+        [disk.hangs, disk.full].iter().for_each(|fault| fault.store(false, Ordering::SeqCst));
+        cluster.run_until("all count", |cluster| ids.iter().all(|id| troubles(cluster, *id).is_empty()));
+    }
+}
+
+/// Without the third node, no write would be committed.
+#[test]
+fn no_voter_is_removed_while_the_disk_of_the_leader_hangs() {
+    let (mut cluster, [leader, witness, third]) = healthy();
+    faults(&cluster, leader).hangs.store(true, Ordering::SeqCst);
+    cluster.write(witness, "k", "v");
+    cluster.run(ELECTION_TIMEOUT_MS);
+    let ticket = cluster.submit(witness, Request::Remove { name: third.to_string() }, PATIENCE_MS);
+    assert_eq!(cluster.await_reply(ticket).outcome, Outcome::NotRemoved(RemoveError::IsNeeded));
+    cluster.write(witness, "k", "again");
+}
