@@ -289,6 +289,9 @@ pub const WAIT_MS_MAX: u64 = 300_000;
 pub const READ_BYTES_MAX: usize = 64 << 10;
 /// Descriptors that are no client connections: files of the log, peer links, listening sockets.
 pub const DESCRIPTORS_RESERVED: u64 = 128;
+/// With so many waiting requests or uncommitted entries, a node lets other processes run before its next turn. With fewer,
+/// that would only delay them: beside a compiler, a single client got half as many answers.
+pub const BUSY_REQUESTS_MIN: usize = 5;
 /// Events that one poll reports. More are reported by the next one.
 pub const POLL_EVENTS_MAX: usize = 1024;
 /// Between two rounds of housekeeping, in milliseconds.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::kv::command::{Command, Write, ensure};
+use crate::kv::command::{Command, Condition, Write, ensure};
 use crate::kv::history::{Change, ChangeKind};
 use crate::kv::idempotency::{Record, decode_outcome, encode_outcome, fingerprint};
 use crate::kv::items::Item;
@@ -44,7 +44,10 @@ impl Store {
         command: Command,
         is_remembered: bool,
     ) -> Result<Applied, Refusal> {
-        let current = command.key().and_then(|key| self.items.get(key));
+        // A plain write does not depend on what is there, and the search is its largest cost.
+        let is_plain =
+            matches!(&command, Command::Put { condition, .. } if *condition == Condition::default());
+        let current = command.key().filter(|_| !is_plain).and_then(|key| self.items.get(key));
         let revision = current.map(|item| item.revision);
         if !command.condition().is_none_or(|condition| condition.holds(revision)) {
             return Ok(Applied::ConditionFailed { current: revision });

@@ -11,9 +11,6 @@
 //! as new always. The version says how the command is written; a node that does not know it must not guess, because all
 //! nodes have to do the same with an entry.
 
-use std::io::Cursor;
-
-use serde::Deserialize;
 use thiserror::Error;
 
 use crate::kv::command::{Command, CommandError, Write, ensure};
@@ -21,6 +18,7 @@ use crate::kv::session::WriteId;
 use crate::limits::{COUNTER_MAX, PAYLOAD_BYTES_MAX};
 use crate::raft::types::{Incarnation, NodeId};
 use crate::util::bytes::u64_at;
+use crate::util::pack::unpack;
 use crate::util::time::LogicalTime;
 
 /// Bytes in front of the command.
@@ -113,11 +111,8 @@ impl Payload {
         ensure(version == VERSION, PayloadError::Version(version))?;
         let (key, body) = rest.split_at_checked(key_len).ok_or_else(length)?;
         let key = std::str::from_utf8(key).map_err(|_| PayloadError::Header)?;
-        let mut decoder = rmp_serde::Deserializer::new(Cursor::new(body));
-        let command =
-            Command::deserialize(&mut decoder).map_err(|error| PayloadError::Command(error.to_string()))?;
-        // The decoder stops behind the first object and would leave the rest unnoticed.
-        ensure(decoder.position() == body.len() as u64, PayloadError::TrailingBytes)?;
+        let command = unpack::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
+        let command = command.ok_or(PayloadError::TrailingBytes)?;
         let write = Write { command, idempotency_key: (!key.is_empty()).then(|| key.to_owned()) };
         write.check().map_err(PayloadError::Rule)?;
         ensure(is_named_rightly(id, &write), PayloadError::Header)?;

@@ -13,9 +13,7 @@
 //! Reading trusts nothing: lengths are checked before anything is allocated for them, a header may not have bytes left
 //! over, a tail belongs to the kinds of messages that have one, and entries are checked one by one.
 
-use std::io::Cursor;
-
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, WRITES_IN_FLIGHT_MAX,
@@ -23,6 +21,7 @@ use crate::limits::{
 use crate::raft::entry::{Entries, EntryError};
 use crate::raft::message::{Envelope, Message};
 use crate::util::bytes::u32_at;
+use crate::util::pack::unpack;
 
 /// Bytes in front of a frame's header.
 pub const FRAME_PREFIX_BYTES: usize = 12;
@@ -168,11 +167,6 @@ pub fn decode_frame(bytes: &[u8]) -> Result<Option<(Envelope, usize)>, FrameErro
 }
 
 fn decode_header(header: &[u8]) -> Result<Envelope, FrameError> {
-    let mut decoder = rmp_serde::Deserializer::new(Cursor::new(header));
-    let envelope =
-        Envelope::deserialize(&mut decoder).map_err(|error| FrameError::Header(error.to_string()))?;
-    if decoder.position() != header.len() as u64 {
-        return Err(FrameError::Header("it has bytes left over".into()));
-    }
-    Ok(envelope)
+    let envelope = unpack(header).map_err(|error| FrameError::Header(error.to_string()))?;
+    envelope.ok_or_else(|| FrameError::Header("it has bytes left over".into()))
 }

@@ -271,7 +271,8 @@ impl<D: Directory> WriteBehind<D> {
 
     fn of_helper<T>(&self, action: impl FnOnce(&mut Queue<D>) -> io::Result<T>) -> Result<T, StorageError> {
         let result = action(&mut self.0.borrow_mut());
-        result.map_err(io_error("write to the files in", self.path("")))
+        // Every turn comes here several times: the path is only made for an error.
+        result.map_err(|error| io_error("write to the files in", self.path(""))(error))
     }
 
     /// Whether an [`OpenFile::check`] has found something else than was expected since this was last asked.

@@ -9,6 +9,7 @@ pub mod hash;
 pub mod histogram;
 pub mod line_quota;
 pub mod loopback;
+pub mod pack;
 pub mod percent;
 pub mod rng;
 pub mod signals;

@@ -1,8 +1,10 @@
 //! The table of clients' connections: what they ask, what they are answered, and how much they may take.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
 
 use crate::limits::{
     CLIENT_IDLE_MS_MIN, CLIENT_READ_BYTES_PER_TURN_MAX, CLIENT_WRITE_BYTES_PER_TURN_MAX,
@@ -40,7 +42,7 @@ pub struct Clients {
     touched: Vec<Key>,
     /// Connections with a request that the node may begin with.
     callers: VecDeque<Key>,
-    pub(super) waiting: HashMap<Ticket, Waiting>,
+    pub(super) waiting: FxHashMap<Ticket, Waiting>,
     next_ticket: u64,
     /// Tickets whose clients went away.
     pub(super) cancelled: Vec<Ticket>,
@@ -77,7 +79,7 @@ impl Clients {
             readable: Vec::new(),
             touched: Vec::new(),
             callers: VecDeque::new(),
-            waiting: HashMap::new(),
+            waiting: FxHashMap::default(),
             next_ticket: 1,
             cancelled: Vec::new(),
             drained: Vec::new(),

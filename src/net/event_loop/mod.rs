@@ -124,6 +124,11 @@ impl<S: NodeStorage> EventLoop<S> {
         let sleep = Duration::from_millis(deadline.min(self.listeners.next_deadline()) - now);
         let is_making_snapshot = self.node.replica.raft().storage().snapshot_draft().is_some();
         self.node.turns.end(self.clock.elapsed(), is_making_snapshot);
+        // Where clients and peers share the processor, each turn would otherwise find a request or two, and pay for a whole
+        // round of messages. On a free processor this returns at once.
+        if self.node.is_busy() {
+            std::thread::yield_now();
+        }
         match self.poll.poll(&mut self.events, Some(sleep)) {
             Err(source) if source.kind() != ErrorKind::Interrupted => {
                 return Err(RunError::System { action: "wait for sockets", source });

@@ -7,7 +7,8 @@
 use std::rc::Rc;
 
 use crate::limits::{
-    HEARTBEATS_PER_ELECTION_TIMEOUT, HOUSEKEEPING_PAUSE_MS, SHUTDOWN_MS_MAX, WATCH_DOUBT_ELECTIONS,
+    BUSY_REQUESTS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT, HOUSEKEEPING_PAUSE_MS, SHUTDOWN_MS_MAX,
+    WATCH_DOUBT_ELECTIONS,
 };
 use crate::net::backup::Backups;
 use crate::net::client::ClientContext;
@@ -303,6 +304,13 @@ impl<S: NodeStorage> Node<S> {
         let has_input = self.is_asked_to_stop || self.peers.has_work() || self.clients.has_work();
         let has_input = has_input || self.replica.has_snapshot_to_write();
         has_input || self.backups.has_work() || self.hub.has_work(self.replica.history())
+    }
+
+    /// Whether so much waits that larger batches are worth more than an early next turn.
+    pub(super) fn is_busy(&self) -> bool {
+        let (waiting, raft) = (self.replica.in_flight(), self.replica.raft());
+        waiting.writes + waiting.reads >= BUSY_REQUESTS_MIN
+            || raft.last_index().0 - raft.commit_index().0 >= BUSY_REQUESTS_MIN as u64
     }
 
     /// When the next turn is due although nothing happens.

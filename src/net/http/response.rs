@@ -1,8 +1,6 @@
 //! A response and how it is written. The headers Keva sends are few and known, so they are fields, not a map.
 
 use std::borrow::Cow;
-use std::fmt::Display;
-use std::io::Write as _;
 use std::sync::Arc;
 
 use crate::net::http::status::Status;
@@ -113,26 +111,26 @@ impl Response {
     /// Writes everything up to the empty line before the body. `date`: the line with the `Date`, if it is known. `names`:
     /// those that say who answers, `Keva-Node` and `Keva-Leader`.
     pub fn write_head(&self, persistence: Persistence, date: &str, names: &[u8], out: &mut Vec<u8>) {
-        write!(out, "HTTP/1.1 {} {}\r\n", self.status.code, self.status.reason).expect(WRITE_TO_MEMORY);
-        out.extend_from_slice(date.as_bytes());
+        let mut digits = itoa::Buffer::new();
+        write_all(["HTTP/1.1 ", digits.format(self.status.code), " ", self.status.reason, "\r\n", date], out);
         if !self.status.is_bodiless() {
             self.write_content_headers(out);
         }
         if let Some(etag) = self.etag {
             let weak = if self.is_negotiated { "W/" } else { "" };
-            write_header("ETag", Some(format_args!("{weak}\"{etag}\"")), out);
+            write_all(["ETag: ", weak, "\"", digits.format(etag.0), "\"\r\n"], out);
         }
-        write_header("Keva-Revision", self.revision, out);
-        write_header("Keva-TTL", self.ttl_s, out);
-        write_header("Keva-Next", self.next.as_ref(), out);
+        write_header("Keva-Revision", self.revision.map(|revision| digits.format(revision.0)), out);
+        write_header("Keva-TTL", self.ttl_s.map(|seconds| digits.format(seconds)), out);
+        write_header("Keva-Next", self.next.as_deref(), out);
         // Whoever is sent away learns nothing of the cluster.
         out.extend_from_slice(if self.status == Status::UNAUTHORIZED { CHALLENGE } else { names });
         out.extend_from_slice(CACHE_CONTROL);
         write_header("Vary", self.is_negotiated.then_some("Accept"), out);
-        write_header("Location", self.location.as_ref(), out);
+        write_header("Location", self.location.as_deref(), out);
         write_header("Allow", self.allow, out);
         // The reason is a passing one.
-        write_header("Retry-After", (self.status == Status::SERVICE_UNAVAILABLE).then_some(1), out);
+        write_header("Retry-After", (self.status == Status::SERVICE_UNAVAILABLE).then_some("1"), out);
         out.extend_from_slice(match persistence {
             Persistence::Implied => b"\r\n",
             Persistence::KeepAlive => b"Connection: keep-alive\r\n\r\n",
@@ -151,19 +149,26 @@ impl Response {
                 write_header("Transfer-Encoding", is_chunked.then_some("chunked"), out);
                 write_header("X-Accel-Buffering", Some("no"), out);
             }
-            _ => write_header("Content-Length", Some(length), out),
+            _ => write_header("Content-Length", Some(itoa::Buffer::new().format(length)), out),
         }
         write_header("X-Content-Type-Options", self.policy.map(|_| "nosniff"), out);
         write_header("Content-Security-Policy", self.policy, out);
     }
 }
 
-const WRITE_TO_MEMORY: &str = "writing to a Vec cannot fail";
-
 /// Adds a header, if it has a value.
-fn write_header(name: &str, value: Option<impl Display>, out: &mut Vec<u8>) {
+#[inline]
+fn write_header(name: &str, value: Option<&str>, out: &mut Vec<u8>) {
     if let Some(value) = value {
-        write!(out, "{name}: {value}\r\n").expect(WRITE_TO_MEMORY);
+        write_all([name, ": ", value, "\r\n"], out);
+    }
+}
+
+/// Not with `write!`: that took a twelfth of all instructions of a read.
+#[inline]
+fn write_all<const COUNT: usize>(parts: [&str; COUNT], out: &mut Vec<u8>) {
+    for part in parts {
+        out.extend_from_slice(part.as_bytes());
     }
 }
 

@@ -1,7 +1,9 @@
 //! Who follows what, and how far everybody is.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
 
 use crate::limits::{WATCH_BYTES_PER_TURN_MAX, WATCHERS_MAX};
 use crate::net::watch::event::SharedEvents;
@@ -31,7 +33,7 @@ pub trait Outlets {
 /// [`Hub::take_fired`]. The history and the state that are passed in must belong together.
 #[derive(Debug)]
 pub struct Hub {
-    pub(super) watchers: HashMap<Ticket, Watcher>,
+    pub(super) watchers: FxHashMap<Ticket, Watcher>,
     pub(super) finder: Finder,
     /// Watchers that have something to do.
     pub(super) ready: VecDeque<Ticket>,
@@ -73,7 +75,7 @@ impl Hub {
     #[must_use]
     pub fn new(history: &History, store: &Store) -> Hub {
         Hub {
-            watchers: HashMap::new(),
+            watchers: FxHashMap::default(),
             finder: Finder::default(),
             ready: VecDeque::new(),
             timers: BTreeSet::new(),
