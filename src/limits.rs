@@ -218,7 +218,12 @@ pub const PEER_SILENCE_HEARTBEATS: u64 = 3;
 pub const PEER_SILENCE_MS_MIN: u64 = 500;
 /// See [`PEER_SILENCE_HEARTBEATS`]. A host that sends nothing for this long, and does not answer when it is asked, is gone, too.
 pub const PEER_SILENCE_MS_MAX: u64 = 10_000;
-/// The same on links that this node only sends on: there a single lost question would end the link.
+/// See [`PEER_SILENCE_HEARTBEATS`]. Where links end like that again and again, the time doubles, so often at most. With four
+/// times as much, writes are still back within `wait_time` and a second after a cut.
+pub const PEER_SILENCE_DOUBLINGS_MAX: u32 = 2;
+/// Two such ends count as a series if they are less than this apart, in milliseconds.
+pub const PEER_SILENCES_APART_MS_MAX: u64 = 20_000;
+/// Like [`PEER_SILENCE_MS_MAX`], on links that this node only sends on: there a single lost question would end the link.
 pub const PEER_IDLE_MS_MAX: u64 = 3_600_000;
 /// While the system looks a peer's name up, this is how often its answer is asked for, in milliseconds.
 pub const RESOLVE_LOOK_MS: u64 = 10;

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::rc::Rc;
 use std::time::Instant;
 
-use keva::limits::{ADDRESS_PATIENCE_MS, CONNECT_TIMEOUT_MS, PEER_GREETINGS_MAX};
+use keva::limits::{ADDRESS_PATIENCE_MS, CALLER_PATIENCE_MS, CONNECT_TIMEOUT_MS, PEER_GREETINGS_MAX};
 use keva::net::listener::Listener;
 use keva::net::peer::greeting::{Greeting, Identity};
 use keva::net::peer::{PeerEvent, Peers};
@@ -211,16 +211,30 @@ fn a_peer_that_moves_is_dialled_there() {
     let own = identity(own.into(), 1);
     let own = Identity { own: Member { address: "192.0.2.9".into(), ..own.own }, ..own };
     let mut nodes = [Node::start(here, own.clone(), &[(port.into(), port)])];
-    let peer = Identity { own: Member { keva_port: port, ..identity(port.into(), 1).own }, ..own };
-    let _old = Puppet::greet_from(LOOPBACK, &nodes[0], &peer);
+    let peer = Member { address: "127.0.0.1".into(), keva_port: port, ..identity(port.into(), 1).own };
+    let peer = Identity { own: peer, ..own };
+    let old = Puppet::greet_from(LOOPBACK, &nodes[0], &peer);
     let dialled = Puppet::welcome(&mut nodes[0], &earlier, &peer);
-    let _new = Puppet::greet_from(IpAddr::from([127, 0, 0, 2]), &nodes[0], &peer);
+    let new = Puppet::greet_from(IpAddr::from([127, 0, 0, 2]), &nodes[0], &peer);
     drop(dialled);
-    let _dialled = Puppet::welcome(&mut nodes[0], &later, &peer);
+    let dialled = Puppet::welcome(&mut nodes[0], &later, &peer);
     // People are told, too.
     let peers = &nodes[0].peers;
     assert_eq!(peers.status().next().and_then(|peer| peer.moved), Some(["127.0.0.1", "127.0.0.2"]));
     assert_eq!(peers.own_status().moved, Some(["192.0.2.9", "127.0.0.1"]), "its own file is wrong");
+
+    // It is away for so long that its earlier address is tried again. When it calls, no more time is spent on that.
+    drop((old, new, dialled, earlier, later));
+    run_until(&mut nodes, "the link to end", |nodes| !nodes[0].is_connected_to(port.into()));
+    for _ in 0..ADDRESS_PATIENCE_MS / 100 + 1 {
+        nodes[0].now = nodes[0].now.after(100);
+        nodes[0].turn();
+    }
+    let later = TcpListener::bind(("127.0.0.2", port)).unwrap();
+    later.set_nonblocking(true).unwrap();
+    let (back_at, _back) = (nodes[0].now, Puppet::greet_from(IpAddr::from([127, 0, 0, 2]), &nodes[0], &peer));
+    let _dialled = Puppet::welcome(&mut nodes[0], &later, &peer);
+    assert!(nodes[0].now - back_at < CALLER_PATIENCE_MS / 2, "{back_at} to {}", nodes[0].now);
 }
 
 /// A node that ran alone gets a name of its own with the first others. A new member reads the earlier lists first.

@@ -108,8 +108,11 @@ impl Peers {
         is_settled: bool,
         error: LinkError,
     ) {
-        let is_settled = is_settled || matches!(error, LinkError::Silent);
-        let peer = self.peer_mut(id);
+        let (is_silent, peer) = (matches!(error, LinkError::Silent), self.peer_mut(id));
+        if is_silent {
+            peer.silences.add(now);
+        }
+        let is_settled = is_settled || is_silent;
         if matches!(error, LinkError::Replaced) {
             // This node ended it, and will have another one.
             log::debug!("the link to {} ended: {error}", peer.name);
@@ -192,9 +195,9 @@ impl Peers {
             peer.failures += 1;
             redial_pause(peer.failures, self.redial_pause_max, &mut self.rng)
         };
-        // Nobody listens there: on a host that is up, the process is not running.
-        let is_refused =
-            matches!(error, LinkError::Io(error) if error.kind() == ErrorKind::ConnectionRefused);
+        // Nobody listens there: on a host that is up, the process is not running. Unless it listened elsewhere.
+        let is_refused = !peer.is_place_unlikely()
+            && matches!(error, LinkError::Io(error) if error.kind() == ErrorKind::ConnectionRefused);
         peer.outgoing = Outgoing::Waiting { until: now.after(pause), is_refused };
         self.after_link(id);
     }

@@ -293,6 +293,7 @@ impl Peers {
             hello.member.life.incarnation
         );
         peer.place().handle_success();
+        peer.stood_elsewhere = Some(peer.is_elsewhere);
         peer.was_up = true;
         peer.membership = hello.membership;
         peer.last_contact = Some(now);

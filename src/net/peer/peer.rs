@@ -2,7 +2,10 @@
 
 use std::net::IpAddr;
 
-use crate::limits::{ADDRESS_PATIENCE_MS, CALLER_PATIENCE_MS};
+use crate::limits::{
+    ADDRESS_PATIENCE_MS, CALLER_PATIENCE_MS, PEER_SILENCE_DOUBLINGS_MAX, PEER_SILENCE_MS_MAX,
+    PEER_SILENCES_APART_MS_MAX,
+};
 use crate::net::peer::throttle::Throttle;
 use crate::net::resolver::PeerAddress;
 use crate::net::slab::Key;
@@ -27,6 +30,8 @@ pub(super) struct Peer {
     pub(super) elsewhere: Option<PeerAddress>,
     /// It is dialled there.
     pub(super) is_elsewhere: bool,
+    /// Whether the last link to it stood there. `None`: no link stood since that address is known.
+    pub(super) stood_elsewhere: Option<bool>,
     /// Where its last greeting came from.
     pub(super) seen_at: Option<IpAddr>,
     pub(super) outgoing: Outgoing,
@@ -44,6 +49,7 @@ pub(super) struct Peer {
     pub(super) was_up: bool,
     /// So many links to it in a row ended soon after they began.
     pub(super) brief_links: u32,
+    pub(super) silences: Silences,
     pub(super) version: Option<String>,
     pub(super) last_contact: Option<Millis>,
     pub(super) warnings: Throttle,
@@ -78,15 +84,18 @@ impl Peer {
     /// may lead elsewhere on purpose.
     pub(super) fn see_at(&mut self, host: &str, port: u16) {
         if !self.is_at(host, port) {
-            self.elsewhere = Some(PeerAddress::new(host, port));
+            (self.elsewhere, self.stood_elsewhere) = (Some(PeerAddress::new(host, port)), None);
         }
     }
 
-    /// It calls from there. When it has called from elsewhere before, that is where to dial it next.
+    /// It calls from there. When it has called from elsewhere before, that is where to dial it next. When it is back
+    /// where it was, it is dialled where that worked last.
     pub(super) fn call_from(&mut self, ip: IpAddr, port: u16) {
         if self.seen_at.replace(ip).is_some_and(|before| before != ip) {
             self.see_at(&ip.to_canonical().to_string(), port);
-            self.is_elsewhere = !self.address.is_at(ip);
+            (self.is_elsewhere, self.stood_elsewhere) = (!self.address.is_at(ip), None);
+        } else if self.incoming.is_none() {
+            self.is_elsewhere = self.stood_elsewhere.unwrap_or(self.is_elsewhere);
         }
     }
 
@@ -127,9 +136,14 @@ impl Peer {
         }
     }
 
-    /// An attempt to reach it failed. Says whether that goes on for a while: then its other address is tried for as long.
+    /// An attempt to reach it failed. Says whether that goes on for a while: then its other address is tried for as long,
+    /// or briefly if the last link did not stand there. It is more likely to come back where it was.
     pub(super) fn handle_failure(&mut self, now: Millis) -> bool {
-        let patience_ms = if self.incoming.is_some() { CALLER_PATIENCE_MS } else { ADDRESS_PATIENCE_MS };
+        let patience_ms = if self.incoming.is_some() || self.is_place_unlikely() {
+            CALLER_PATIENCE_MS
+        } else {
+            ADDRESS_PATIENCE_MS
+        };
         self.place().handle_failure(now);
         let is_lost = self.place().is_lost(now, patience_ms);
         if is_lost && self.elsewhere.is_some() {
@@ -139,9 +153,54 @@ impl Peer {
         is_lost
     }
 
+    /// Whether it is dialled at the other address than the one at which the last link stood.
+    pub(super) fn is_place_unlikely(&self) -> bool {
+        self.stood_elsewhere == Some(!self.is_elsewhere)
+    }
+
     /// Its next dialling is due at `until`.
     pub(super) fn dial_at(&mut self, until: Millis) {
         let is_refused = matches!(self.outgoing, Outgoing::Waiting { is_refused: true, .. });
         self.outgoing = Outgoing::Waiting { until, is_refused };
+    }
+}
+
+/// Links to a peer that have lately ended because its host acknowledged nothing.
+#[derive(Default, Debug)]
+pub(super) struct Silences {
+    count: u32,
+    last: Millis,
+}
+
+impl Silences {
+    pub(super) fn add(&mut self, now: Millis) {
+        *self = Silences { count: self.recent(now).saturating_add(1), last: now };
+    }
+
+    /// How long the next link may stay without an acknowledgement. Where packets get lost all the time, links that are given up
+    /// soon would never carry a long message: so it doubles from the second such end on.
+    pub(super) fn timeout_ms(&self, now: Millis, usual_ms: u64) -> u64 {
+        let doublings = self.recent(now).saturating_sub(1).min(PEER_SILENCE_DOUBLINGS_MAX);
+        (usual_ms << doublings).min(PEER_SILENCE_MS_MAX)
+    }
+
+    fn recent(&self, now: Millis) -> u32 {
+        if now - self.last < PEER_SILENCES_APART_MS_MAX { self.count } else { 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_get_more_time_where_they_end_again_and_again() {
+        let (mut silences, now) = (Silences::default(), Millis(7));
+        for timeout_ms in [900, 1_800, 3_600, 3_600] {
+            silences.add(now);
+            assert_eq!(silences.timeout_ms(now, 900), timeout_ms);
+        }
+        assert_eq!(silences.timeout_ms(now, PEER_SILENCE_MS_MAX), PEER_SILENCE_MS_MAX);
+        assert_eq!(silences.timeout_ms(now.after(PEER_SILENCES_APART_MS_MAX), 900), 900);
     }
 }

@@ -14,7 +14,7 @@ use crate::net::frame::{decode_frame, encode_frame};
 use crate::net::metrics::Traffic;
 use crate::net::peer::greeting::{Greeting, Identity};
 use crate::net::peer::link::{Direction, Link, LinkError, Stage};
-use crate::net::peer::peer::{Outgoing, Peer};
+use crate::net::peer::peer::{Outgoing, Peer, Silences};
 use crate::net::peer::summary::summary;
 use crate::net::peer::throttle::Throttle;
 use crate::net::resolver::PeerAddress;
@@ -152,6 +152,7 @@ impl Peers {
             address: PeerAddress::new(&place.address, place.keva_port),
             elsewhere: None,
             is_elsewhere: false,
+            stood_elsewhere: None,
             seen_at: None,
             outgoing: Outgoing::Waiting { until: Millis(0), is_refused: false },
             life: None,
@@ -161,6 +162,7 @@ impl Peers {
             refused_secrets: 0,
             was_up: false,
             brief_links: 0,
+            silences: Silences::default(),
             version: None,
             last_contact: None,
             warnings: Throttle::default(),
@@ -200,9 +202,12 @@ impl Peers {
         direction: Direction,
     ) -> io::Result<Key> {
         let greet_by = now.after(GREETING_TIMEOUT_MS);
+        let dialled = self.peers.iter().find(|peer| direction == Direction::Outgoing(peer.id));
+        let silence_ms =
+            dialled.map_or(self.silence_ms, |peer| peer.silences.timeout_ms(now, self.silence_ms));
         let key = self.links.insert(Link::new(socket, remote, direction, greet_by, Rc::clone(&self.traffic)));
         let link = self.links.get_mut(key).expect("just inserted");
-        if let Err(error) = link.register(Source::PeerLink(key), self.silence_ms) {
+        if let Err(error) = link.register(Source::PeerLink(key), silence_ms) {
             self.links.remove(key);
             return Err(error);
         }
