@@ -6,8 +6,9 @@
 //! ```
 //!
 //! Numbers are little-endian. The time is the logical time at which the leader proposes the write. On the way to the leader,
-//! it is the one at which the client's patience ends, or 0 if the sender does not know it. A
-//! leader's own commands have the number (`seq`) 0: they are no write of any client, have no idempotency key, and count
+//! it may be the client's deadline: see [`stamp_deadline`].
+//!
+//! A leader's own commands have the number (`seq`) 0: they are no write of any client, have no idempotency key, and count
 //! as new always. The version says how the command is written; a node that does not know it must not guess, because all
 //! nodes have to do the same with an entry.
 
@@ -24,6 +25,9 @@ use crate::util::time::LogicalTime;
 /// Bytes in front of the command.
 const HEADER_BYTES: usize = 34;
 const TIME: std::ops::Range<usize> = 24..32;
+/// A node of the first release that has led forwards its writes with the time at which it proposed them. This bit tells a
+/// deadline from that. Such a node accepts times up to [`COUNTER_MAX`].
+const IS_DEADLINE: u64 = 1 << 62;
 
 /// How the command is written, what is accepted as one, and what comes of it with the limits that every node must agree
 /// on: see `limits`.
@@ -135,13 +139,22 @@ pub fn stamp(payload: &mut [u8], time: LogicalTime) {
     payload[TIME].copy_from_slice(&time.0.to_le_bytes());
 }
 
-/// The time in an encoded payload.
+/// Writes into an encoded payload when its client gives up, if that is known. The leader replaces it with its own time.
+///
+/// # Panics
+/// When the bytes are no payload.
+pub fn stamp_deadline(payload: &mut [u8], deadline: Option<LogicalTime>) {
+    stamp(payload, deadline.map_or(LogicalTime(0), |deadline| LogicalTime(deadline.0 | IS_DEADLINE)));
+}
+
+/// What [`stamp_deadline`] has written.
 ///
 /// # Panics
 /// When the bytes are no payload.
 #[must_use]
-pub fn time_of(payload: &[u8]) -> LogicalTime {
-    LogicalTime(u64_at(payload, TIME.start))
+pub fn deadline_of(payload: &[u8]) -> Option<LogicalTime> {
+    let time = u64_at(payload, TIME.start);
+    (time & IS_DEADLINE != 0).then_some(LogicalTime(time ^ IS_DEADLINE))
 }
 
 /// Whether two encoded payloads are the same write, proposed at whatever time.
@@ -161,6 +174,18 @@ mod tests {
         IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX,
         TTL_MS_MAX, VALUE_BYTES_MAX,
     };
+
+    #[test]
+    fn the_time_of_a_proposal_is_no_deadline() {
+        let mut payload = [0; HEADER_BYTES];
+        stamp(&mut payload, LogicalTime(7));
+        assert_eq!(deadline_of(&payload), None);
+        for deadline in [Some(LogicalTime(7)), None] {
+            stamp_deadline(&mut payload, deadline);
+            assert_eq!(deadline_of(&payload), deadline);
+            assert!(u64_at(&payload, TIME.start) <= COUNTER_MAX);
+        }
+    }
 
     /// Another number here makes this node do something else with an entry than nodes that have the old one: it takes
     /// new versions, and nodes that know both.

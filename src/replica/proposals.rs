@@ -1,7 +1,7 @@
 //! How writes get into the log: own ones and other nodes', proposed by the leader, forwarded by everybody else.
 
 use crate::kv::command::Write;
-use crate::kv::payload::{Payload, stamp, time_of};
+use crate::kv::payload::{Payload, deadline_of, stamp};
 use crate::limits::STANDSTILL_MS;
 use crate::raft::message::Message;
 use crate::raft::raft::ProposeError;
@@ -65,8 +65,7 @@ impl<S: NodeStorage> Replica<S> {
 
     fn propose_forwarded(&mut self, time: LogicalTime) -> Result<bool, StorageError> {
         let Some(mut payload) = self.leadership.take_held() else { return Ok(false) };
-        let until = time_of(&payload);
-        if until > LogicalTime(0) && time - until > STANDSTILL_MS {
+        if deadline_of(&payload).is_some_and(|deadline| time - deadline > STANDSTILL_MS) {
             // The network or a node stood still. Its client has given up, and others may have written newer values.
             return Ok(true);
         }

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kv::command::{Command, Transaction, Write as Asked};
-use crate::kv::payload::{Payload, is_same_write, stamp};
+use crate::kv::payload::{Payload, is_same_write, stamp_deadline};
 use crate::kv::session::WriteId;
 use crate::limits::{FORWARD_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX};
 use crate::raft::types::{Incarnation, Index, NodeId};
@@ -144,7 +144,7 @@ impl Writes {
             }
             bytes += payload.len();
             let mut payload = payload.clone();
-            stamp(&mut payload, time.map_or(LogicalTime(0), |time| time.after(*deadline - now)));
+            stamp_deadline(&mut payload, time.map(|time| time.after(*deadline - now)));
             payloads.push(payload);
             self.mark_offered(seq);
         }
