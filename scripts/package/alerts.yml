@@ -26,11 +26,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} ends again and again. Its log says why: journalctl -u keva"
       - alert: KevaDoesNotWork
-        expr: max(keva_has_leader{job="keva"}) < 1 or absent(keva_has_leader{job="keva"})
+        expr: max(keva_has_leader{job="keva"}) < 1 or max(keva_works{job="keva"}) < 1 or absent(keva_has_leader{job="keva"})
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No node says that it has a leader: reads and writes do not work, or Prometheus has no token (401). See keva status"
+          summary: "No node says that reads and writes work, or Prometheus has no token (401). See keva status"
       # Not where it was never otherwise: with one or two nodes.
       - alert: KevaNextFailureStops
         expr: max(keva_failures_tolerated{job="keva"}) == 0 and max(keva_members{job="keva", state="voter"}) > 2
@@ -38,6 +38,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "It works, and the next failure of a node stops it"
+      # A node that is frozen, two clusters after keva recover, and whatever else keva status --strict fails for.
+      - alert: KevaNeedsAttention
+        expr: max(keva_problems{job="keva"}) > 0 unless on () min(up{job="keva"}) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "All nodes run, and something is wrong: keva status says what"
       - alert: KevaDiskFull
         expr: keva_disk_full{job="keva"} == 1
         labels: {severity: critical}

@@ -50,3 +50,16 @@ tests:
       - {series: 'keva_members{job="keva", instance="host1", state="voter"}', values: "1x20"}
     alert_rule_test:
       - {eval_time: 15m, alertname: KevaNextFailureStops}
+  # The cluster went on without this node: it has a leader, and refuses writes.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="keva", instance="host1"}', values: "1x20"}
+      - {series: 'keva_has_leader{job="keva", instance="host1"}', values: "1x20"}
+      - {series: 'keva_works{job="keva", instance="host1"}', values: "0x20"}
+      - {series: 'keva_problems{job="keva", instance="host1"}', values: "1x20"}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="KevaDoesNotWork"}', value: 1}
+          - {labels: '{alertname="KevaNeedsAttention"}', value: 1}

@@ -34,6 +34,7 @@ impl<S: Storage> Raft<S> {
         }
         if let Some(progress) = self.role.progress_mut(peer) {
             progress.on_reconnected();
+            progress.start_catching_up(self.storage.last_index());
             self.send_heartbeat(peer);
         }
         // The network may be back just now: no reason to wait before asking again. Others may do so at the same moment.

@@ -324,6 +324,11 @@ impl Progress {
         }
     }
 
+    /// The peer was away, however briefly: it counts again when it has what the log holds now.
+    pub(super) fn start_catching_up(&mut self, last_index: Index) {
+        (self.was_in_time, self.goal.1) = (false, last_index);
+    }
+
     /// What was on its way to the peer may be lost, and what made it refuse may be over.
     pub(super) fn on_reconnected(&mut self) {
         self.refusals.try_again();

@@ -422,11 +422,7 @@ fn ends_of_a_removal() {
         (Outcome::Removed, 200, "\"done\":\"true\""),
         (Outcome::NotRemoved(RemoveError::NotFound), 404, "no node is called \\\"host2\\\""),
         (Outcome::NotRemoved(RemoveError::VotesAlone), 409, "host2 is the only node that votes"),
-        (
-            Outcome::NotRemoved(RemoveError::IsNeeded),
-            409,
-            "host2 is needed as long as host3 cannot be reached",
-        ),
+        (Outcome::NotRemoved(RemoveError::IsNeeded), 409, "host2 is needed as long as host3 does not answer"),
         (Outcome::NotApplied(NotApplied::NoLeader), 503, "no-leader"),
         (Outcome::OutcomeUnknown, 504, "\"applied\":\"unknown\""),
     ];

@@ -1,11 +1,11 @@
 //! What a node says about its cluster: whether it works, what the next failure does, and what needs to be seen to.
 
-use keva::net::api::{Member, NodeView, StatusPage, describe};
+use keva::net::api::{Member, NodeView, StatusPage, describe, render_ready};
 use keva::net::peer::PeerLinkStatus;
 use keva::raft::members;
 use keva::raft::message::{JoinError, Trouble};
 use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{ReplicaStatus, RoleName, Standing};
+use keva::replica::io::{Outcome, ReplicaStatus, Reply, RoleName, Standing, Ticket};
 use keva::secrets::Validity;
 use keva::util::time::Millis;
 
@@ -79,7 +79,8 @@ fn troubles_are_in_the_summary() {
     for (troubles, summary, problem) in [
         (vec![frozen(3)], "work; the next failure", "c has not answered the leader for 1 second"),
         (vec![frozen(2), frozen(3)], "reads and writes do not work", "b has not"),
-        (vec![behind(3), behind(2)], "work; the next failure", "b has to catch up on 4 entries"),
+        (vec![behind(2)], "work; the next failure", "b has to catch up on 4 entries"),
+        (vec![behind(3), behind(2)], "reads work, writes wait for b and c to catch up", "b has to"),
         (vec![behind(1)], "work; the next failure", "the disk of a hangs"),
         (vec![full(3), full(2)], "work; the next failure", "the disk of b is full"),
         (vec![refuses(3)], "work; the next failure", "the disk of c is full"),
@@ -93,6 +94,13 @@ fn troubles_are_in_the_summary() {
             assert!(json["problems"][0].as_str().is_some_and(|text| text.contains(problem)), "{json}");
             assert_eq!(json["works"], summary.starts_with("work;"), "{json}");
             assert_eq!(json["failures_tolerated"], 0, "{json}");
+            let metrics = describe(StatusPage::Metrics, &view);
+            let works = format!("\nkeva_works {}\n", u8::from(json["works"] == true));
+            let problems = format!("\nkeva_problems {}\n", troubles.len());
+            assert!(text(&metrics).contains(&works) && text(&metrics).contains(&problems), "{json}");
+            let reply = Reply { ticket: Ticket(1), revision: Index(1), outcome: Outcome::Reached };
+            let is_behind = troubles.iter().any(|it| it.id == status.id && it.lag.is_some());
+            assert_eq!(render_ready(false, &reply, &view).status.code, if is_behind { 503 } else { 200 });
         }
     }
 }

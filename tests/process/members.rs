@@ -341,7 +341,7 @@ fn a_node_is_removed() {
     stop(&mut cluster, 2);
     // With one of three down, the others need one another.
     let (code, text) = remove(endpoint, "host2");
-    assert!(code == Some(1) && text.contains("host2 is needed as long as host3 cannot be reached"), "{text}");
+    assert!(code == Some(1) && text.contains("host2 is needed as long as host3 does not answer"), "{text}");
     let (code, text) = remove(endpoint, "host3");
     assert_eq!(
         (code, text.as_str()),

@@ -35,6 +35,21 @@ fn a_write_on_its_way_makes_no_member_lag() {
     assert_eq!(troubles(&cluster, leader), []);
 }
 
+/// It was away for less than an election timeout.
+#[test]
+fn a_node_that_was_started_again_counts_when_it_has_caught_up() {
+    let (mut cluster, [leader, _, restarted]) = healthy();
+    cluster.run(ELECTION_TIMEOUT_MS);
+    cluster.crash(restarted);
+    cluster.write(leader, "k", "v");
+    cluster.lose(move |it| it.to == restarted && matches!(it.message, Message::AppendEntries { .. }));
+    cluster.start(restarted);
+    cluster.run(2);
+    assert_eq!(troubles(&cluster, leader), [Trouble { lag: Some(1), ..Trouble::none(restarted) }]);
+    cluster.heal();
+    cluster.run_until("it counts", |cluster| troubles(cluster, leader).is_empty());
+}
+
 #[test]
 fn every_node_knows_which_member_does_not_count() {
     type Case = (usize, fn(&mut Cluster, NodeId), fn(&Trouble) -> bool);

@@ -142,7 +142,7 @@ pub fn render_remove(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Respo
             let behind = names(others().filter(|it| !it.counts()).map(|it| it.identity).collect());
             let detail = match (down, behind) {
                 (Some(down), _) => format!(
-                    "{name} is needed as long as {down} cannot be reached; start {down}, or remove that first"
+                    "{name} is needed as long as {down} does not answer; bring {down} back, or remove that first"
                 ),
                 (None, Some(behind)) => format!(
                     "{name} is needed until {behind} has caught up and has space on its disk; see keva status"

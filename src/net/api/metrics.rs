@@ -46,7 +46,14 @@ fn describe_node(page: &mut Page, view: &NodeView<'_>) {
     page.gauge("keva_is_leader", "1 on the node that leads, as far as it knows.", is_leader);
     let has_leader = u8::from(status.leader.is_some());
     page.gauge("keva_has_leader", "1 while the node knows who leads the cluster.", has_leader);
-    if let Some(spare) = Summary::of(view).spare.filter(|_| status.role == RoleName::Leader) {
+    let Summary { spare, problems, .. } = Summary::of(view);
+    page.gauge(
+        "keva_works",
+        "1 while reads and writes work, as far as the node knows.",
+        u8::from(spare.is_some()),
+    );
+    page.gauge("keva_problems", "How many things need attention: keva status names them.", problems.len());
+    if let Some(spare) = spare.filter(|_| status.role == RoleName::Leader) {
         let help = "On the leader: how many more nodes may fail before reads and writes stop.";
         page.gauge("keva_failures_tolerated", help, spare);
     }

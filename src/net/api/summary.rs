@@ -26,7 +26,9 @@ impl Summary {
         let (count, quorum) = (view.voters().count(), view.voters().count() / 2 + 1);
         let is_there = |member: &&Member<'_>| member.is_there();
         let there = view.voters().filter(is_there).count();
-        let able = view.voters().filter(is_there).filter(|voter| !voter.trouble.refuses).count();
+        let takers = || view.voters().filter(is_there).filter(|voter| !voter.trouble.refuses);
+        let slow: Vec<&str> = takers().filter(|it| it.trouble.lag.is_some()).map(|it| it.identity).collect();
+        let able = takers().count() - slow.len();
         let ready = view.voters().filter(|voter| voter.counts()).count();
         let has_leader =
             members.iter().any(|member| Some(member.number) == status.leader && member.connected);
@@ -42,6 +44,9 @@ impl Summary {
                 "reads and writes do not work: {} went on without this cluster (keva recover)",
                 separated.join(", ")
             ),
+            None if able + slow.len() >= quorum && has_leader && has_space => {
+                format!("reads work, writes wait for {} to catch up", slow.join(" and "))
+            }
             None if there >= quorum && has_leader => {
                 String::from("reads work, writes do not: the disks of too many nodes are full")
             }
@@ -213,7 +218,9 @@ fn trouble(view: &NodeView<'_>, member: &Member<'_>) -> Option<String> {
         true => {
             format!("the disk of {name} hangs, and {name} does not count until it has stored {lag} entries")
         }
-        false => format!("{name} has to catch up on {lag} entries, and does not count until then"),
+        false => format!(
+            "{name} has to catch up on {lag} entries, and does not count until then; if that lasts, its disk or its network is too slow"
+        ),
     })
 }
 
