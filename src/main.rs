@@ -17,7 +17,7 @@ use keva::logging;
 use keva::net::event_loop::clock::Clock;
 use keva::net::event_loop::{self, Listeners, NodeSetup, Portions, RunError};
 use keva::net::signals::Signals;
-use keva::raft::members::Member;
+use keva::raft::members::{ADDRESS_UNKNOWN, Member};
 use keva::raft::quorum::majority;
 use keva::raft::storage::{NodeStorage, StorageError};
 use keva::raft::types::{ClusterId, NodeId};
@@ -114,12 +114,15 @@ fn read_settings(arguments: &NodeArguments) -> Result<(Settings, env_logger::Bui
 }
 
 /// A node that is started alone is not asked for its name. With its first configuration, or when it is to have others, it gets
-/// the one that it would have with an empty working directory.
+/// the one that it would have with an empty working directory, unless the file has a table for its present name alone.
 fn settings_with_new_name(arguments: &NodeArguments) -> Option<Settings> {
     let directory = &arguments.working_directory;
     owner(directory).filter(|owner| owner == IDENTITY_DEFAULT)?;
     let settings = Settings::from_arguments(arguments, None).ok()?;
-    if settings.node.identity == IDENTITY_DEFAULT {
+    let has_table = |settings: &Settings| settings.node.address != ADDRESS_UNKNOWN;
+    let unchanged = || Settings::from_arguments(arguments, Some(IDENTITY_DEFAULT.into()));
+    let loses_table = !has_table(&settings) && unchanged().is_ok_and(|settings| has_table(&settings));
+    if settings.node.identity == IDENTITY_DEFAULT || loses_table {
         return None;
     }
     let members = look(&open_lone(directory)?).ok()?.members;

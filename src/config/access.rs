@@ -65,6 +65,9 @@ impl Rights {
 /// What to say about a prefix that looks like a pattern. Nothing is wrong with it: keys can have any character.
 #[must_use]
 pub fn pattern_hint(prefix: &str) -> Option<String> {
+    if prefix.contains("/,") {
+        return Some(format!("'{prefix}' is one prefix with a comma in it; name each prefix by itself"));
+    }
     let meant = prefix.trim_end_matches('*');
     let which = if meant.is_empty() { "" } else { " that begin with it" };
     (meant.len() < prefix.len()).then(|| {

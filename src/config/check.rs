@@ -112,6 +112,16 @@ impl Source<'_> {
     ) -> Result<T, String> {
         let Some(scalar) = scalar else { return Ok(default) };
         let text = &scalar.get_ref().0;
+        // In many countries that is a thousand. Only times have fractions without a unit.
+        let written = self.text[scalar.span()].trim_matches(['"', '\'']);
+        let is_grouped =
+            written.split_once('.').is_some_and(|(_, rest)| rest.len() == 3 && rest.parse::<u16>().is_ok());
+        if is_grouped && parse("0.001").is_err() {
+            let advice = format!("write {setting} = {}", written.replace('.', ""));
+            return Err(
+                self.error(scalar.span(), format!("{setting} has a point between its digits; {advice}"))
+            );
+        }
         let problem = match parse(text) {
             Ok(number) if (lowest..=highest).contains(&number) => {
                 return Ok(T::try_from(number).expect("the highest number is one of these"));

@@ -22,6 +22,12 @@ impl ShellSyntax {
         if text.trim().len() < text.len() {
             return found("has a space or a line end before or after the path", Some(text.trim().to_owned()));
         }
+        if let Some((path, _)) = text.split_once(" # ") {
+            return found(
+                "has a comment after the path, which only a shell removes",
+                Some(path.trim_end().to_owned()),
+            );
+        }
         if let Some(rest) = text.strip_prefix('~') {
             let home = env::var("HOME").ok().filter(|_| rest.is_empty() || rest.starts_with('/'));
             return found("begins with ~, which only a shell replaces", home.map(|home| home + rest));
@@ -35,7 +41,9 @@ impl ShellSyntax {
     /// Looks for quotes around a value, which need not be a path.
     #[must_use]
     pub fn in_quotes(value: &str) -> Option<ShellSyntax> {
-        let plain = value.trim().trim_matches(['"', '\'']);
+        let plain = value.trim().trim_matches([
+            '"', '\'', '\u{2018}', '\u{2019}', '\u{201a}', '\u{201c}', '\u{201d}', '\u{201e}',
+        ]);
         let has_quotes = plain.len() < value.trim().len() && !Path::new(value).exists();
         let problem = "has quotes in its value, which only a shell removes";
         has_quotes.then(|| ShellSyntax { problem, meant: Some(plain.to_owned()) })

@@ -22,6 +22,9 @@ const QUOTES: &[char] = &[
     '\'', '"', '`', '\u{b4}', '\u{2018}', '\u{2019}', '\u{201a}', '\u{201c}', '\u{201d}', '\u{201e}', ',',
     ';',
 ];
+/// What comes along unseen when text is copied from a web page or a chat.
+const INVISIBLE: &[char] =
+    &['\u{a0}', '\u{ad}', '\u{200b}', '\u{200c}', '\u{200d}', '\u{200e}', '\u{2060}', '\u{feff}'];
 /// What stands around a file in a web page's source.
 const FENCE: &str = "```";
 /// What begins a comment in other languages.
@@ -44,6 +47,13 @@ impl Source<'_> {
 
     /// What to write in this line, if it is one of the frequent slips, or what is still wrong with it then.
     fn better_line(&self, number: usize, line: &str) -> Option<String> {
+        if let Some(hidden) = line.chars().find(|sign| INVISIBLE.contains(sign)) {
+            let plain = line.replace('\u{a0}', " ").replace(INVISIBLE, "");
+            return Some(format!(
+                "this line has the invisible character U+{:04X}; write {plain}",
+                u32::from(hidden)
+            ));
+        }
         if line.starts_with(FENCE) {
             return Some(format!("{line} is not a part of the file; delete this line"));
         }

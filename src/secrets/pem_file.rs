@@ -37,7 +37,8 @@ pub(super) fn read_pem(path: &Path, wanted: &Wanted) -> Result<Vec<u8>, String> 
     // Comments between the parts may have any encoding.
     let text = decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
     match problem(&bytes, &text, wanted) {
-        None => Ok(text.into_owned().into_bytes()),
+        // What was copied out of a YAML file or a web page is indented.
+        None => Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect::<String>().into_bytes()),
         Some((problem, "")) => Err(format!("{place}: {problem}")),
         Some((problem, command)) => {
             Err(format!("{place}: {problem}; run {command} -in {place} -out {place}.pem, and use that file"))

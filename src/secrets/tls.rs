@@ -37,8 +37,8 @@ const END_OF_TIME_S: u64 = 1 << 40;
 const COMMON_NAME: &[u8] = b"\x06\x03\x55\x04\x03";
 const ALTERNATIVE_NAMES: &[u8] = b"\x06\x03\x55\x1d\x11";
 /// What to do when nobody vouches for a node.
-const NAME_AUTHORITY: &str =
-    "give --access-file, or write what keva ca prints to a file and name that in SSL_CERT_FILE";
+const NAME_AUTHORITY: &str = "give --access-file, or write what keva ca prints to a file and name that in SSL_CERT_FILE; if the node has a \
+     certificate_file, name that certificate or its authority there";
 /// Where the authorities are that a system trusts, unless `SSL_CERT_FILE` says another place.
 const AUTHORITIES_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
@@ -74,6 +74,8 @@ fn validity(certificates: &[u8]) -> Validity {
                 Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
                     validity.ends = validity.ends.min(not_after.as_secs());
                 }
+                // It ends before it begins.
+                Err(Error::InvalidCertificate(CertificateError::Expired)) => validity.ends = 0,
                 _ => {}
             }
         }
@@ -140,7 +142,9 @@ fn explain(error: io::Error, pins: &[Pin]) -> io::Error {
         Some(Error::InvalidCertificate(_)) => {
             "it has another key than the access file says, which keva token brings up to date"
         }
-        Some(Error::InvalidMessage(_)) => "it may speak http:// only",
+        Some(Error::InvalidMessage(_)) => {
+            "it may speak http:// only, or this is its keva_port and not its user_port"
+        }
         _ => return error,
     };
     io::Error::new(error.kind(), format!("{error}; {advice}"))

@@ -11,6 +11,7 @@ use keva::secrets::Secret;
 use keva::secrets::certificate::server_certificate;
 
 use crate::support::cluster::{Cluster, ClusterOptions, report};
+use crate::support::disks::stop;
 
 const CONFIG: &str = "secret_file = 'keva.secret'\n[[node]]\nidentity = 'host1'\naddress = '127.0.0.1'\nkeva_port = 8370\n\
                       user_port = 8380\n[access]\ncertificate_file = 'own.pem'\nkey_file = 'own.key'\n\
@@ -91,6 +92,10 @@ fn files_are_read_however_they_were_saved() {
     for name in ["keva.toml", "keva.secret", "own.pem", "own.key"] {
         check_forms(scratch.path(), name, CHECK_CONFIG);
     }
+    let pem = scratch.path().join("own.pem");
+    fs::write(&pem, format!("\n{}", fs::read_to_string(&pem).expect("text")).replace('\n', "\n  "))
+        .expect("there is space");
+    keva(scratch.path(), CHECK_CONFIG).expect("it may be indented");
     let mut cluster =
         Cluster::create(&ClusterOptions::new(1).settings("secret_file = 'keva.secret'\n[anonymous]\n"));
     let directory = cluster.directory().to_owned();
@@ -118,6 +123,9 @@ fn advice_for_a_line_works() {
         (5, "keva_port = 8370 ; internal", "keva_port = 8370"),
         (5, "keva_port: 8370 /* internal */", "keva_port = 8370"),
         (5, "keva_port 8370", "keva_port = 8370"),
+        (5, "keva_\u{200b}port = 8370", "keva_port = 8370"),
+        (7, "[limits]\nclient_connections = 1.000\n[access]", "client_connections = 1000"),
+        (7, "[limits]\nmax_value_size = 64.000\n[access]", "max_value_size = 64000"),
         (5, "export keva_port=8370", "keva_port = 8370"),
         (5, "\"keva_port\": 8370,", "keva_port = 8370"),
         (5, "keva_port = 8370\nvotes = 0", "votes = false"),
@@ -216,6 +224,17 @@ fn certificates_and_keys_are_checked_before_the_start() {
     }
 }
 
+/// A node that ran alone is not renamed to a host that the file does not know: it would listen on other ports.
+#[test]
+fn a_node_alone_keeps_the_table_of_its_name() {
+    let mut cluster = Cluster::start(1);
+    stop(&mut cluster, 0);
+    keva(cluster.directory(), "secret keva.secret").expect("there is space");
+    let words = "check-config --config-file keva.toml --secret-file keva.secret --join 127.0.0.1:1 --working-directory workdir1";
+    let text = keva(cluster.directory(), words).expect("the file is right");
+    assert!(text.contains(&cluster.client_address(0).to_string()), "{text}");
+}
+
 /// No shell reads the variables of a container or a service.
 #[test]
 fn settings_for_a_shell_are_explained() {
@@ -235,6 +254,8 @@ fn settings_for_a_shell_are_explained() {
     for (variable, value) in [
         ("KEVA_WORKING_DIRECTORY", format!("\"{data}\"")),
         ("KEVA_WORKING_DIRECTORY", format!("'{data}'")),
+        ("KEVA_WORKING_DIRECTORY", format!("\u{201c}{data}\u{201d}")),
+        ("KEVA_WORKING_DIRECTORY", format!("{data} # the data")),
         ("KEVA_WORKING_DIRECTORY", format!("{data} ")),
         ("KEVA_WORKING_DIRECTORY", format!("{data}\r")),
         ("KEVA_WORKING_DIRECTORY", "~/data".to_owned()),
