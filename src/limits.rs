@@ -78,6 +78,20 @@ pub const HISTORY_BYTES_MIN: usize = 64 << 10;
 /// Largest value that can be configured.
 pub const HISTORY_BYTES_MAX: usize = 1 << 30;
 
+/// Smallest `memory_max` that can be configured.
+pub const MEMORY_BYTES_MIN: u64 = 16 << 20;
+/// Largest one.
+pub const MEMORY_BYTES_MAX: u64 = 1 << 44;
+/// So much of `memory_max` and a sixteenth of it are not for the data, or half of it if that is less. They are for the
+/// program, for the parts of its files that it has just read, and for requests that come between two measurements.
+pub const MEMORY_RESERVE_BYTES: u64 = 24 << 20;
+/// With less memory than this left on a voter, no write that makes the data grow is taken.
+pub const MEMORY_ROOM_BYTES_MIN: u64 = 1 << 20;
+/// Memory that a key takes besides its name, value and type, at most: its place in the tree, and in that of expiry times.
+pub const KEY_MEMORY_BYTES: u64 = 256;
+/// The pause after free memory was given back is so many times as long as that took, and one to ten seconds.
+pub const MEMORY_TRIM_PAUSE_FACTOR: u64 = 200;
+
 /// Most nodes in one cluster.
 pub const NODES_MAX: usize = 9;
 /// Most members in one list of them: while nodes take the places of others, both are in it.

@@ -20,9 +20,9 @@ use super::units::{UnitError, parse_bytes, parse_duration_ms, show_bytes, show_d
 use crate::limits::{
     CLIENT_CONNECTIONS_MAX, CLIENT_TIMEOUT_MS_MAX, CLIENT_TIMEOUT_MS_MIN, CLUSTER_NAME_BYTES_MAX,
     ELECTION_TIMEOUT_MS_DEFAULT, ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HISTORY_BYTES_MAX,
-    HISTORY_BYTES_MIN, IDENTITY_BYTES_MAX, NODES_MAX, REQUEST_TIMEOUT_MS_MAX, REQUEST_TIMEOUT_MS_MIN,
-    SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_BYTES_UNIT, SNAPSHOT_LOG_BYTES_MAX, SNAPSHOT_LOG_BYTES_MIN,
-    VALUE_BYTES_MAX,
+    HISTORY_BYTES_MIN, IDENTITY_BYTES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, NODES_MAX,
+    REQUEST_TIMEOUT_MS_MAX, REQUEST_TIMEOUT_MS_MIN, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_BYTES_UNIT,
+    SNAPSHOT_LOG_BYTES_MAX, SNAPSHOT_LOG_BYTES_MIN, VALUE_BYTES_MAX,
 };
 use crate::secrets::{Keyring, TokenHash};
 
@@ -240,6 +240,7 @@ impl Source<'_> {
         let [idle, head, stall] = ["idle_timeout", "head_timeout", "stall_timeout"]
             .map(|setting| Rule(setting, TIME, CLIENT_TIMEOUT_MS_MIN, CLIENT_TIMEOUT_MS_MAX));
         let history = Rule("history_size", SIZE, HISTORY_BYTES_MIN as u64, HISTORY_BYTES_MAX as u64);
+        let memory = Rule("memory_max", SIZE, MEMORY_BYTES_MIN, MEMORY_BYTES_MAX);
         Ok(LimitSettings {
             value_bytes_max: self.number(size, &file.max_value_size, default.value_bytes_max)?,
             client_connections_max: self.number(
@@ -256,6 +257,7 @@ impl Source<'_> {
             head_timeout_ms: self.number(head, &file.head_timeout, default.head_timeout_ms)?,
             stall_timeout_ms: self.number(stall, &file.stall_timeout, default.stall_timeout_ms)?,
             history_bytes: self.number(history, &file.history_size, default.history_bytes)?,
+            memory_bytes_max: Some(self.number(memory, &file.memory_max, 0)?).filter(|bytes| *bytes > 0),
         })
     }
 

@@ -50,6 +50,7 @@ pub(super) struct Limits {
     pub(super) head_timeout: Option<Spanned<Scalar>>,
     pub(super) stall_timeout: Option<Spanned<Scalar>>,
     pub(super) history_size: Option<Spanned<Scalar>>,
+    pub(super) memory_max: Option<Spanned<Scalar>>,
 }
 
 /// The `[storage]` table.

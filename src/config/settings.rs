@@ -35,6 +35,8 @@ pub struct LimitSettings {
     pub stall_timeout_ms: u64,
     /// `history_size`: past changes that are kept for clients who watch keys, in bytes.
     pub history_bytes: usize,
+    /// `memory_max`: the memory that the process may use, in bytes. `None`: nine tenths of what there is.
+    pub memory_bytes_max: Option<u64>,
 }
 
 /// The `[storage]` table.
@@ -56,6 +58,7 @@ impl Default for LimitSettings {
             head_timeout_ms: HEAD_TIMEOUT_MS_DEFAULT,
             stall_timeout_ms: STALL_TIMEOUT_MS_DEFAULT,
             history_bytes: HISTORY_BYTES_DEFAULT,
+            memory_bytes_max: None,
         }
     }
 }

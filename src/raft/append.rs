@@ -149,7 +149,7 @@ impl<S: Storage> Raft<S> {
         self.drop_overtaken_installation()?;
         self.look_for_room(from)?;
         let (is_full, moved) = (self.is_full(), self.moved());
-        self.send(from, Message::HeartbeatResponse { round, is_full, moved });
+        self.send(from, Message::HeartbeatResponse { round, is_full, moved, state_max: None });
         Ok(())
     }
 

@@ -22,6 +22,7 @@ impl<S: Storage> Raft<S> {
             lag: (!progress.keeps_up()).then(|| lag(progress.match_index())),
             is_full: progress.is_full == Some(true),
             refuses: progress.is_resting(),
+            ..Trouble::none(id)
         };
         let own = Trouble {
             lag: (self.is_leader() && self.is_disk_stalled(now)).then(|| lag(self.synced_index)),

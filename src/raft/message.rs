@@ -110,6 +110,9 @@ pub enum Message {
         /// As in [`Message::PreVote`]: the leader may be new to one that has moved, and does not hear from it.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         moved: Vec<Member>,
+        /// How large a state the sender has memory for, in bytes. The protocol leaves it out, and looks at it nowhere.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        state_max: Option<u64>,
     },
     /// A part of the leader's newest snapshot, for a peer that lacks entries which the log has no more (paper, section
     /// 7). Without a chunk it asks how far the peer is.
@@ -218,13 +221,15 @@ pub struct Trouble {
     pub is_full: bool,
     /// It has refused what the leader sent last.
     pub refuses: bool,
+    /// It has no memory for more data, so no node takes any.
+    pub is_out_of_memory: bool,
 }
 
 impl Trouble {
     /// Nothing is wrong with this member.
     #[must_use]
     pub fn none(id: NodeId) -> Trouble {
-        Trouble { id, silent_ms: None, lag: None, is_full: false, refuses: false }
+        Trouble { id, silent_ms: None, lag: None, is_full: false, refuses: false, is_out_of_memory: false }
     }
 }
 

@@ -225,7 +225,7 @@ impl<S: Storage> Raft<S> {
                 self.follow_leader(now, from)?;
                 self.handle_heartbeat(from, commit_index, round, is_full)?;
             }
-            Message::HeartbeatResponse { round, is_full, moved } => {
+            Message::HeartbeatResponse { round, is_full, moved, .. } => {
                 self.handle_heartbeat_response(now, from, round, is_full)?;
                 let separated = moved.iter().filter(|member| member.is_separate);
                 separated.map(|member| member.id).try_for_each(|id| self.handle_separation(now, id))?;
@@ -293,7 +293,10 @@ impl<S: Storage> Raft<S> {
         match message {
             message if message.is_from_leader() => {
                 let (round, is_full) = (ReadRound(0), self.is_full());
-                self.send(from, Message::HeartbeatResponse { round, is_full, moved: Vec::new() });
+                self.send(
+                    from,
+                    Message::HeartbeatResponse { round, is_full, moved: Vec::new(), state_max: None },
+                );
             }
             Message::RequestVote { .. } => self.send(from, Message::RequestVoteResponse { granted: false }),
             _ => {}

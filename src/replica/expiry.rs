@@ -41,11 +41,14 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Writes the time, and which members do not count, into the heartbeats among these messages.
+    /// Writes what the protocol does not know into the heartbeats and their answers among these messages.
     pub(super) fn complete_heartbeats(&self, now: Millis, messages: &mut [Envelope]) {
         for envelope in messages {
+            if let Message::HeartbeatResponse { state_max, .. } = &mut envelope.message {
+                *state_max = self.state_bytes_max;
+            }
             let Message::Heartbeat { time, troubles, .. } = &mut envelope.message else { continue };
-            *troubles = self.raft.troubles(now);
+            *troubles = self.troubles(now);
             if self.holds_office() {
                 *time = self.clock.read(now);
             }

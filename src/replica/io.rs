@@ -147,6 +147,8 @@ pub enum NotApplied {
     Stopping,
     /// The disk of the leader is full: it takes only writes that need no more space than there is.
     DiskFull,
+    /// A voter has no memory for more data.
+    OutOfMemory,
     /// This node's disk is so full that it does not hear of what is written. The others do.
     Behind,
     /// This node is new, or lost its data, and waits for the others.

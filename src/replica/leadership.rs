@@ -20,6 +20,8 @@ pub(crate) struct Leadership {
     held_bytes: usize,
     /// The newest write of each node that found no space, and is to be refused unless the next leader has some.
     pub(super) refused: BTreeMap<NodeId, WriteId>,
+    /// How large a state each peer has memory for, as it said last.
+    pub(super) state_bytes_max: BTreeMap<NodeId, u64>,
     /// Entries proposed in this leadership and not yet committed, with their payload bytes.
     pub(super) uncommitted: InFlight,
     /// The newest time in the log.

@@ -29,6 +29,7 @@ mod growth;
 mod hand_over;
 pub mod io;
 mod leadership;
+mod memory;
 mod proposals;
 mod reads;
 pub mod recover;

@@ -69,7 +69,7 @@ impl<S: NodeStorage> Replica<S> {
             // The network or a node stood still. Its client has given up, and others may have written newer values.
             return Ok(true);
         }
-        let proposal = self.propose(&mut payload, time)?;
+        let proposal = self.propose_write(&mut payload, time)?;
         if matches!(proposal, Proposal::NotNow) {
             self.leadership.put_back(payload);
             return Ok(false);
@@ -83,7 +83,7 @@ impl<S: NodeStorage> Replica<S> {
     fn propose_own(&mut self, now: Millis, time: LogicalTime) -> Result<bool, StorageError> {
         let Some(seq) = self.writes.next_to_offer(now) else { return Ok(false) };
         let mut payload = std::mem::take(self.writes.payload_mut(seq));
-        let proposal = self.propose(&mut payload, time)?;
+        let proposal = self.propose_write(&mut payload, time)?;
         *self.writes.payload_mut(seq) = payload;
         match proposal {
             Proposal::Appended(_) => self.writes.mark_offered(seq),
@@ -97,13 +97,29 @@ impl<S: NodeStorage> Replica<S> {
         Ok(true)
     }
 
+    /// Appends a client's write. If a voter has no memory for it, something else gets its number: when that is applied, the
+    /// write can never take effect, even if an earlier leader had it, and its origin says so.
+    fn propose_write(&mut self, payload: &mut [u8], time: LogicalTime) -> Result<Proposal, StorageError> {
+        if self.out_of_memory(payload.len()).next().is_some()
+            && let Ok(Payload { id, write, .. }) = Payload::decode(payload)
+            && grows(&self.store, &write)
+        {
+            let write = placeholder(NotApplied::OutOfMemory).into();
+            return self.propose(&mut Payload { id, time, write }.encode(), time);
+        }
+        self.propose(payload, time)
+    }
+
     /// Writes that found no space may be in an earlier leader's log, too. Their origin offers them to the next leader. When that
     /// one would have no space, either, something else gets their numbers: when it is applied, they can never take effect, and
     /// their origin says so.
     fn overtake_refused(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
         if !self.leadership.refused.is_empty() && !self.raft.may_leave_full_disk(now) {
             for id in std::mem::take(&mut self.leadership.refused).into_values() {
-                self.propose(&mut Payload { id, time, write: placeholder().into() }.encode(), time)?;
+                self.propose(
+                    &mut Payload { id, time, write: placeholder(NotApplied::DiskFull).into() }.encode(),
+                    time,
+                )?;
             }
         }
         Ok(())

@@ -75,6 +75,8 @@ pub struct Replica<S: NodeStorage> {
     view: (Term, Option<NodeId>),
     /// The members that do not count, as that leader said last.
     pub(super) reported: Vec<Trouble>,
+    /// How large a state this node has memory for, once that was measured.
+    pub(super) state_bytes_max: Option<u64>,
     pub(super) snapshots: Snapshots,
     /// The last life of each peer that this process met.
     lives: BTreeMap<NodeId, Life>,
@@ -126,6 +128,7 @@ impl<S: NodeStorage> Replica<S> {
             keys_per_turn: config.keys_per_turn,
             view: (raft.term(), raft.leader()),
             reported: Vec::new(),
+            state_bytes_max: None,
             snapshots: Snapshots::new(config.snapshot_log_bytes),
             lives: BTreeMap::new(),
             replies: Vec::new(),
@@ -169,6 +172,10 @@ impl<S: NodeStorage> Replica<S> {
         let Envelope { from, to, term, .. } = envelope;
         let news = match &mut envelope.message {
             Message::Heartbeat { time, troubles, .. } => Some((*time, std::mem::take(troubles))),
+            Message::HeartbeatResponse { state_max: Some(bytes), .. } if self.raft.has_peer(from) => {
+                self.leadership.state_bytes_max.insert(from, *bytes);
+                None
+            }
             _ => None,
         };
         self.raft.step(now, envelope)?;

@@ -48,7 +48,15 @@ impl<S: NodeStorage> Replica<S> {
     /// The members that do not count, as the leader sees them. A leader of an older version tells of none.
     #[must_use]
     pub fn troubles(&self, now: Millis) -> Vec<Trouble> {
-        if self.raft.is_leader() { self.raft.troubles(now) } else { self.reported.clone() }
+        if !self.raft.is_leader() {
+            return self.reported.clone();
+        }
+        let mut troubles = self.raft.troubles(now);
+        for id in self.out_of_memory(0) {
+            let known = troubles.extract_if(.., |trouble| trouble.id == id).next();
+            troubles.push(Trouble { is_out_of_memory: true, ..known.unwrap_or(Trouble::none(id)) });
+        }
+        troubles
     }
 
     /// What this node is to its cluster.

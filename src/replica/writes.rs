@@ -42,9 +42,11 @@ struct Write {
     handed_out: bool,
 }
 
-/// What a leader puts into its log under the number of a write that it has no space for: nothing.
-pub(crate) fn placeholder() -> Command {
-    Command::Transaction(Transaction::default())
+/// What a leader puts into its log under the number of a write that it refuses: a transaction that does nothing. Its form
+/// tells the origin why, and nodes of every version can carry it out.
+pub(crate) fn placeholder(reason: NotApplied) -> Command {
+    let otherwise = (reason == NotApplied::OutOfMemory).then(Vec::new);
+    Command::Transaction(Transaction { otherwise, ..Transaction::default() })
 }
 
 impl Writes {
@@ -166,8 +168,10 @@ impl Writes {
         replies: &mut Vec<Reply>,
     ) {
         let overtaken = || {
-            let is_refusal = Payload::decode(payload).is_ok_and(|it| it.write.command == placeholder());
-            Outcome::NotApplied(if is_refusal { NotApplied::DiskFull } else { NotApplied::TooLate })
+            let command = Payload::decode(payload).map(|payload| payload.write.command);
+            let mut reasons = [NotApplied::DiskFull, NotApplied::OutOfMemory].into_iter();
+            let reason = reasons.find(|reason| command == Ok(placeholder(*reason)));
+            Outcome::NotApplied(reason.unwrap_or(NotApplied::TooLate))
         };
         while let Some((&oldest, write)) = self.waiting.range(..=seq).next() {
             let is_applied = oldest == seq && is_same_write(&write.payload, payload);

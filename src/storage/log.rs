@@ -257,6 +257,8 @@ impl<D: Directory> Log<D> {
             older.forget_behind(last.index);
         }
         self.active_mut().seal();
+        // The one before it may still have been read since it was sealed.
+        self.segments.iter().rev().take(2).for_each(|segment| segment.file.release());
         while let Some(empty) = self.segments.pop_if(|segment| segment.is_empty()) {
             // Not synced: should the file come back after a crash, it is void.
             self.spare.directory.remove(&empty.file.name)?;

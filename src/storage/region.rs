@@ -50,6 +50,9 @@ pub trait Region {
     /// Says that the bytes at `offset` are read soon. Nobody waits for that; what is not in the file is left out.
     fn will_read(&self, _offset: usize, _len: usize) {}
 
+    /// Says that what was read so far is not needed soon. It stays readable.
+    fn release(&self) {}
+
     /// Says that no write follows; what is only needed for writing may be given back. Everything must be synced.
     fn seal(&mut self);
 }
@@ -252,6 +255,15 @@ impl Region for MappedFile {
         if let Some(map) = self.map.as_ref().filter(|_| len > 0) {
             // It is a hint.
             let _ = map.advise_range(memmap2::Advice::WillNeed, offset, len);
+        }
+    }
+
+    /// The pages stay in the system's cache, and no longer count as memory of this process.
+    #[allow(unsafe_code, reason = "the same advice would change a private map; see the SAFETY comment")]
+    fn release(&self) {
+        if let Some(map) = &self.map {
+            // SAFETY: the map is shared and read-only, so the next read finds the same bytes of the file: see madvise(2).
+            let _ = unsafe { map.unchecked_advise(memmap2::UncheckedAdvice::DontNeed) };
         }
     }
 

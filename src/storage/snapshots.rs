@@ -81,6 +81,11 @@ impl<D: Directory> Snapshots<D> {
         self.newest.as_ref().map(|newest| newest.meta)
     }
 
+    /// What was read of the newest one is not needed soon.
+    pub(crate) fn release(&self) {
+        self.newest.iter().for_each(|newest| newest.file.release());
+    }
+
     /// The last entry that the newest snapshot covers, `0@0` without one.
     pub(crate) fn last(&self) -> EntryId {
         self.meta().map_or(EntryId::default(), |meta| meta.last)

@@ -329,6 +329,11 @@ impl<D: Directory> OpenFile<D> {
         self.region.will_read(offset, len);
     }
 
+    /// See [`Region::release`].
+    pub(crate) fn release(&self) {
+        self.region.release();
+    }
+
     /// Writes at `offset`. Durable after [`OpenFile::sync`]: see [`Writer`](super::region::Writer).
     pub(crate) fn write_at(&mut self, offset: usize, bytes: &[u8]) -> Result<(), StorageError> {
         assert!(!self.is_sealed && offset + bytes.len() <= self.size(), "a write stays in an open file");

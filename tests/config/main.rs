@@ -413,6 +413,7 @@ fn settings_are_read() {
         head_timeout = '250ms'
         stall_timeout = 9
         history_size = '64KiB'
+        memory_max = '1GiB'
         [storage]
         segment_size = '1MiB'
         snapshot_log_size = '1.5GiB'"
@@ -425,6 +426,7 @@ fn settings_are_read() {
         head_timeout_ms: 250,
         stall_timeout_ms: 9_000,
         history_bytes: 64 << 10,
+        memory_bytes_max: Some(1 << 30),
     };
     assert_eq!(config.limits, limits);
     assert_eq!(config.storage, StorageSettings { segment_bytes: 1 << 20, snapshot_log_bytes: 3 << 29 });

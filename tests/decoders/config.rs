@@ -66,7 +66,9 @@ fn render(config: &Config) -> String {
         head_timeout_ms,
         stall_timeout_ms,
         history_bytes,
+        memory_bytes_max,
     } = &config.limits;
+    let memory = memory_bytes_max.map_or_else(String::new, |bytes| format!("memory_max = {bytes}\n"));
     for node in &config.nodes {
         text += &format!(
             "[[node]]\nidentity = '{}'\naddress = '{}'\nkeva_port = {}\nuser_port = {}\nwait_time = '{}ms'\nvotes = {}\n",
@@ -83,7 +85,7 @@ fn render(config: &Config) -> String {
         "[limits]\nmax_value_size = {value_bytes_max}\nclient_connections = {client_connections_max}\n\
          request_timeout = '{request_timeout_ms}ms'\nidle_timeout = '{idle_timeout_ms}ms'\n\
          head_timeout = '{head_timeout_ms}ms'\nstall_timeout = '{stall_timeout_ms}ms'\n\
-         history_size = {history_bytes}\n\
+         history_size = {history_bytes}\n{memory}\
          [storage]\nsegment_size = {}\nsnapshot_log_size = {}\n",
         config.storage.segment_bytes, config.storage.snapshot_log_bytes
     )

@@ -49,6 +49,7 @@ fn message(rng: &mut Rng, kind: u64) -> Message {
             round: ReadRound(rng.range(0, 9)),
             is_full: false,
             moved: Vec::new(),
+            state_max: Some(index.0).filter(|bytes| bytes % 2 == 0),
         },
         8 => Message::ReadIndexResponse { context: ReadContext(rng.next_u64()), index },
         9 => Message::TimeoutNow,

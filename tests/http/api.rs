@@ -430,6 +430,7 @@ fn failures_of_the_node() {
         (Outcome::NotApplied(NotApplied::NotReady), 503, "not-ready", "no"),
         (Outcome::NotApplied(NotApplied::Behind), 503, "behind", "no"),
         (Outcome::NotApplied(NotApplied::DiskFull), 507, "disk-full", "no"),
+        (Outcome::NotApplied(NotApplied::OutOfMemory), 507, "out-of-memory", "no"),
         (Outcome::OutcomeUnknown, 504, "outcome-unknown", "unknown"),
     ];
     for (outcome, status, code, applied) in rows {

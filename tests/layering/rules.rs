@@ -7,8 +7,8 @@ use crate::paths::{Mention, mentions};
 
 /// Most lines of a source file.
 const LINES_MAX: usize = 550;
-/// The only file with unsafe code.
-const UNSAFE_FILE: &str = "src/storage/region.rs";
+/// The only files with unsafe code: one maps files, and one gives free memory back.
+const UNSAFE_FILES: [&str; 2] = ["src/storage/region.rs", "src/net/memory.rs"];
 /// Modules that must give the same results for the same calls.
 const CORE: &[&str] = &["raft", "kv", "replica"];
 /// Packages that the core may use: they compute, and do nothing else.
@@ -142,8 +142,8 @@ impl Checker {
 
     fn everywhere(&self, file: &str, top: &str, mention: &Mention) -> Option<String> {
         match mention {
-            Mention::Word(word) if word == "unsafe" && file != UNSAFE_FILE => {
-                Some(format!("unsafe code belongs into {UNSAFE_FILE}"))
+            Mention::Word(word) if word == "unsafe" && !UNSAFE_FILES.contains(&file) => {
+                Some(format!("unsafe code belongs into {}", UNSAFE_FILES.join(" or ")))
             }
             Mention::Word(word) if word == "include!" => Some("code must be where its name says".to_owned()),
             Mention::Other(path) if top != "secrets" && SECRETS_PACKAGES.contains(&path[0].as_str()) => {

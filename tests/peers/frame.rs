@@ -330,8 +330,13 @@ fn impossible_numbers_are_refused() {
     let install = |snapshot, offset| Message::InstallSnapshot { snapshot, offset, chunk: Vec::new() };
     let installed = |snapshot, outcome| Message::InstallSnapshotResponse { snapshot, outcome };
     for message in [
-        Message::PreVote { campaign_term: Term(u64::MAX), last: EntryId::default(), moved: Vec::new() },
-        Message::PreVote { campaign_term: Term(2), last: huge, moved: Vec::new() },
+        Message::PreVote {
+            campaign_term: Term(u64::MAX),
+            last: EntryId::default(),
+            moved: Vec::new(),
+            state_max: None,
+        },
+        Message::PreVote { campaign_term: Term(2), last: huge, moved: Vec::new(), state_max: None },
         Message::PreVoteResponse { campaign_term: Term(u64::MAX), granted: true },
         Message::RequestVote { last: late, transfer: false },
         Message::AppendEntries { prev: huge, entries: Entries::default(), commit_index: Index(0) },
@@ -340,7 +345,12 @@ fn impossible_numbers_are_refused() {
         Message::AppendEntriesResponse { outcome },
         heartbeat(huge.index, LogicalTime(0)),
         heartbeat(Index(0), LogicalTime(u64::MAX)),
-        Message::HeartbeatResponse { round: ReadRound(u64::MAX), is_full: false, moved: Vec::new() },
+        Message::HeartbeatResponse {
+            round: ReadRound(u64::MAX),
+            is_full: false,
+            moved: Vec::new(),
+            state_max: None,
+        },
         Message::ReadIndexResponse { context: ReadContext(u64::MAX), index: huge.index },
         install(SnapshotMeta { last: huge, ..snapshot }, 0),
         install(SnapshotMeta { last: late, ..snapshot }, 0),

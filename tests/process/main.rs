@@ -20,6 +20,7 @@ mod jobs;
 mod lock;
 mod lost_disks;
 mod members;
+mod memory;
 mod metrics;
 mod partitions;
 mod readme;

@@ -273,7 +273,12 @@ fn parse_message(name: &str, fields: &Fields<'_>) -> Result<Message, String> {
         }
         "HeartbeatResponse" => {
             let round = ReadRound(fields.number("round")?);
-            Message::HeartbeatResponse { round, is_full: fields.has("full"), moved: Vec::new() }
+            Message::HeartbeatResponse {
+                round,
+                is_full: fields.has("full"),
+                moved: Vec::new(),
+                state_max: None,
+            }
         }
         "InstallSnapshot" => Message::InstallSnapshot {
             snapshot: fields.snapshot()?,

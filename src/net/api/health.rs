@@ -88,7 +88,9 @@ fn not_ready(reason: NotApplied, verbose: bool, view: &NodeView<'_>) -> Problem 
     let why = match reason {
         NotApplied::Overloaded => "too many requests wait on this node",
         NotApplied::NoLeader => "a linearizable read was not confirmed by a leader in time",
-        NotApplied::TooLate | NotApplied::DiskFull => "a linearizable read was not carried out",
+        NotApplied::TooLate | NotApplied::DiskFull | NotApplied::OutOfMemory => {
+            "a linearizable read was not carried out"
+        }
         NotApplied::Behind => {
             "the disk is so full that this node does not hear of new writes: ask another node"
         }

@@ -35,7 +35,9 @@ impl Summary {
         // A leader whose disk is full leads on when nobody else has space.
         let has_space = !(status.leader_is_full || (status.role == RoleName::Leader && status.is_full));
         let separated = separated(view);
-        let works = able >= quorum && has_leader && has_space && separated.is_empty();
+        let out_of_memory = || members.iter().filter(|member| member.trouble.is_out_of_memory);
+        let has_memory = out_of_memory().next().is_none();
+        let works = able >= quorum && has_leader && has_space && has_memory && separated.is_empty();
         let spare = works.then(|| ready.saturating_sub(quorum));
         let (refused, mut notes) = strangers(view);
         notes.extend(spares(view));
@@ -44,6 +46,9 @@ impl Summary {
                 "reads and writes do not work: {} went on without this cluster (keva recover)",
                 separated.join(", ")
             ),
+            None if able >= quorum && has_leader && has_space => {
+                String::from("reads work, writes that add data do not: a node has no memory for more")
+            }
             None if able + slow.len() >= quorum && has_leader && has_space => {
                 format!("reads work, writes wait for {} to catch up", slow.join(" and "))
             }
@@ -83,6 +88,9 @@ impl Summary {
         problems.extend(Some(two_clusters(&relatives)).filter(|_| !relatives.is_empty()));
         problems.extend(refused);
         problems.extend(members.iter().filter(|member| member.connected).filter_map(|it| trouble(view, it)));
+        problems.extend(out_of_memory().map(|Member { identity, .. }| {
+            format!("{identity} has reached its limit of memory: delete keys, or give it more (memory_max in keva.toml)")
+        }));
         let own = view.own_identity();
         problems
             .extend(status.join_error.map(|it| format!("{own} cannot join the cluster: {}", describe(it))));

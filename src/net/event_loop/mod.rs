@@ -23,8 +23,6 @@
 //!
 //! [`node`] has the steps of a turn, `requests` what happens between a client's request and its answer. Neither knows
 //! the system: this file has the poll, the clock, the signals and the listening sockets.
-//!
-//! What this leaves out: reading the leader's snapshot into memory takes one long turn.
 
 pub mod clients;
 pub mod clock;
@@ -48,6 +46,7 @@ pub use self::setup::{NodeSetup, Portions, RunError};
 use crate::limits::{ACCEPTS_PER_TURN_MAX, POLL_EVENTS_MAX};
 use crate::net::event_loop::clock::Clock;
 use crate::net::event_loop::node::{Node, Step};
+use crate::net::memory::Memory;
 use crate::net::service_manager::notify_ready;
 use crate::net::signals::Signals;
 use crate::net::socket::Tcp;
@@ -74,11 +73,12 @@ pub fn run<S: NodeStorage>(
     let waker =
         Waker::new(poll.registry(), Token::from(Source::Disk)).map_err(system("be woken by the disk"))?;
     setup.storage.start_helper(Arc::new(move || waker.wake().expect("a poll can be woken")))?;
+    let memory = Memory::new(setup.config.limits.memory_bytes_max);
     let node = Node::new(clock.now(), setup, Box::new(tcp.clone()))?;
     listeners.register(poll.registry()).map_err(system("watch sockets"))?;
     notify_ready();
     let events = Events::with_capacity(POLL_EVENTS_MAX);
-    let mut event_loop = EventLoop { poll, events, tcp, clock, signals, listeners, node };
+    let mut event_loop = EventLoop { poll, events, tcp, clock, signals, listeners, memory, node };
     while !event_loop.node.is_done(clock.now()) {
         event_loop.turn()?;
     }
@@ -95,6 +95,7 @@ struct EventLoop<S: NodeStorage> {
     clock: Clock,
     signals: Signals,
     listeners: Listeners,
+    memory: Memory,
     node: Node<S>,
 }
 
@@ -108,6 +109,9 @@ impl<S: NodeStorage> EventLoop<S> {
             context.responses.time.set(elapsed);
             Clock::millis(elapsed)
         };
+        if let Some(used) = self.memory.measure(clock, self.node.now) {
+            self.node.replica.set_memory_use(used, self.memory.bytes_max);
+        }
         self.node.do_step(&look)?;
         while self.node.step() != Step::Read {
             self.node.do_step(&look)?;

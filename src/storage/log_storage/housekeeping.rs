@@ -47,6 +47,8 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
     fn keep_house(&mut self, has_all: bool) -> Result<(), StorageError> {
         self.attempt(|storage| {
             storage.log.spare.look_after()?;
+            storage.log.segments.iter().for_each(|segment| segment.file.release());
+            storage.snapshots.release();
             if has_all {
                 storage.is_freeing |= storage.give_space_back()?;
             }

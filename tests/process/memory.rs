@@ -1,0 +1,66 @@
+//! A node gives back the memory of what was deleted, and refuses writes before it has too little.
+
+use crate::support::cluster::{Cluster, wait_for};
+use crate::support::round::Round;
+
+const VALUE: [u8; 100_000] = [7; 100_000];
+
+/// A line of `/proc/PID/status`, in MiB.
+fn mebibytes(cluster: &mut Cluster, position: usize, name: &str) -> u64 {
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", cluster.node(position).pid())).expect("it runs");
+    let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("Linux says it");
+    line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") / 1024
+}
+
+#[test]
+fn memory_comes_back() {
+    let mut cluster = Cluster::start(1);
+    let mut round = Round::new(&cluster);
+    for number in 0..1_000 {
+        // The small ones stay, between the others.
+        round.put(&format!("small/{number}"), "v");
+        assert_eq!(round.ask("PUT", &format!("/v1/storage/key/large/{number}"), &[], &VALUE).status, 200);
+    }
+    assert!(mebibytes(&mut cluster, 0, "VmRSS:") > 95);
+    assert_eq!(round.ask("DELETE", "/v1/storage/keys?prefix=large/", &[], b"").status, 200);
+    wait_for("the memory to come back", || (mebibytes(&mut cluster, 0, "VmRSS:") < 60).then_some(()));
+}
+
+/// One follower has the limit. Clients of all nodes are refused.
+#[test]
+fn no_voter_goes_past_its_limit() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    let small = cluster.others(leader)[0];
+    let file = cluster.directory().join("small.toml");
+    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("there is one");
+    std::fs::write(&file, text.replace("[limits]\n", "[limits]\nmemory_max = '64MiB'\n"))
+        .expect("there is space");
+    cluster.node(small).kill();
+    cluster.node(small).set_config_file(&file);
+    cluster.start_node(small);
+
+    let mut round = Round::new(&cluster);
+    let mut put = |number: u32| round.ask("PUT", &format!("/v1/storage/key/k{number}"), &[], &VALUE);
+    let taken = (0..700).take_while(|number| put(*number).status == 200).count();
+    assert!((200..450).contains(&taken), "{taken} values were taken");
+    // The bound moves a little with each measurement.
+    let refusals: Vec<_> = (1_000..1_300).map(&mut put).filter(|answer| answer.status != 200).collect();
+    assert!(refusals.len() > 100, "{} were refused", refusals.len());
+    for refusal in refusals {
+        assert!(refusal.status == 507 && refusal.text().contains("memory_max"), "{refusal:?}");
+    }
+    assert!(mebibytes(&mut cluster, small, "RssAnon:") < 64);
+    assert_eq!(put(0).status, 200, "a value that does not grow");
+    let problem = format!("host{} has reached its limit of memory", small + 1);
+    wait_for("all nodes to say so", || {
+        let is_refused =
+            round.ask("PUT", &format!("/v1/storage/key/{}", fastrand::u64(..)), &[], &VALUE).status == 507;
+        let pages = round.ask_all("GET", "/v1/cluster", &[]);
+        (is_refused && pages.iter().all(|page| page.text().contains(&problem))).then_some(())
+    });
+    assert_eq!(round.get("/v1/storage/key/k1").body, VALUE);
+    assert_eq!(round.ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
+    wait_for("room", || (round.ask("PUT", "/v1/storage/key/new", &[], &VALUE).status == 200).then_some(()));
+}
