@@ -66,11 +66,19 @@ impl Derived {
 }
 
 impl Items {
-    /// These ones, in the order of their keys.
-    pub(super) fn new(items: Vec<(Box<str>, Item)>) -> Items {
-        let mut derived = Derived::default();
-        items.iter().for_each(|(key, item)| derived.add(key, item));
-        Items { map: BTreeMap::from_iter(items), derived }
+    /// Adds these ones, which are in the order of their keys, and come after all others.
+    pub(super) fn append(&mut self, items: Vec<(Box<str>, Item)>) {
+        items.iter().for_each(|(key, item)| self.derived.add(key, item));
+        if self.map.is_empty() {
+            // Much faster than one by one, and the tree is smaller.
+            self.map = BTreeMap::from_iter(items);
+        } else {
+            self.map.extend(items);
+        }
+    }
+
+    pub(super) fn last_key(&self) -> Option<&str> {
+        self.map.last_key_value().map(|(key, _)| key.as_ref())
     }
 
     /// The keys with their items alone.

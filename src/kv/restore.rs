@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::kv::command::ensure;
 use crate::kv::idempotency::{RECORD_HEADER_BYTES, Record, decode_outcome};
-use crate::kv::items::{ITEM_HEADER_BYTES, Item, Items};
+use crate::kv::items::{ITEM_HEADER_BYTES, Item};
 use crate::kv::session::{Sessions, WriteId};
 use crate::kv::snapshot::{
     HEADER_BYTES, Header, MAGIC, NO_TYPE, SESSION_BYTES, TRAILER_BYTES, VERSION, hash_item, hash_record,
@@ -72,8 +72,8 @@ pub struct Restore {
     is_short: bool,
     /// Once it was read, and the hash of everything since.
     header: Option<(Header, StateHash)>,
-    /// All but the items.
     store: Store,
+    /// What was read, and is not in `store` yet.
     items: Vec<(Box<str>, Item)>,
     is_whole: bool,
 }
@@ -125,16 +125,21 @@ impl Restore {
         Ok(parts_max)
     }
 
+    /// Builds the state of what was read so far. Otherwise [`Restore::finish`] does all of that at once, which is faster.
+    pub fn build(&mut self) {
+        self.store.items.append(std::mem::take(&mut self.items));
+    }
+
     /// The state, after the last bytes.
     ///
     /// # Errors
     /// When there should be more.
-    pub fn finish(self) -> Result<Store, RestoreError> {
+    pub fn finish(mut self) -> Result<Store, RestoreError> {
         ensure(self.is_whole, self.missing())?;
-        let (header, _) = self.header.expect("the whole has a header");
+        let (header, _) = self.header.take().expect("the whole has a header");
         let Header { applied_index, logical_time, .. } = header;
-        let items = Items::new(self.items);
-        Ok(Store { applied_index, logical_time, items, ..self.store })
+        self.build();
+        Ok(Store { applied_index, logical_time, ..self.store })
     }
 
     fn missing(&self) -> RestoreError {
@@ -151,17 +156,19 @@ impl Restore {
             return Ok(());
         };
         let records = self.store.idempotency.records.len() as u64;
+        let items = self.store.key_count() + self.items.len() as u64;
         if records < header.records {
             let broken = |rule| RestoreError::Record(records + 1, rule);
             let record = self.read_record(&header, broken)?;
             hash_record(&mut hash, &record);
             ensure(self.store.idempotency.push(record), broken("has the key of another one"))?;
             ensure(!self.store.idempotency.is_too_much(), broken("is more than is remembered"))?;
-        } else if (self.items.len() as u64) < header.items {
-            let number = self.items.len() as u64 + 1;
-            let broken = |rule| RestoreError::Item(number, rule);
+        } else if items < header.items {
+            let broken = |rule| RestoreError::Item(items + 1, rule);
             let (key, mut item) = self.read_item(&header, broken)?;
-            ensure(self.items.last().is_none_or(|(last, _)| *last < key), broken("is out of order"))?;
+            let last =
+                self.items.last().map(|(last, _)| last.as_ref()).or_else(|| self.store.items.last_key());
+            ensure(last.is_none_or(|last| *last < *key), broken("is out of order"))?;
             hash_item(&mut hash, &key, &item);
             if let Some(old) = before.get(&key).filter(|old| old.value == item.value) {
                 item.value = Arc::clone(&old.value);

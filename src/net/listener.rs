@@ -11,8 +11,9 @@ use crate::limits::ACCEPT_PAUSE_MS;
 use crate::net::peer::Throttle;
 use crate::util::time::Millis;
 
-/// Connections that the system takes before the node does.
-const WAITING_CONNECTIONS_MAX: i32 = 128;
+/// Connections that the system takes before the node does: as many as Linux allows by default. One more is not answered, and
+/// its client tries again after a second, then after two, four and more.
+const WAITING_CONNECTIONS_MAX: i32 = 4096;
 
 /// A listening socket that remembers whether connections may be waiting: edge-triggered events are told only once.
 #[derive(Debug)]

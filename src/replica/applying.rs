@@ -3,7 +3,7 @@
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
 use crate::kv::store::Store;
-use crate::limits::APPLY_BYTES_PER_TURN_MAX;
+use crate::limits::{APPLY_BYTES_PER_ENTRY_MIN, APPLY_BYTES_PER_TURN_MAX};
 use crate::raft::entry::EntryKind;
 use crate::raft::members::{Configuration, Membership};
 use crate::raft::storage::{NodeStorage, SnapshotMeta, StorageError};
@@ -21,7 +21,7 @@ impl<S: NodeStorage> Replica<S> {
             && bytes < APPLY_BYTES_PER_TURN_MAX
         {
             let Some(applied) = self.apply_next(now)? else { break };
-            bytes += applied;
+            bytes += applied.max(APPLY_BYTES_PER_ENTRY_MIN);
         }
         Ok(())
     }
@@ -70,7 +70,10 @@ impl<S: NodeStorage> Replica<S> {
     /// earlier state is there, and nothing is applied.
     pub(super) fn go_on_restoring(&mut self, now: Millis) -> Result<(), StorageError> {
         let Some(restoring) = &mut self.restoring else { return Ok(()) };
-        if restoring.go_on(self.raft.storage(), &self.store, self.keys_per_turn)? {
+        let is_read = restoring.go_on(self.raft.storage(), &self.store, self.keys_per_turn)?;
+        // In each turn: for a million keys it takes a second.
+        restoring.build();
+        if is_read {
             let restoring = self.restoring.take().expect("just seen");
             self.on_restored(now, restoring.snapshot, restoring.finish()?);
         }

@@ -57,6 +57,11 @@ impl Restoring {
         }
     }
 
+    /// See [`Restore::build`].
+    pub(crate) fn build(&mut self) {
+        self.state.build();
+    }
+
     /// The state, when there is no more to read.
     pub(crate) fn finish(self) -> Result<Store, StorageError> {
         let store = self.state.finish().map_err(|error| refusal(self.snapshot, error))?;

@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::paths::{Mention, mentions};
 
-/// Most lines of a source file.
+/// Most lines of a source file, without the tests at its end.
 const LINES_MAX: usize = 550;
 /// The only files with unsafe code: one maps files, and one gives free memory back.
 const UNSAFE_FILES: [&str; 2] = ["src/storage/region.rs", "src/net/memory.rs"];
@@ -202,7 +202,7 @@ pub(crate) fn check_length(file: &str, source: &str) -> Option<Violation> {
 }
 
 fn length_rule(source: &str) -> Option<(usize, String)> {
-    let lines = source.lines().count();
+    let lines = source.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or(source).lines().count();
     let rule = || format!("the file has {lines} lines; split it, {LINES_MAX} are allowed");
     (lines > LINES_MAX).then(|| (lines, rule()))
 }

@@ -201,6 +201,14 @@ fn a_long_log_is_applied_in_portions() {
     assert_eq!(replica.status().keys, 10);
 }
 
+/// Many short entries take longer than their bytes say.
+#[test]
+fn short_entries_are_applied_in_portions() {
+    let mut replica = restarted_on(&(1..=3_000).map(|seq| payload(seq, "k", "v")).collect::<Vec<_>>());
+    let _ = replica.sync(Millis(0)).expect("memory works");
+    assert_eq!(replica.status().applied_index, Index(1_024));
+}
+
 /// One entry is applied, however large.
 #[test]
 fn an_entry_beyond_the_portion_is_applied() {

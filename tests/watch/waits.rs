@@ -86,6 +86,14 @@ fn a_long_value_is_not_given_to_all_in_one_turn() {
     assert_eq!(ended, all);
 }
 
+#[test]
+fn many_waits_end_in_several_turns() {
+    let mut world = World::new(100_000);
+    (0..300).for_each(|_| _ = world.wait(KeyRange::key("a"), WaitFor::Presence, Some(0), 99_000));
+    world.apply(put("a"));
+    assert_eq!([world.ended().len(), world.ended().len()], [256, 44]);
+}
+
 /// What happened before the request was taken counts, and only what its client does not know.
 #[test]
 fn changes_since_a_revision_count() {

@@ -231,6 +231,12 @@ impl ClientConnection {
         (!is_busy && !self.wants_shutdown_write()).then_some(self.last_activity)
     }
 
+    /// When the connection began, if it is one too many.
+    #[must_use]
+    pub fn surplus_since(&self) -> Option<Millis> {
+        self.is_surplus.then_some(self.began)
+    }
+
     /// When the connection began, if its client should show a token and has shown none.
     #[must_use]
     pub fn stranger_since(&self) -> Option<Millis> {

@@ -27,6 +27,8 @@ pub(super) struct ClientSocket {
     stream: Option<Stream>,
     /// The table will read from it: once in a turn.
     pub(super) is_listed: bool,
+    /// The table will write its stream.
+    pub(super) is_queued: bool,
     /// The socket may have more to read: events are told only once.
     is_readable: bool,
     /// The socket may take more.
@@ -56,6 +58,7 @@ impl ClientSocket {
             is_writing: false,
             stream: None,
             is_listed: false,
+            is_queued: false,
             is_readable: false,
             is_writable: true,
             is_write_shut: false,

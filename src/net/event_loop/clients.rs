@@ -7,9 +7,9 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use crate::limits::{
-    CLIENT_IDLE_MS_MIN, CLIENT_READ_BYTES_PER_TURN_MAX, CLIENT_WRITE_BYTES_PER_TURN_MAX,
+    ACCEPT_PAUSE_MS, CLIENT_IDLE_MS_MIN, CLIENT_READ_BYTES_PER_TURN_MAX, CLIENT_WRITE_BYTES_PER_TURN_MAX,
     CLIENTS_MEMORY_BYTES_MAX, CLIENTS_READ_BYTES_PER_TURN_MAX, CLIENTS_REFUSED_MAX, IDEMPOTENCY_MS_MIN,
-    READ_BYTES_MAX,
+    READ_BYTES_MAX, WATCHERS_PER_TURN_MAX,
 };
 use crate::net::api::{Action, Render};
 use crate::net::client::{Call, CallId, ClientConnection, ClientContext};
@@ -40,6 +40,8 @@ pub struct Clients {
     readable: Vec<Key>,
     /// Connections to look after at the end of the turn.
     touched: Vec<Key>,
+    /// Streams that have got events, each once. One change may be for thousands, so they take several turns.
+    streams: VecDeque<Key>,
     /// Connections with a request that the node may begin with.
     callers: VecDeque<Key>,
     pub(super) waiting: FxHashMap<Ticket, Waiting>,
@@ -78,6 +80,7 @@ impl Clients {
             table: Slab::default(),
             readable: Vec::new(),
             touched: Vec::new(),
+            streams: VecDeque::new(),
             callers: VecDeque::new(),
             waiting: FxHashMap::default(),
             next_ticket: 1,
@@ -96,6 +99,15 @@ impl Clients {
         let most = self.connections_max + CLIENTS_REFUSED_MAX;
         if self.table.count() >= most {
             self.close_idlest(now);
+        }
+        if self.table.count() >= most {
+            // Otherwise thousands that never hang up would keep a health check waiting in the system's queue.
+            let had_time = |it: &ClientSocket| {
+                it.connection.surplus_since().is_some_and(|since| now - since >= ACCEPT_PAUSE_MS)
+            };
+            let surplus: Vec<Key> =
+                self.table.iter().filter(|(_, it)| had_time(it)).map(|(key, _)| key).collect();
+            surplus.into_iter().for_each(|key| self.close(key));
         }
         self.table.count() < most
     }
@@ -267,6 +279,11 @@ impl Clients {
         for key in std::mem::take(&mut self.touched) {
             self.look_after(now, key);
         }
+        for _ in 0..WATCHERS_PER_TURN_MAX {
+            let Some(key) = self.streams.pop_front() else { break };
+            self.table.get_mut(key).into_iter().for_each(|client| client.is_queued = false);
+            self.look_after(now, key);
+        }
         if self.memory_bytes > CLIENTS_MEMORY_BYTES_MAX {
             self.close_largest(now);
         }
@@ -327,7 +344,10 @@ impl Clients {
     /// Whether there is work that no event will announce.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        !self.readable.is_empty() || !self.touched.is_empty() || !self.callers.is_empty()
+        !(self.readable.is_empty()
+            && self.touched.is_empty()
+            && self.streams.is_empty()
+            && self.callers.is_empty())
     }
 
     /// Every connection answers what it has received, then closes.
@@ -386,7 +406,9 @@ impl Outlets for Clients {
     fn send(&mut self, now: Millis, id: Ticket, event: &Arc<[u8]>) {
         let Some((key, client)) = self.streaming(id) else { return };
         client.send_piece(now, event);
-        self.touch(key);
+        if !std::mem::replace(&mut client.is_queued, true) {
+            self.streams.push_back(key);
+        }
     }
 
     fn close(&mut self, id: Ticket) {
@@ -471,6 +493,42 @@ mod tests {
             world.connect().write_all(b"DELETE /v1/storage/key/k HTTP/1.1\r\nhost: k\r\n\r\n").unwrap();
             world.clients.read(NOW.after(pause));
             assert_eq!(world.clients.count(), left);
+        }
+    }
+
+    /// Connections that are too many make room for the next ones, which may ask how the node is.
+    #[test]
+    fn surplus_connections_do_not_block_the_queue() {
+        let mut world = World::new();
+        let _clients: Vec<_> = (0..100 + CLIENTS_REFUSED_MAX).map(|_| world.connect()).collect();
+        assert!(!world.clients.has_room(NOW));
+        assert!(world.clients.has_room(NOW.after(ACCEPT_PAUSE_MS)));
+        assert_eq!(world.clients.count(), 100);
+    }
+
+    #[test]
+    fn streams_are_written_in_several_turns() {
+        let mut world = World::new();
+        world.clients.connections_max = 1_000;
+        let mut streams = Vec::new();
+        for _ in 0..=WATCHERS_PER_TURN_MAX {
+            let mut socket = world.connect();
+            socket.write_all(b"GET /v1/storage/keys?watch HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+            let (ticket, Action::Submit { render: Render::Watch(watch), .. }) = world.call() else {
+                panic!("a watch")
+            };
+            world.clients.begin_stream(NOW, ticket, watch.stream.response(Default::default()));
+            streams.push((ticket, socket));
+        }
+        world.turn();
+        streams.iter().for_each(|(ticket, _)| world.clients.send(NOW, *ticket, &Arc::from(&b"event"[..])));
+        for left in [1, 0] {
+            assert!(world.clients.has_work());
+            world.clients.write(NOW);
+            assert_eq!(
+                streams.iter().filter(|(id, _)| world.clients.unsent_bytes(*id) > Some(0)).count(),
+                left
+            );
         }
     }
 

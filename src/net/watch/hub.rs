@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use crate::limits::{WATCH_BYTES_PER_TURN_MAX, WATCHERS_MAX};
+use crate::limits::{WATCH_BYTES_PER_TURN_MAX, WATCHERS_MAX, WATCHERS_PER_TURN_MAX};
 use crate::net::watch::event::SharedEvents;
 use crate::net::watch::finder::Finder;
 use crate::net::watch::watcher::{Dump, Fired, Interest, Kind, Watcher};
@@ -209,7 +209,7 @@ impl Hub {
         let mut left = WATCH_BYTES_PER_TURN_MAX;
         let is_too_much = |(_, fired): &(Ticket, Fired)| {
             let is_over = left == 0;
-            left = left.saturating_sub(fired.bytes());
+            left = left.saturating_sub(fired.bytes().max(WATCH_BYTES_PER_TURN_MAX / WATCHERS_PER_TURN_MAX));
             is_over
         };
         let count = self.fired.iter().position(is_too_much).unwrap_or(self.fired.len());
