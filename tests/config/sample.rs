@@ -45,7 +45,7 @@ fn sample_file_shows_the_defaults_and_every_setting() {
             let is_in_example = ["[anonymous]\n", "[[token]]\n"].contains(&table);
             let is_required = ["identity", "address", "keva_port", "user_port"].contains(&setting);
             let has_no_default =
-                ["cluster", "secret_file", "certificate_file", "key_file"].contains(&setting);
+                ["cluster", "secret_file", "certificate_file", "key_file", "memory_max"].contains(&setting);
             let found = if is_table {
                 sample.contains(&format!("[{setting}]"))
             } else if is_in_example {
@@ -60,7 +60,7 @@ fn sample_file_shows_the_defaults_and_every_setting() {
             shown += 1;
         }
     }
-    assert_eq!(shown, 9 + 8 + 7 + 2 + 2 + 2 + 4 + 2, "settings were lost on the way");
+    assert_eq!(shown, 9 + 8 + 8 + 2 + 2 + 2 + 4 + 2, "settings were lost on the way");
 }
 
 #[test]
