@@ -1,6 +1,8 @@
 //! Real processes that are killed, asked to stop and paused under load: no acknowledged write is lost, none takes
 //! effect twice, and clients of the other nodes notice nothing but a pause. `scripts/bench.sh` says how long it is.
 
+use std::fs;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use keva::limits::STANDSTILL_MS;
@@ -209,4 +211,28 @@ fn a_request_from_before_a_standstill_is_not_carried_out() {
     let late = client.finish(&add).expect("an answer");
     assert_eq!((late.status, late.text().contains("\"applied\":\"no\"")), (503, true), "{late:?}");
     assert_eq!(cluster.client(0).ask("GET", "/v1/storage/key/visits", &[], b"").text(), "1");
+}
+
+/// The system's clock for intervals stands still while a host sleeps. Here all others are an hour further once a file is there.
+#[test]
+fn a_key_does_not_live_longer_on_a_host_that_sleeps() {
+    const CLOCK: &str = "#include <stdlib.h>\n#include <time.h>\n#include <unistd.h>\n#include <sys/syscall.h>\n\
+        int clock_gettime(clockid_t clock, struct timespec *time) {\n\
+        int result = syscall(SYS_clock_gettime, clock, time);\n\
+        if (clock != CLOCK_MONOTONIC && access(getenv(\"SLEPT\"), F_OK) == 0) time->tv_sec += 3600;\n\
+        return result; }\n";
+    let mut cluster = Cluster::create(&ClusterOptions::new(1));
+    let [source, library, slept] = ["clock.c", "clock.so", "slept"].map(|it| cluster.directory().join(it));
+    fs::write(&source, CLOCK).expect("written");
+    let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
+    assert!(built.is_ok_and(|status| status.success()), "Rust's own linker is cc");
+    let variables = [format!("LD_PRELOAD={}", library.display()), format!("SLEPT={}", slept.display())];
+    cluster.node(0).set_launcher([String::from("env")].into_iter().chain(variables).collect());
+    cluster.start_node(0);
+    assert_eq!(cluster.client(0).ask("PUT", "/v1/storage/key/session?ttl=30m", &[], b"x").status, 200);
+    fs::write(&slept, "").expect("written");
+    wait_for("the key to expire", || {
+        let answer = cluster.client(0).send(&Request::new("GET", "/v1/storage/key/session", &[], b""));
+        answer.ok().filter(|answer| answer.status == 204)
+    });
 }
