@@ -126,8 +126,6 @@ impl World {
         }
         let pause = self.env.now - start;
         self.env.trace(|| format!("writes work {pause} us after {after}"));
-        // As long as links are given up later than that, they are what the nodes wait for.
-        let micros = micros + self.env.network.borrow().patience_of_links().saturating_sub(RETURN_US);
         assert!(pause <= micros, "writes work again {pause} us after {after}, not within {micros}");
     }
 }

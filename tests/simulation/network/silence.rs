@@ -26,13 +26,6 @@ impl Network {
         self.ends[socket].patience_us.unwrap_or(PEER_SILENCE_MS_MAX * 1000)
     }
 
-    /// How long any link between nodes may stand although nothing gets through.
-    pub(crate) fn patience_of_links(&self) -> u64 {
-        let dialled = (0..self.ends.len()).step_by(2);
-        let links = dialled.filter(|it| self.is_between_nodes(*it) && self.status(*it) == Status::Open);
-        links.map(|link| self.patience(link)).max().unwrap_or_default()
-    }
-
     pub(super) fn is_blocked(&self, pipe: usize) -> bool {
         let (from, to) = (self.ends[pipe].host, self.ends[pipe ^ 1].host);
         let sleeps = |host: usize| self.now < self.hosts[host].sleeps_until;
