@@ -109,6 +109,7 @@ mod tests {
         for token in ["", "a b", "\u{7f}", "\u{e9}"] {
             assert!(AccessFile::parse(&header(token)).is_err_and(|problem| problem.contains("no token")));
         }
+        assert!(AccessFile::parse(&format!("proxy-header = \"{BEARER}x\"")).is_err(), "it is not for nodes");
         let pin = Pin::of(b"key").to_string();
         for pins in ["", &pin[8..], &pin[..40], &format!("{pin};"), &format!("{pin};md5//{}", &pin[8..])] {
             // A typing error must not make the client trust other keys.

@@ -187,6 +187,7 @@ mod tests {
         refused("hunter2", ":1: a secret is 64 random");
         refused(&format!("{secret}\n").repeat(SECRETS_MAX + 1), "4 secrets, and 3 are the most");
         assert_eq!(Keyring::parse(&format!(" {secret}\r\n\n")).map(|secrets| secrets.0.len()), Ok(1));
+        assert_eq!(Keyring::parse(&format!("'{secret}'\n\"{secret}\"\n")).map(|it| it.0.len()), Ok(2));
     }
 
     #[test]

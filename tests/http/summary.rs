@@ -67,6 +67,17 @@ fn what_is_wrong_is_in_the_summary() {
     }
 }
 
+/// Links between new nodes end with their greetings. Only the host that has not been met is down.
+#[test]
+fn at_the_first_start_only_missing_hosts_are_down() {
+    let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
+    let status = ReplicaStatus { leader: None, awaits: vec!["c".into()], peers: Vec::new(), ..status() };
+    let link = PeerLinkStatus { is_connected: false, ..LINK };
+    let json = json(&describe(StatusPage::Cluster, &view_of(&status, &nodes, link)));
+    let down = "c is down, or cut off, since before this node started";
+    assert_eq!(json["problems"], serde_json::json!([down]));
+}
+
 /// The leader and a follower say the same of a member that does not count.
 #[test]
 fn troubles_are_in_the_summary() {

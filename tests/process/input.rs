@@ -113,6 +113,21 @@ fn files_are_read_however_they_were_saved() {
     check_forms(&directory, "saved", &format!("restore saved --merge {access}"));
 }
 
+/// A right to `app/*` is none to the keys that begin with `app/`.
+#[test]
+fn patterns_in_rights_get_a_hint() {
+    let scratch = scratch();
+    let (directory, hint) = (scratch.path(), "write 'app/' for all keys that begin with it");
+    // The hint goes to standard error.
+    let script = "\"$0\" token --config-file keva.toml web web.access --read 'app/*' 2>&1";
+    let said = run(Command::new("sh").args(["-c", script, env!("CARGO_BIN_EXE_keva")]), directory);
+    assert!(said.as_ref().is_ok_and(|text| text.contains(hint)), "{said:?}");
+    fs::write(directory.join("keva.toml"), format!("{CONFIG}[anonymous]\nread = ['app/*']\n"))
+        .expect("there is space");
+    let said = keva(directory, CHECK_CONFIG);
+    assert!(said.as_ref().is_ok_and(|text| text.contains(hint)), "{said:?}");
+}
+
 /// Everything behind "write" in a message is put into the line that it names.
 #[test]
 fn advice_for_a_line_works() {
@@ -177,7 +192,10 @@ fn certificates_and_keys_are_checked_before_the_start() {
     let protected = key.replace("BEGIN PRIVATE", "BEGIN ENCRYPTED PRIVATE");
     let request = certificate.replace("CERTIFICATE", "CERTIFICATE REQUEST");
     let ssh = key.replace("PRIVATE", "OPENSSH PRIVATE");
+    let [trusted, pkcs7] = ["TRUSTED CERTIFICATE", "PKCS7"].map(|it| certificate.replace("CERTIFICATE", it));
     let rows: &[(&str, &[u8], &str)] = &[
+        ("own.pem", trusted.as_bytes(), "is in a form that only OpenSSL reads"),
+        ("own.pem", pkcs7.as_bytes(), "is in a PKCS #7 file"),
         ("own.pem", b"", "there is no certificate in it; name a file in PEM"),
         ("own.pem", key.as_bytes(), "are certificate_file and key_file the wrong way round?"),
         ("own.pem", request.as_bytes(), "it is the request for a certificate"),
@@ -207,6 +225,11 @@ fn certificates_and_keys_are_checked_before_the_start() {
         }
         fs::write(directory.join(name), good).expect("there is space");
     }
+    // How a file in PKCS #12 begins.
+    fs::write(directory.join("own.pem"), b"\x30\x82\x04\x00\x02\x01\x03").expect("there is space");
+    let message = keva(directory, CHECK_CONFIG).expect_err("it is not PEM");
+    assert!(message.contains("run openssl pkcs12"), "{message}");
+    fs::write(directory.join("own.pem"), &certificate).expect("there is space");
     fs::create_dir(directory.join("other")).expect("there is space");
     fs::write(directory.join("other/keva.id"), "format_version = 2\nidentity = 'host2'\n")
         .expect("there is space");

@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use keva::secrets::Secret;
 use keva::secrets::certificate::{authority_pem, server_certificate};
 
@@ -196,4 +198,30 @@ fn own_certificates_are_served() {
     let (to, url) = (format!("::{address}"), "https://own.example/livez");
     assert_eq!(run(curl(&cluster, &["--fail", "-o", "/dev/null", "--connect-to", &to, url])).1, 0);
     assert_eq!(run(curl(&cluster, &[&format!("https://{address}/livez")])).1, 60, "it has no such name");
+}
+
+/// Clients only refuse it. The log, the summary and the metrics say why.
+#[test]
+fn a_node_says_that_its_certificate_has_expired() {
+    let pem = |label: &str, der: &[u8]| {
+        format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64.encode(der))
+    };
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let mut certificate = rcgen::CertificateParams::default();
+    certificate.not_after = rcgen::date_time_ymd(2000, 1, 1);
+    let certificate = pem("CERTIFICATE", certificate.self_signed(&key).expect("the key can sign").der());
+    let mut cluster = start(
+        "",
+        "certificate_file = 'own.pem'\nkey_file = 'own.key'\n",
+        &[("own.pem", &certificate), ("own.key", &pem("PRIVATE KEY", &key.serialize_der()))],
+    );
+    let log = cluster.node(0).log_since(0);
+    assert!(log.contains("own.pem has expired"), "{log}");
+    for (path, part) in [
+        ("/v1/cluster", "the certificate of host1 has expired"),
+        ("/metrics", "keva_certificate_expiry_timestamp_seconds 946684800"),
+    ] {
+        let page = cluster.client(0).ask("GET", path, &[], b"");
+        assert!(page.text().contains(part), "{}", page.text());
+    }
 }

@@ -55,11 +55,12 @@ fn every_node_knows_which_member_does_not_count() {
     type Case = (usize, fn(&mut Cluster, NodeId), fn(&Trouble) -> bool);
     let hang: fn(&mut Cluster, NodeId) =
         |cluster, id| faults(cluster, id).hangs.store(true, Ordering::SeqCst);
-    let cases: [Case; 4] = [
+    let cases: [Case; 5] = [
         (2, Cluster::pause, |it| it.silent_ms >= Some(ELECTION_TIMEOUT_MS)),
         (2, hang, |it| it.lag == Some(1) && it.silent_ms.is_none()),
         (0, hang, |it| it.lag == Some(1)),
         (2, |cluster, id| faults(cluster, id).full.store(true, Ordering::SeqCst), |it| it.is_full),
+        (2, |cluster, id| faults(cluster, id).stuffed.store(true, Ordering::SeqCst), |it| it.refuses),
     ];
     for (position, fail, is_expected) in cases {
         let (mut cluster, ids @ [leader, witness, _]) = healthy();
@@ -73,7 +74,7 @@ fn every_node_knows_which_member_does_not_count() {
         }
         cluster.unpause();
         let disk = faults(&cluster, failing);
-        [disk.hangs, disk.full].iter().for_each(|fault| fault.store(false, Ordering::SeqCst));
+        [disk.hangs, disk.full, disk.stuffed].iter().for_each(|fault| fault.store(false, Ordering::SeqCst));
         cluster.run_until("all count", |cluster| ids.iter().all(|id| troubles(cluster, *id).is_empty()));
     }
 }
