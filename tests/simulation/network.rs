@@ -476,6 +476,11 @@ impl Network {
             self.ends[socket].received.extend_from_slice(bytes);
             self.list(socket);
         } else if matches!(self.ends[socket].status, Status::Closed | Status::Forgotten) {
+            // A reset is an answer. It does not wait until TCP sends the end of the connection again.
+            let back = &mut self.pipes[socket];
+            if self.backs_off && back.stalled_since.take().is_some() {
+                (back.items, back.bytes, back.is_scheduled) = (Default::default(), 0, false);
+            }
             self.put(socket, Item::Reset);
         }
     }

@@ -2,6 +2,7 @@
 //! gone. What users wait for meanwhile is answered then. And time goes on for keys while all hosts sleep.
 
 use keva::limits::IDEMPOTENCY_MS_MIN;
+use keva::raft::types::Term;
 use keva::util::time::LogicalTime;
 
 use crate::env::Event;
@@ -48,6 +49,11 @@ impl World {
         }
     }
 
+    fn term(&mut self) -> Term {
+        let leader = self.leader();
+        self.nodes[leader].process.as_ref().expect("it leads").node.replica.raft().term()
+    }
+
     /// What time it is for keys.
     fn time(&mut self) -> LogicalTime {
         let leader = self.leader();
@@ -56,7 +62,13 @@ impl World {
         replica.logical_now(leader.clock.read(self.env.now))
     }
 
+    /// The first time that a node hears from a new leader sets its clock, however long that was on its way. So the hosts fall
+    /// asleep when one leader has led for a while.
     fn sleep(&mut self) {
+        let mut seen = None;
+        while seen.replace(self.term()) != seen {
+            self.run_for(self.env.plan.unit());
+        }
         let (before, until) = (self.time(), self.env.now + SLEEP_MS * 1000);
         for node in &mut self.nodes {
             self.env.network.borrow_mut().suspend(node.index, until);
