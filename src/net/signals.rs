@@ -36,11 +36,12 @@ impl Signals {
         // `nohup` is for a node that is to stay when its terminal is closed.
         let is_wanted = |signal: &Signal| *signal != Signal::HUP || !is_ignored(*signal);
         let mut signals: Vec<i32> = ENDING.into_iter().filter(is_wanted).map(Signal::as_raw).collect();
-        signals.extend(REAL_TIME);
         if std::process::id() == 1 {
             signals.push(Signal::CHILD.as_raw());
         }
         let source = signal_hook_mio::v1_0::Signals::new(signals)?;
+        // Valgrind and emulators keep some of these for themselves.
+        REAL_TIME.for_each(|signal| drop(source.add_signal(signal)));
         Ok(Signals { source, has_terminal: File::open("/dev/tty").is_ok() })
     }
 

@@ -62,11 +62,13 @@ impl World {
         replica.logical_now(leader.clock.read(self.env.now))
     }
 
-    /// The first time that a node hears from a new leader sets its clock, however long that was on its way. So the hosts fall
-    /// asleep when one leader has led for a while.
+    /// The first time that a node hears from a new leader sets its clock, however long that was on its way, and a node that
+    /// is started again knows only the time in its log. So the hosts fall asleep when one leader has led for a while, and no
+    /// node is about to stop.
     fn sleep(&mut self) {
         let mut seen = None;
-        while seen.replace(self.term()) != seen {
+        let stays = |node: &Node| node.process.as_ref().is_some_and(|process| !process.node.is_stopping());
+        while seen.replace((self.term(), self.nodes.iter().all(stays))) != seen || !self.nodes.iter().all(stays) {
             self.run_for(self.env.plan.unit());
         }
         let (before, until) = (self.time(), self.env.now + SLEEP_MS * 1000);
