@@ -265,7 +265,19 @@ impl<S: Storage> Raft<S> {
         }
         // A probe looks for the place where the logs meet; more than one entry would often be sent in vain.
         let bytes_max = if probing { 0 } else { APPEND_ENTRIES_BYTES_MAX };
-        let entries = if has_entries { self.read_entries(next, bytes_max)? } else { Entries::default() };
+        let entries = match self.outbox.last().map(|sent| &sent.message) {
+            _ if !has_entries => Entries::default(),
+            // Usually all peers lack the same: it is read and checked once.
+            Some(Message::AppendEntries { entries, .. })
+                if !probing
+                    && !entries.is_empty()
+                    && entries.first().index == next
+                    && entries.last() == self.last_id() =>
+            {
+                entries.clone()
+            }
+            _ => self.read_entries(next, bytes_max)?,
+        };
         let term = self.storage.term(next.prev());
         let prev = EntryId::new(term.expect("the log begins before what is sent"), next.prev());
         let last = if entries.is_empty() { prev.index } else { entries.last().index };

@@ -68,7 +68,9 @@ impl World {
     fn sleep(&mut self) {
         let mut seen = None;
         let stays = |node: &Node| node.process.as_ref().is_some_and(|process| !process.node.is_stopping());
-        while seen.replace((self.term(), self.nodes.iter().all(stays))) != seen || !self.nodes.iter().all(stays) {
+        while seen.replace((self.term(), self.nodes.iter().all(stays))) != seen
+            || !self.nodes.iter().all(stays)
+        {
             self.run_for(self.env.plan.unit());
         }
         let (before, until) = (self.time(), self.env.now + SLEEP_MS * 1000);

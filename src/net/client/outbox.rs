@@ -253,7 +253,14 @@ impl Outbox {
 
     /// Whether no further request should be read. An answer that may be very long counts as if it were: there is one of
     /// them at a time, which is the last one then.
+    #[inline]
     pub(crate) fn is_full(&self) -> bool {
+        // This is asked a dozen times for each request, mostly when nothing waits.
+        (!self.slots.is_empty() || self.lent.is_some() || self.output.len() >= UNSENT_BYTES_MAX)
+            && self.holds_too_much()
+    }
+
+    fn holds_too_much(&self) -> bool {
         let is_long = |slot: &Slot| slot.manner.reads_many && slot.response.is_none();
         let lent = self.lent.as_ref().map_or(0, |lent| lent.body.as_slice().len() - lent.sent);
         // Until there is an answer, the node may still hold the value that it was given.

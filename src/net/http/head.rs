@@ -51,7 +51,7 @@ impl HeadScanner {
             let bytes = input.as_slice();
             check_first_byte(bytes)?;
             let limit = bytes.len().min(REQUEST_HEAD_BYTES_MAX);
-            let Some(offset) = bytes[self.scanned..limit].iter().position(|byte| *byte == b'\n') else {
+            let Some(offset) = memchr::memchr(b'\n', &bytes[self.scanned..limit]) else {
                 self.scanned = limit;
                 return self.check_length(limit).map(|()| None);
             };
