@@ -157,6 +157,15 @@ pub fn deadline_of(payload: &[u8]) -> Option<LogicalTime> {
     (time & IS_DEADLINE != 0).then_some(LogicalTime(time ^ IS_DEADLINE))
 }
 
+/// The idempotency key of an encoded payload; empty if it has none.
+///
+/// # Panics
+/// When the bytes are no payload.
+#[must_use]
+pub fn idempotency_key_of(payload: &[u8]) -> &[u8] {
+    &payload[HEADER_BYTES..][..usize::from(payload[HEADER_BYTES - 1])]
+}
+
 /// Whether two encoded payloads are the same write, proposed at whatever time.
 #[must_use]
 pub fn is_same_write(one: &[u8], other: &[u8]) -> bool {

@@ -252,9 +252,10 @@ pub const RESOLVE_PAUSE_MS_MAX: u64 = 30_000;
 
 /// Connections accepted from one listening socket in one turn.
 pub const ACCEPTS_PER_TURN_MAX: usize = 64;
-/// How long accepting rests when there is no room for another connection. While others wait to be accepted, one that is too
-/// many has only so long to ask and to read its answer.
+/// How long accepting rests when there is no room for another connection.
 pub const ACCEPT_PAUSE_MS: u64 = 25;
+/// While others wait to be accepted, a connection that is too many has only so long for its handshake and its request.
+pub const SURPLUS_PATIENCE_MS: u64 = 200;
 /// Bytes read from one client in one turn.
 pub const CLIENT_READ_BYTES_PER_TURN_MAX: usize = 256 << 10;
 /// Bytes read from all clients in one turn. Peers come first, so this bounds how long they wait.

@@ -20,7 +20,7 @@ pub(super) struct Memory {
 impl Memory {
     /// For a process with this `memory_max`.
     pub(super) fn new(setting: Option<u64>) -> Memory {
-        // The setting is to hold at every moment, so some of it stays free for the program and for requests on their way.
+        // The setting is about the whole process: some of it stays free for the program and for requests on their way.
         let with_reserve = |most: u64| most - (MEMORY_RESERVE_BYTES + most / 16).min(most / 2);
         Memory { bytes_max: setting.map_or_else(|| available() / 10 * 9, with_reserve), due_at: Millis(0) }
     }

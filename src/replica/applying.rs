@@ -23,6 +23,9 @@ impl<S: NodeStorage> Replica<S> {
             let Some(applied) = self.apply_next(now)? else { break };
             bytes += applied.max(APPLY_BYTES_PER_ENTRY_MIN);
         }
+        while self.leadership.named.pop_front_if(|(index, _)| *index <= self.store.applied_index()).is_some()
+        {
+        }
         Ok(())
     }
 

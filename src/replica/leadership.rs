@@ -24,6 +24,8 @@ pub(crate) struct Leadership {
     pub(super) state_bytes_max: BTreeMap<NodeId, u64>,
     /// Entries proposed in this leadership and not yet committed, with their payload bytes.
     pub(super) uncommitted: InFlight,
+    /// The idempotency keys of those that are not applied yet, oldest first.
+    pub(super) named: VecDeque<(Index, Box<[u8]>)>,
     /// The newest time in the log.
     pub(super) written: LogicalTime,
     /// The last of the entries that end keys, from its proposal until it is applied. What comes due meanwhile waits for

@@ -1,7 +1,7 @@
 //! How writes get into the log: own ones and other nodes', proposed by the leader, forwarded by everybody else.
 
 use crate::kv::command::Write;
-use crate::kv::payload::{Payload, deadline_of, stamp};
+use crate::kv::payload::{Payload, deadline_of, idempotency_key_of, stamp};
 use crate::limits::STANDSTILL_MS;
 use crate::raft::message::Message;
 use crate::raft::raft::ProposeError;
@@ -102,7 +102,7 @@ impl<S: NodeStorage> Replica<S> {
     fn propose_write(&mut self, payload: &mut [u8], time: LogicalTime) -> Result<Proposal, StorageError> {
         if self.out_of_memory(payload.len()).next().is_some()
             && let Ok(Payload { id, write, .. }) = Payload::decode(payload)
-            && grows(&self.store, &write)
+            && self.grows(&write)
         {
             let write = placeholder(NotApplied::OutOfMemory).into();
             return self.propose(&mut Payload { id, time, write }.encode(), time);
@@ -143,13 +143,15 @@ impl<S: NodeStorage> Replica<S> {
         stamp(payload, time);
         let mut result = self.raft.propose(payload, Purpose::Growth);
         if matches!(result, Err(ProposeError::DiskFull))
-            && Payload::decode(payload).is_ok_and(|payload| !grows(&self.store, &payload.write))
+            && Payload::decode(payload).is_ok_and(|payload| !self.grows(&payload.write))
         {
             result = self.raft.propose(payload, Purpose::Upkeep);
         }
         match result {
             Ok(EntryId { index, .. }) => {
                 self.leadership.on_proposed(index, payload.len(), time);
+                let key = Some(idempotency_key_of(payload)).filter(|key| !key.is_empty());
+                self.leadership.named.extend(key.map(|key| (index, key.into())));
                 Ok(Proposal::Appended(index))
             }
             Err(ProposeError::NotLeader | ProposeError::Transferring) => Ok(Proposal::NotNow),
@@ -179,6 +181,14 @@ impl<S: NodeStorage> Replica<S> {
     /// Whether a disk is full that this write could not do without: the leader's, which must take it, or this node's,
     /// which must take it before it can tell the outcome.
     pub(super) fn has_no_space_for(&self, write: &Write) -> bool {
-        (self.raft.leader_is_full() || self.raft.storage().is_full()) && grows(&self.store, write)
+        (self.raft.leader_is_full() || self.raft.storage().is_full()) && self.grows(write)
+    }
+
+    /// See [`grows`]. A repeat is never refused, even if this leader has only just proposed the first try: its client would
+    /// take it that nothing was written.
+    fn grows(&self, write: &Write) -> bool {
+        let is_proposed =
+            |key: &String| self.leadership.named.iter().any(|(_, named)| **named == *key.as_bytes());
+        !write.idempotency_key.as_ref().is_some_and(is_proposed) && grows(&self.store, write)
     }
 }

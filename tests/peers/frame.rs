@@ -103,6 +103,7 @@ fn message() -> impl Strategy<Value = Message> {
             }
         }),
         (0..=COUNTER_MAX).prop_map(|round| Message::HeartbeatResponse {
+            state_max: Some(round),
             round: ReadRound(round),
             is_full: round % 2 == 1,
             moved: (0..round % 3).map(|id| member(NodeId(id + 1), 300)).collect()
@@ -330,13 +331,8 @@ fn impossible_numbers_are_refused() {
     let install = |snapshot, offset| Message::InstallSnapshot { snapshot, offset, chunk: Vec::new() };
     let installed = |snapshot, outcome| Message::InstallSnapshotResponse { snapshot, outcome };
     for message in [
-        Message::PreVote {
-            campaign_term: Term(u64::MAX),
-            last: EntryId::default(),
-            moved: Vec::new(),
-            state_max: None,
-        },
-        Message::PreVote { campaign_term: Term(2), last: huge, moved: Vec::new(), state_max: None },
+        Message::PreVote { campaign_term: Term(u64::MAX), last: EntryId::default(), moved: Vec::new() },
+        Message::PreVote { campaign_term: Term(2), last: huge, moved: Vec::new() },
         Message::PreVoteResponse { campaign_term: Term(u64::MAX), granted: true },
         Message::RequestVote { last: late, transfer: false },
         Message::AppendEntries { prev: huge, entries: Entries::default(), commit_index: Index(0) },

@@ -301,3 +301,27 @@ fn disks_that_fill_up_together_leave_a_leader() {
         assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
     }
 }
+
+/// A follower has memory for one such value. The repeat of that write comes before it is applied.
+#[test]
+fn the_voter_with_the_least_memory_decides() {
+    let (mut cluster, leader) = Cluster::with_leader(3, 1);
+    cluster.settle();
+    let (ids, small, value) = (cluster.ids(), cluster.others(leader)[0], "v".repeat(1_000_000));
+    cluster.replica_mut(small).set_memory_use(500_000, 2_000_000);
+    cluster.run(ELECTION_TIMEOUT_MS);
+    let named = || Request::Write(Write { command: put("k", &value), idempotency_key: Some("once".into()) });
+    for ticket in [named(), named()].map(|request| cluster.submit(leader, request, PATIENCE_MS)) {
+        assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
+    }
+    cluster.settle();
+    for id in ids {
+        let ticket = cluster.start_write(id, "other", "v");
+        assert_eq!(cluster.await_reply(ticket).outcome, not_applied(NotApplied::OutOfMemory), "{id}");
+        assert_eq!(cluster.read(id, "other"), None);
+        cluster.write(id, "k", &value);
+    }
+    let ticket = cluster.submit(small, delete("k"), PATIENCE_MS);
+    assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
+    cluster.write(small, "other", "v");
+}

@@ -24,8 +24,8 @@ pub(crate) fn not_applied(reason: NotApplied) -> Problem {
             return Problem::new(Status::INSUFFICIENT_STORAGE, "disk-full", detail);
         }
         NotApplied::OutOfMemory => {
-            let detail = "a node has no memory for more data, so nothing was written: delete keys, or give the node that keva \
-                          status names more (memory_max in keva.toml); reads, deletions and values that do not grow still work";
+            let detail = "a node has no memory for more data, so nothing was written: delete keys, or give the node with the least \
+                          memory more (memory_max in keva.toml); reads, deletions and values that do not grow still work";
             return Problem::new(Status::INSUFFICIENT_STORAGE, "out-of-memory", detail);
         }
         NotApplied::Behind => return behind(None),

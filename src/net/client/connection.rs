@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::limits::{LINGER_MS, LINGER_MS_MAX, SHUTDOWN_LAST_CALL_MS};
+use crate::limits::{LINGER_MS, LINGER_MS_MAX, SHUTDOWN_LAST_CALL_MS, SURPLUS_PATIENCE_MS};
 use crate::net::api::Action;
 use crate::net::api::failure::not_applied;
 use crate::net::client::context::ClientContext;
@@ -231,10 +231,11 @@ impl ClientConnection {
         (!is_busy && !self.wants_shutdown_write()).then_some(self.last_activity)
     }
 
-    /// When the connection began, if it is one too many.
+    /// Whether it is one too many, and has had its answer or its time to ask.
     #[must_use]
-    pub fn surplus_since(&self) -> Option<Millis> {
-        self.is_surplus.then_some(self.began)
+    pub fn is_spent_surplus(&self, now: Millis) -> bool {
+        let is_late = now - self.began >= SURPLUS_PATIENCE_MS && !self.outbox.had_request();
+        self.is_surplus && (self.wants_shutdown_write() || is_late)
     }
 
     /// When the connection began, if its client should show a token and has shown none.

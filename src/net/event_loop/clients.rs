@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use crate::limits::{
-    ACCEPT_PAUSE_MS, CLIENT_IDLE_MS_MIN, CLIENT_READ_BYTES_PER_TURN_MAX, CLIENT_WRITE_BYTES_PER_TURN_MAX,
+    CLIENT_IDLE_MS_MIN, CLIENT_READ_BYTES_PER_TURN_MAX, CLIENT_WRITE_BYTES_PER_TURN_MAX,
     CLIENTS_MEMORY_BYTES_MAX, CLIENTS_READ_BYTES_PER_TURN_MAX, CLIENTS_REFUSED_MAX, IDEMPOTENCY_MS_MIN,
     READ_BYTES_MAX, WATCHERS_PER_TURN_MAX,
 };
@@ -102,11 +102,8 @@ impl Clients {
         }
         if self.table.count() >= most {
             // Otherwise thousands that never hang up would keep a health check waiting in the system's queue.
-            let had_time = |it: &ClientSocket| {
-                it.connection.surplus_since().is_some_and(|since| now - since >= ACCEPT_PAUSE_MS)
-            };
-            let surplus: Vec<Key> =
-                self.table.iter().filter(|(_, it)| had_time(it)).map(|(key, _)| key).collect();
+            let spent = self.table.iter().filter(|(_, it)| it.connection.is_spent_surplus(now));
+            let surplus: Vec<Key> = spent.map(|(key, _)| key).collect();
             surplus.into_iter().for_each(|key| self.close(key));
         }
         self.table.count() < most
@@ -502,7 +499,7 @@ mod tests {
         let mut world = World::new();
         let _clients: Vec<_> = (0..100 + CLIENTS_REFUSED_MAX).map(|_| world.connect()).collect();
         assert!(!world.clients.has_room(NOW));
-        assert!(world.clients.has_room(NOW.after(ACCEPT_PAUSE_MS)));
+        assert!(world.clients.has_room(NOW.after(crate::limits::SURPLUS_PATIENCE_MS)));
         assert_eq!(world.clients.count(), 100);
     }
 

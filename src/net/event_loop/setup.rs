@@ -102,6 +102,9 @@ fn explain(error: &StorageError) -> String {
 impl<S> NodeSetup<'_, S> {
     pub(super) fn replica_config(&self) -> ReplicaConfig {
         let limits = &self.config.limits;
+        // Deleting keys frees nothing of the history, so it must not use up the memory by itself.
+        let share = limits.memory_bytes_max.and_then(|bytes| usize::try_from(bytes / 8).ok());
+        let history_bytes = limits.history_bytes.min(share.unwrap_or(usize::MAX));
         ReplicaConfig {
             raft: RaftConfig {
                 id: self.id,
@@ -115,7 +118,7 @@ impl<S> NodeSetup<'_, S> {
             snapshot_log_bytes: self.config.storage.snapshot_log_bytes,
             keys_per_turn: self.portions.keys,
             // Whoever follows keys would begin anew after a value that does not fit.
-            history_bytes: limits.history_bytes.max(limits.value_bytes_max + HISTORY_BYTES_MIN),
+            history_bytes: history_bytes.max(limits.value_bytes_max + HISTORY_BYTES_MIN),
         }
     }
 
