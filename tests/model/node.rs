@@ -176,8 +176,12 @@ impl Node {
         let (to, term) = (self.raft.id(), self.raft.term());
         let peers: Vec<NodeId> = self.raft.peers().map(|(peer, _)| peer).collect();
         for from in peers.into_iter().filter(|peer| !silent.contains(peer)) {
-            let message =
-                Message::HeartbeatResponse { round: ReadRound(0), is_full: false, moved: Vec::new(), state_max: None };
+            let message = Message::HeartbeatResponse {
+                round: ReadRound(0),
+                is_full: false,
+                moved: Vec::new(),
+                state_max: None,
+            };
             self.raft.step(self.clock, Envelope { from, to, term, message }).expect("memory does not fail");
         }
         for applicant in applicants {
