@@ -3,7 +3,7 @@
 use crate::support::cluster::{Cluster, wait_for};
 use crate::support::round::Round;
 
-const VALUE: [u8; 100_000] = [7; 100_000];
+static VALUE: [u8; 100_000] = [7; 100_000];
 
 /// A line of `/proc/PID/status`, in MiB.
 fn mebibytes(cluster: &mut Cluster, position: usize, name: &str) -> u64 {
