@@ -32,7 +32,8 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Whether a sync of this node's disk has gone on for an election timeout.
-    pub(super) fn is_disk_stalled(&self, now: Millis) -> bool {
+    #[must_use]
+    pub fn is_disk_stalled(&self, now: Millis) -> bool {
         self.sync_point.as_ref().is_some_and(|point| now - point.began >= self.config.election_timeout_ms)
     }
 }

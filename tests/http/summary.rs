@@ -109,10 +109,17 @@ fn troubles_are_in_the_summary() {
             let works = format!("\nkeva_works {}\n", u8::from(json["works"] == true));
             let problems = format!("\nkeva_problems {}\n", troubles.len());
             assert!(text(&metrics).contains(&works) && text(&metrics).contains(&problems), "{json}");
-            let reply = Reply { ticket: Ticket(1), revision: Index(1), outcome: Outcome::Reached };
-            let is_behind = troubles.iter().any(|it| it.id == status.id && it.lag.is_some());
-            assert_eq!(render_ready(false, &reply, &view).status.code, if is_behind { 503 } else { 200 });
         }
+    }
+}
+
+#[test]
+fn a_node_whose_disk_hangs_is_not_ready() {
+    let (nodes, reply) =
+        ([node(1, "a")], Reply { ticket: Ticket(1), revision: Index(1), outcome: Outcome::Reached });
+    for (is_disk_stalled, code) in [(false, 200), (true, 503)] {
+        let view = NodeView { is_disk_stalled, ..view_of(&status(), &nodes, LINK) };
+        assert_eq!(render_ready(false, &reply, &view).status.code, code);
     }
 }
 

@@ -57,10 +57,19 @@ fn killed_nodes_are_noticed() {
     let look = |cluster: &Cluster, up: &[usize]| -> [Option<Metrics>; 3] {
         [0, 1, 2].map(|node| up.contains(&node).then(|| metrics(&mut cluster.client(node))))
     };
-    let all = look(&cluster, &[first, second, last]);
+    // Prometheus sees the same pages for minutes, so they must not be those of a moment after an election.
+    let settled = |cluster: &Cluster, up: &[usize]| {
+        let is_settled = |page: &Metrics| {
+            page.value("keva_works") == 1.0 && page.value("keva_problems") == (3 - up.len()) as f64
+        };
+        wait_for("settled pages", || {
+            Some(look(cluster, up)).filter(|pages| pages.iter().flatten().all(is_settled))
+        })
+    };
+    let all = settled(&cluster, &[first, second, last]);
     cluster.node(first).kill();
     cluster.wait_leader(&[second, last]);
-    let two = look(&cluster, &[second, last]);
+    let two = settled(&cluster, &[second, last]);
     cluster.node(second).kill();
     let one = wait_for("the last node to know that it is alone", || {
         let pages = look(&cluster, &[last]);

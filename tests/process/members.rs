@@ -441,9 +441,8 @@ fn two_survivors_are_recovered() {
     }
     join_again(&mut cluster, &[1]);
     wait_members(&cluster, 0, &[("host1", true), ("host2", false)]);
-    wait_for("its keys", || {
-        (get(&mut cluster.client(1), "/v1/storage/key/k").text() == "host2").then_some(())
-    });
+    let value = || get(&mut cluster.client(1), "/v1/storage/key/k").text();
+    wait_for("its keys", || (value() == "host2").then_some(()));
     wait_for("no other cluster", || (!problems(&cluster, 0).contains("two clusters")).then_some(()));
 }
 
@@ -468,7 +467,8 @@ fn a_given_up_majority() {
         let command =
             detail["detail"].as_str().and_then(|it| it.split("run: keva ").nth(1)).expect("a command");
         assert_eq!(get(&mut cluster.client(1), "/v1/storage/key/k").status, 503);
-        assert_eq!(get(&mut cluster.client(1), "/v1/storage/key/k?consistency=stale").text(), "before");
+        let stale = || get(&mut cluster.client(1), "/v1/storage/key/k?consistency=stale").text();
+        wait_for("its log to be applied", || (stale() == "before").then_some(()));
         if is_kept {
             let (code, text) = run(&command.split(' ').collect::<Vec<&str>>());
             assert_eq!(code, Some(0), "{text}");

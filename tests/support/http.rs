@@ -54,6 +54,7 @@ pub fn view(status: ReplicaStatus, members: Vec<Member<'_>>) -> NodeView<'_> {
         relatives: Vec::new(),
         in_flight: InFlight::default(),
         synced_index: status.applied_index,
+        is_disk_stalled: false,
         log_bytes: 0,
         client_connections: 1,
         watchers: 0,

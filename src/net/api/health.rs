@@ -60,9 +60,9 @@ fn disk_text(status: &ReplicaStatus) -> &'static str {
 pub fn render_ready(verbose: bool, reply: &Reply, view: &NodeView<'_>) -> Response {
     // Who replaces or restarts nodes in turn waits until this one counts. One voter alone is joined by two at once.
     let is_to_vote = view.status.standing == Standing::Copy && view.voters().count() > 1;
-    let is_behind = view.members.iter().any(|it| it.number == view.status.id && it.trouble.lag.is_some());
     let text = match (&reply.outcome, view.leader()) {
-        (Outcome::Reached, _) if is_to_vote || is_behind => {
+        // A node that has caught up for a read may have done so in memory alone.
+        (Outcome::Reached, _) if is_to_vote || view.is_disk_stalled => {
             return not_ready(NotApplied::NotReady, verbose, view).to_response();
         }
         (Outcome::Reached, Some(leader)) if verbose => {
@@ -97,7 +97,7 @@ fn not_ready(reason: NotApplied, verbose: bool, view: &NodeView<'_>) -> Problem 
         NotApplied::Stopping => "this node is stopping",
         NotApplied::GivenUp => "the cluster went on without this node (keva recover)",
         NotApplied::NotReady => {
-            "this node is new, or lost its data, or has to catch up, and does not count yet"
+            "this node is new, or lost its data, or its disk hangs, and does not count yet"
         }
     };
     let health = health_text(&view.status).trim_end().replace('\n', "; ");

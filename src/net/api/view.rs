@@ -28,6 +28,8 @@ pub struct NodeView<'a> {
     pub in_flight: InFlight,
     /// The last entry that is durable on this node.
     pub synced_index: Index,
+    /// A sync of its disk has gone on for an election timeout.
+    pub is_disk_stalled: bool,
     /// Bytes of the log that the newest snapshot does not cover.
     pub log_bytes: u64,
     /// Open connections of clients.

@@ -97,6 +97,7 @@ impl<S: NodeStorage> Node<S> {
             relatives: self.peers.relatives().collect(),
             in_flight: self.replica.in_flight(),
             synced_index: raft.synced_index(),
+            is_disk_stalled: raft.is_disk_stalled(self.now),
             log_bytes: raft.storage().log_bytes(),
             client_connections: self.clients.count(),
             watchers: self.hub.count(),
