@@ -28,7 +28,6 @@ struct ClusterJson {
 
 #[derive(Deserialize)]
 struct MemberJson {
-    identity: String,
     votes: bool,
     state: String,
 }
@@ -51,16 +50,15 @@ impl Remove {
 /// How many of the members that are left have to run.
 fn describe_rest(members: &[MemberJson]) -> String {
     let voters = members.iter().filter(|member| member.votes).count();
-    let spare = members.iter().find(|member| member.state == "joining").filter(|_| voters.is_multiple_of(2));
-    match (voters, spare) {
+    match voters {
         // Usually a moment later. But it may be down, or frozen.
-        (_, Some(MemberJson { identity, .. })) => {
-            format!("{identity} gets the free vote once it answers and has caught up: see keva status")
+        _ if voters.is_multiple_of(2) && members.iter().any(|member| member.state == "joining") => {
+            "a spare gets the free vote once it answers and has caught up: see keva status".into()
         }
-        (1, _) if members.len() == 1 => "1 node is left, and nobody else has its data".into(),
-        (1, _) => "1 node votes, and the others only have copies".into(),
-        (2, _) => "2 nodes vote, and both have to run: start another one".into(),
-        _ => format!("{voters} nodes vote, and {} of them have to run", voters / 2 + 1),
+        1 if members.len() == 1 => "1 node is left, and nobody else has its data".into(),
+        1 => "1 node votes, and the others only have copies".into(),
+        2 => "2 nodes vote, and both have to run: start another one".into(),
+        voters => format!("{voters} nodes vote, and {} of them have to run", voters / 2 + 1),
     }
 }
 
@@ -70,10 +68,9 @@ mod tests {
 
     #[test]
     fn a_spare_is_not_counted_before_it_votes() {
-        let member =
-            |state: &str| MemberJson { identity: "d".into(), votes: state == "voter", state: state.into() };
+        let member = |state: &str| MemberJson { votes: state == "voter", state: state.into() };
         for (state, start) in
-            [("voter", "3 nodes vote"), ("joining", "d gets the free vote"), ("copy", "2 nodes vote")]
+            [("voter", "3 nodes vote"), ("joining", "a spare gets the free vote"), ("copy", "2 nodes vote")]
         {
             assert!(describe_rest(&["voter", "voter", state].map(member)).starts_with(start), "{state}");
         }
