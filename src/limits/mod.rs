@@ -236,9 +236,10 @@ pub const PEER_SILENCE_HEARTBEATS: u64 = 3;
 pub const PEER_SILENCE_MS_MIN: u64 = 500;
 /// See [`PEER_SILENCE_HEARTBEATS`]. A host that sends nothing for this long, and does not answer when it is asked, is gone, too.
 pub const PEER_SILENCE_MS_MAX: u64 = 10_000;
-/// See [`PEER_SILENCE_HEARTBEATS`]. Where links end like that again and again, the time doubles, so often at most. With four
-/// times as much, writes are still back within `wait_time` and a second after a cut.
-pub const PEER_SILENCE_DOUBLINGS_MAX: u32 = 2;
+/// See [`PEER_SILENCE_HEARTBEATS`]. Where links end like that again and again, they get up to so many times as
+/// long. That stays below an election timeout: after a longer cut, the heartbeats that waited in a link would make the followers
+/// wait for a leader that has stepped down.
+pub const PEER_SILENCE_FACTOR_MAX: u64 = 3;
 /// Two such ends count as a series if they are less than this apart, in milliseconds.
 pub const PEER_SILENCES_APART_MS_MAX: u64 = 20_000;
 /// Like [`PEER_SILENCE_MS_MAX`], on links that this node only sends on: there a single lost question would end the link.

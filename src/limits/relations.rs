@@ -79,3 +79,7 @@ const _: () = assert!(
     "several watchers get their share in one turn"
 );
 const _: () = assert!(WATCH_COMMENT_MS + WATCH_COMMENT_GRID_MS < 15_000, "a turn may be late");
+const _: () = assert!(
+    PEER_SILENCE_FACTOR_MAX * PEER_SILENCE_HEARTBEATS < HEARTBEATS_PER_ELECTION_TIMEOUT,
+    "a link must not outlast a cut that makes its leader step down"
+);

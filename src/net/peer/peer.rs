@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use crate::limits::{
-    ADDRESS_PATIENCE_MS, CALLER_PATIENCE_MS, PEER_SILENCE_DOUBLINGS_MAX, PEER_SILENCE_MS_MAX,
+    ADDRESS_PATIENCE_MS, CALLER_PATIENCE_MS, PEER_SILENCE_FACTOR_MAX, PEER_SILENCE_MS_MAX,
     PEER_SILENCES_APART_MS_MAX,
 };
 use crate::net::peer::throttle::Throttle;
@@ -168,7 +168,7 @@ impl Peer {
 /// Links to a peer that have lately ended because its host acknowledged nothing.
 #[derive(Default, Debug)]
 pub(super) struct Silences {
-    count: u32,
+    count: u64,
     last: Millis,
 }
 
@@ -178,13 +178,12 @@ impl Silences {
     }
 
     /// How long the next link may stay without an acknowledgement. Where packets get lost all the time, links that are given up
-    /// soon would never carry a long message: so it doubles from the second such end on.
+    /// soon would never carry a long message: so it grows from the second such end on.
     pub(super) fn timeout_ms(&self, now: Millis, usual_ms: u64) -> u64 {
-        let doublings = self.recent(now).saturating_sub(1).min(PEER_SILENCE_DOUBLINGS_MAX);
-        (usual_ms << doublings).min(PEER_SILENCE_MS_MAX)
+        (usual_ms * self.recent(now).clamp(1, PEER_SILENCE_FACTOR_MAX)).min(PEER_SILENCE_MS_MAX)
     }
 
-    fn recent(&self, now: Millis) -> u32 {
+    fn recent(&self, now: Millis) -> u64 {
         if now - self.last < PEER_SILENCES_APART_MS_MAX { self.count } else { 0 }
     }
 }
@@ -196,7 +195,7 @@ mod tests {
     #[test]
     fn links_get_more_time_where_they_end_again_and_again() {
         let (mut silences, now) = (Silences::default(), Millis(7));
-        for timeout_ms in [900, 1_800, 3_600, 3_600] {
+        for timeout_ms in [900, 1_800, 2_700, 2_700] {
             silences.add(now);
             assert_eq!(silences.timeout_ms(now, 900), timeout_ms);
         }
