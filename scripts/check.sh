@@ -226,8 +226,8 @@ boot() {
 # The lines are those of the README's block for containers.
 check_container() {
     local directory=$target/package/container lines
-    if ! { get podman && get runc && get podman-compose && has_namespaces; }; then
-        skipped+=("the image for containers was NOT tried: that needs root, podman, podman-compose, runc, iproute2 and network namespaces")
+    if ! { get podman && get runc && get podman-compose && get aardvark-dns && has_namespaces; }; then
+        skipped+=("the image for containers was NOT tried: that needs root, podman, podman-compose, aardvark-dns, runc, iproute2 and network namespaces")
         return 0
     fi
     rm -rf -- "$directory"
@@ -241,7 +241,7 @@ events_logger = "none"
 [containers]
 default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
 TEXT
-    printf '[network]\nnetwork_config_dir = "%s/networks"\n' "$directory" >>"$directory/containers.conf"
+    printf '[network]\nnetwork_backend = "netavark"\nnetwork_config_dir = "%s/networks"\n' "$directory" >>"$directory/containers.conf"
     printf '[storage]\ndriver = "vfs"\ngraphroot = "%s/images"\nrunroot = "%s/run"\n' "$directory" "$directory" >"$directory/storage.conf"
     lines=$(sed -n '/^podman /p' README.md | sed "s:target/package/::; s/amd64/$(dpkg --print-architecture)/")
     # The node is alone on its network, and ends with the shell.

@@ -52,6 +52,8 @@ has() {
     # cargo downloads nothing without them. Other systems always have them, in other places.
     certificates) [[ -e ${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt} || $MANAGER != apt-get ]] ;;
     rust) printf 'cargo %s\n%s\n' "$RUST_VERSION" "$(cargo --version 2>/dev/null)" | sort -c -V 2>/dev/null ;;
+    # The name server for containers: podman only recommends it.
+    aardvark-dns) [[ -x /usr/lib/podman/aardvark-dns || -x /usr/libexec/podman/aardvark-dns ]] ;;
     # As a program: bash has a `kill` of its own.
     *) type -P "$1" >/dev/null ;;
     esac
@@ -65,6 +67,7 @@ packages_of() {
     *:certificates) echo ca-certificates ;;
     apt-get:certutil) echo libnss3-tools ;;
     *:certutil) echo nss-tools ;;
+    *:aardvark-dns) echo netavark aardvark-dns ;;
     *:kill) echo procps ;;
     *:objdump) echo binutils ;;
     pacman:python3) echo python ;;

@@ -1,5 +1,6 @@
 # Three nodes on one host, to try Keva out or to develop with it: podman-compose up -d, or docker compose up -d. Load the
-# image first, and keep compose.toml beside this file. The data stay in the volumes.
+# image first, and keep compose.toml beside this file. The data stay in the volumes. With podman, the nodes need aardvark-dns to
+# find one another by name.
 # On this host they are localhost:8380, localhost:8381 and localhost:8382, for more services in this file host1:8380,
 # host2:8380 and host3:8380. They ask for no token: see compose.toml.
 x-node: &node

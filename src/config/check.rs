@@ -113,7 +113,7 @@ impl Source<'_> {
         let Some(scalar) = scalar else { return Ok(default) };
         let text = &scalar.get_ref().0;
         // In many countries that is a thousand. Only times have fractions without a unit.
-        let written = self.text[scalar.span()].trim_matches(['"', '\'']);
+        let written = self.text.get(scalar.span()).unwrap_or_default().trim_matches(['"', '\'']);
         let is_grouped =
             written.split_once('.').is_some_and(|(_, rest)| rest.len() == 3 && rest.parse::<u16>().is_ok());
         if is_grouped && parse("0.001").is_err() {
