@@ -2,12 +2,13 @@
 
 use crate::limits::APPEND_ENTRIES_BYTES_MAX;
 use crate::raft::entry::{Entries, EntryKind};
+use crate::raft::members::list_crc;
 use crate::raft::message::{AppendOutcome, Message, ReadRound};
 use crate::raft::progress::{Progress, Rejection};
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
 use crate::raft::storage::{Purpose, Storage, StorageError};
-use crate::raft::types::{EntryId, Index, NodeId};
+use crate::raft::types::{EntryId, Index, NodeId, Term};
 use crate::util::time::{LogicalTime, Millis};
 
 impl<S: Storage> Raft<S> {
@@ -105,17 +106,41 @@ impl<S: Storage> Raft<S> {
         Ok(verified)
     }
 
-    /// The leader has another entry at `index`. That can only be when its disk went back in time and nobody noticed, as when
-    /// nobody else votes.
+    /// The leader has another entry at `index`. That can only be when a disk went back in time and no node noticed.
     fn check_uncommitted(&self, index: Index) -> Result<(), StorageError> {
         if index > self.commit_index {
             return Ok(());
         }
         Err(StorageError::Refused(format!(
             "the leader has another entry {index} than the one that is committed here: most likely an older copy of its \
-             working directory was put in its place. This node keeps what it has. Put the newest directory back there; or \
-             stop that node for good, and make a new cluster of this one with keva recover"
+             working directory, or of another node's, was put in its place. This node keeps what it has. Put the newest \
+             directory back there; or stop the others, and make a new cluster of this one with keva recover: see keva help disks"
         )))
+    }
+
+    /// A peer knows that the entry at `listed` is committed, and a list of members with this CRC-32C. Says whether that could
+    /// be checked already, between a leader and its follower.
+    ///
+    /// A node whose disk was set back unnoticed may have voted twice in one term. Then two logs have different entries under the
+    /// same index and term, and nothing else in the protocol tells them apart. Lists do, because they name each start of a node.
+    ///
+    /// # Errors
+    /// On the follower, when its committed entry is another one.
+    pub fn compare_list(&mut self, peer: NodeId, listed: Index, crc: u32) -> Result<bool, StorageError> {
+        let is_pair = if self.is_leader() { self.has_peer(peer) } else { self.leader() == Some(peer) };
+        if listed > self.commit_index || !is_pair {
+            return Ok(false);
+        }
+        // The checksum is 0 where a greeting has none.
+        if crc != 0 && list_crc(&self.storage, listed)?.is_some_and(|own| own != crc) {
+            if !self.is_leader() {
+                self.check_uncommitted(listed)?;
+            }
+            // No entry has this term. So a follower of any version finds that it has committed another one, and stops.
+            let (prev, entries) = (EntryId::new(Term(0), listed), Entries::default());
+            self.send(peer, Message::AppendEntries { prev, entries, commit_index: Index(0) });
+        }
+        Ok(true)
     }
 
     /// The last entry that can be common with a log that has `limit`: not behind it, and of no later term. All

@@ -197,6 +197,8 @@ pub(super) struct Claim {
     membership: Option<Membership>,
     /// This process has shown it that it comes after the one that it knew.
     trusts: bool,
+    /// Its list of members was compared with this log.
+    is_compared: bool,
 }
 
 impl<S: NodeStorage> Replica<S> {
@@ -226,7 +228,7 @@ impl<S: NodeStorage> Replica<S> {
             self.claims.clear();
         }
         let claim = self.claims.entry(id).or_default();
-        (claim.name, claim.membership) = (other.member.name, other.membership);
+        (claim.name, claim.membership, claim.is_compared) = (other.member.name, other.membership, false);
         self.tell_place(id)
     }
 
@@ -254,7 +256,7 @@ impl<S: NodeStorage> Replica<S> {
     /// Whoever tells it might run on an older copy of a directory, from when there were other members. So it does that only
     /// once the other one trusts it, and when its own log had the list that the other one means, as far as it reaches back.
     pub(super) fn tell_place(&mut self, id: NodeId) -> Result<(), StorageError> {
-        let Some(Claim { name, membership: Some(theirs), trusts: true }) = self.claims.get(&id) else {
+        let Some(Claim { name, membership: Some(theirs), trusts: true, .. }) = self.claims.get(&id) else {
             return Ok(());
         };
         let Some((index, _, settled)) = self.raft.settled_configuration()? else { return Ok(()) };
@@ -263,6 +265,18 @@ impl<S: NodeStorage> Replica<S> {
             let has_successor = settled.members().iter().any(|member| member.name == *name);
             let message = if has_successor { Message::Replaced } else { Message::Removed };
             self.raft.send(id, message);
+        }
+        Ok(())
+    }
+
+    /// Looks once after each greeting whether this log has the list of members that the peer told of: see
+    /// [`Raft::compare_list`](crate::raft::raft::Raft::compare_list).
+    pub(super) fn compare_with(&mut self, peer: NodeId) -> Result<(), StorageError> {
+        if let Some(Claim { membership: Some(theirs), is_compared, .. }) = self.claims.get_mut(&peer)
+            && !*is_compared
+            && self.membership.is_some_and(|own| own.cluster == theirs.cluster)
+        {
+            *is_compared = self.raft.compare_list(peer, theirs.listed, theirs.list_crc)?;
         }
         Ok(())
     }

@@ -179,6 +179,7 @@ impl<S: NodeStorage> Replica<S> {
             _ => None,
         };
         self.raft.step(now, envelope)?;
+        self.compare_with(from)?;
         self.on_view();
         if let Some((time, troubles)) =
             news.filter(|_| to == self.raft.id() && self.view == (term, Some(from)))

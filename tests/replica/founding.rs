@@ -1,7 +1,7 @@
 //! New nodes that meet one another.
 
 use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT, JOIN_ERRORS_TOLD, JOIN_PAUSE_MS};
-use keva::raft::members::{Configuration, LEVEL, Member};
+use keva::raft::members::{Configuration, LEVEL, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::raft::Config;
 use keva::raft::types::{ClusterId, Incarnation, Life, NodeId, Term};
@@ -229,4 +229,34 @@ fn a_given_up_cluster_refuses_writes() {
     let ticket = cluster.submit(leader, Request::Remove { name: lost.to_string() }, PATIENCE_MS);
     assert_eq!(cluster.await_reply(ticket).outcome, Outcome::Removed);
     cluster.write(follower, "k", "w");
+}
+
+/// A disk was set back unnoticed, and its node voted twice in a term: two logs have the same indexes and terms, and other entries.
+/// Whichever of the two nodes sees that in the other's greeting, the follower stops.
+#[test]
+fn logs_with_other_lists_of_members_are_not_joined() {
+    for (is_seen_by_leader, difference) in [(false, 0), (true, 0), (false, 1), (true, 1)] {
+        let (mut cluster, leader) = Cluster::with_leader(3, 1);
+        cluster.settle();
+        let follower = cluster.others(leader)[0];
+        let (from, to) = if is_seen_by_leader { (follower, leader) } else { (leader, follower) };
+        let known = cluster.replica(from).membership().expect("it is a member");
+        let greeting = Introduction {
+            member: cluster.replica(to).raft().last_met(from).expect("it is a member").clone(),
+            membership: Some(Membership { list_crc: known.list_crc ^ difference, ..known }),
+            ..second(false)
+        };
+        let message =
+            cluster.sent.iter().rfind(|it| (it.from, it.to) == (from, to)).expect("they talk").clone();
+        let (now, mut sent) = (cluster.clock(to), Vec::new());
+        cluster.replica_mut(to).handle_introduction(now, greeting).expect("memory works");
+        let mut result = cluster.replica_mut(to).handle_envelope(now, message);
+        if is_seen_by_leader {
+            cluster.replica_mut(leader).drain_immediate(now, &mut sent).expect("memory works");
+            let (now, replica) = (cluster.clock(follower), cluster.replica_mut(follower));
+            result = sent.into_iter().try_for_each(|message| replica.handle_envelope(now, message));
+        }
+        let stops = result.is_err_and(|error| error.to_string().contains("has another entry"));
+        assert_eq!(stops, difference != 0, "seen by the leader: {is_seen_by_leader}");
+    }
 }
