@@ -1,7 +1,7 @@
 //! The core: one node's protocol state, what goes in and what comes out. Its parts are in the files beside this one:
 //! elections in `election`, replication in `append`, snapshots in `snapshot`, reads in `read_index`, handing over in
 //! `transfer`, followers with full disks in `room`, who belongs to the cluster in `members` and `membership`, what is known
-//! of peers' processes and disks in `peers`, which members count in `health`, what everybody may see in `view`.
+//! of peers' processes and disks in `peers`, which members count in `health`, what callers may read in `view`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

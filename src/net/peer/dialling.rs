@@ -195,7 +195,7 @@ impl Peers {
             peer.failures += 1;
             redial_pause(peer.failures, self.redial_pause_max, &mut self.rng)
         };
-        // Nobody listens there: on a host that is up, the process is not running. Unless it listened elsewhere.
+        // The port is closed: on a host that is up, the process is not running. Unless it listened elsewhere.
         let is_refused = !peer.is_place_unlikely()
             && matches!(error, LinkError::Io(error) if error.kind() == ErrorKind::ConnectionRefused);
         peer.outgoing = Outgoing::Waiting { until: now.after(pause), is_refused };
