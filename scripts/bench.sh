@@ -4,6 +4,8 @@
 set -euo pipefail
 # With CDPATH, cd may go elsewhere, and prints where.
 unset CDPATH
+# shellcheck source=scripts/tools.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/tools.bash"
 
 usage() {
     cat <<'TEXT'
@@ -17,6 +19,11 @@ machine's processors; let nothing else run.
 Options:
   --only PARTS         some of: throughput,latency,idle,failover,size [default: these],
                        growth,keys,rejoin,amplification,listing,watchers
+  --beside STORES      instead of the report: Keva beside etcd, redis or both, in turns, with ratios.
+                       Takes 14 times --seconds per store. On Debian and Ubuntu, missing stores are
+                       installed. Their packages also start services, which are not used here:
+                       sudo systemctl disable --now etcd redis-server
+  --no-install         when programs are missing, print the command that installs them instead of running it
   --seconds N          seconds per measurement under load [default: 10]
   --idle-seconds N     seconds per measurement without requests [default: 60]
   --connections N      client connections for the throughput [default: 64]
@@ -34,6 +41,7 @@ Options:
   -h, --help           print this
 
 Examples:
+  scripts/bench.sh --beside etcd,redis --seconds 3
   scripts/bench.sh --only throughput,latency --seconds 5
   scripts/bench.sh --only failover --directory /mnt/sdcard
 TEXT
@@ -44,7 +52,7 @@ usage_error() {
     exit 2
 }
 
-arguments=()
+arguments=() programs=(rust cc)
 while (($# > 0)); do
     case $1 in
     -h | --help)
@@ -57,6 +65,14 @@ while (($# > 0)); do
         arguments+=("$1" "$2")
         shift
         ;;
+    --beside)
+        [[ ${2:-} =~ ^(etcd|redis|etcd,redis|redis,etcd)$ ]] || usage_error "$1 takes etcd, redis or etcd,redis"
+        if [[ $2 == *etcd* ]]; then programs+=(etcd); fi
+        if [[ $2 == *redis* ]]; then programs+=(redis-server); fi
+        arguments+=("$1" "$2")
+        shift
+        ;;
+    --no-install) install= ;;
     --directory)
         (($# > 1)) || usage_error "$1 takes a value"
         [[ -d $2 ]] || usage_error "there is no directory $2"
@@ -68,5 +84,6 @@ while (($# > 0)); do
     shift
 done
 
-cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
+need "${programs[@]}"
+cd -- "$ROOT"
 exec cargo bench --locked --quiet --bench load -- "${arguments[@]}"

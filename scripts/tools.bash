@@ -68,6 +68,9 @@ packages_of() {
     apt-get:certutil) echo libnss3-tools ;;
     *:certutil) echo nss-tools ;;
     *:aardvark-dns) echo netavark aardvark-dns ;;
+    apt-get:etcd) echo etcd-server ;;
+    apt-get:redis-server) echo redis-server ;;
+    *:redis-server) echo redis ;;
     *:kill) echo procps ;;
     *:objdump) echo binutils ;;
     pacman:python3) echo python ;;

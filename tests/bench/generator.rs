@@ -9,19 +9,11 @@ use std::time::{Duration, Instant};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
+pub use super::protocol::Kind;
+use super::protocol::{Answer, Protocol};
+
 /// Different requests per connection.
 const REQUESTS_PER_CONNECTION: usize = 64;
-
-/// What every request of a run does.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
-    /// PUT.
-    Write,
-    /// Linearizable GET of keys that the writes of the same plan have made.
-    Read,
-    /// GET of what the node has, without asking the others.
-    StaleRead,
-}
 
 /// Which keys the requests of a run name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,6 +74,7 @@ pub fn percentile(sorted: &[Duration], part: f64) -> Duration {
 
 struct Connection {
     stream: TcpStream,
+    protocol: Protocol,
     number: usize,
     request: Vec<u8>,
     /// Counts its requests.
@@ -91,8 +84,14 @@ struct Connection {
     received: Vec<u8>,
 }
 
-/// Runs the plan to its end.
+/// Runs the plan against Keva, to its end.
 pub fn run(plan: &Plan) -> std::io::Result<Outcome> {
+    run_with(Protocol::Keva, plan)
+}
+
+/// Runs the plan to its end.
+pub fn run_with(protocol: Protocol, plan: &Plan) -> std::io::Result<Outcome> {
+    let value = vec![b'v'; plan.value_bytes];
     let mut poll = Poll::new()?;
     let mut connections = Vec::new();
     for number in 0..plan.connections {
@@ -102,17 +101,11 @@ pub fn run(plan: &Plan) -> std::io::Result<Outcome> {
         stream.set_nonblocking(true)?;
         let mut stream = TcpStream::from_std(stream);
         poll.registry().register(&mut stream, Token(number), Interest::READABLE | Interest::WRITABLE)?;
-        let Some(request) = build(plan, number, 0) else { continue };
-        let received = Vec::with_capacity(16 << 10);
-        connections.push(Connection {
-            stream,
-            number,
-            request,
-            next: 0,
-            sent: 0,
-            sent_at: Instant::now(),
-            received,
-        });
+        let (request, received, sent_at) = (Vec::new(), Vec::with_capacity(16 << 10), Instant::now());
+        let mut connection = Connection { stream, protocol, number, request, next: 0, sent: 0, sent_at, received };
+        if connection.prepare(plan, &value) {
+            connections.push(connection);
+        }
     }
     let mut outcome = Outcome { latencies: Vec::with_capacity(1 << 20), ..Outcome::default() };
     let start = Instant::now();
@@ -134,16 +127,12 @@ pub fn run(plan: &Plan) -> std::io::Result<Outcome> {
             let connection = &mut connections[event.token().0];
             connection.send()?;
             while connection.receive(&mut outcome)? {
-                connection.next += 1;
-                match build(plan, connection.number, connection.next) {
-                    Some(request) if start.elapsed() < plan.duration => connection.request = request,
-                    _ => {
-                        running -= 1;
-                        break;
-                    }
+                if start.elapsed() >= plan.duration || !connection.prepare(plan, &value) {
+                    // What is still owed, or comes, is of no interest.
+                    poll.registry().deregister(&mut connection.stream)?;
+                    running -= 1;
+                    break;
                 }
-                connection.sent = 0;
-                connection.sent_at = Instant::now();
                 connection.send()?;
             }
         }
@@ -153,34 +142,21 @@ pub fn run(plan: &Plan) -> std::io::Result<Outcome> {
     Ok(outcome)
 }
 
-/// The request of a connection with this number, counted from 0; `None` when the plan has no more.
-fn build(plan: &Plan, connection: usize, request: usize) -> Option<Vec<u8>> {
-    let number = request * plan.connections + connection;
-    let target = match plan.keys {
-        Keys::Own => {
-            format!("/v1/storage/key/own/{connection:04}/{:04}", request % REQUESTS_PER_CONNECTION)
-        }
-        Keys::Shared(keys) => format!("/v1/storage/key/bench/{:08}", number % keys),
-        Keys::Each(keys) if number < keys => format!("/v1/storage/key/bench/{number:08}"),
-        Keys::Each(_) => return None,
-    };
-    Some(match plan.kind {
-        Kind::Read => format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n").into_bytes(),
-        Kind::StaleRead => {
-            format!("GET {target}?consistency=stale HTTP/1.1\r\nHost: localhost\r\n\r\n").into_bytes()
-        }
-        Kind::Write => {
-            let length = plan.value_bytes;
-            let mut bytes =
-                format!("PUT {target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n")
-                    .into_bytes();
-            bytes.resize(bytes.len() + length, b'v');
-            bytes
-        }
-    })
-}
-
 impl Connection {
+    /// Makes the next request, behind what is owed. `false`: the plan has no more.
+    fn prepare(&mut self, plan: &Plan, value: &[u8]) -> bool {
+        let number = self.next * plan.connections + self.number;
+        let key = match plan.keys {
+            Keys::Own => format!("own/{:04}/{:04}", self.number, self.next % REQUESTS_PER_CONNECTION),
+            Keys::Shared(keys) => format!("bench/{:08}", number % keys),
+            Keys::Each(keys) if number < keys => format!("bench/{number:08}"),
+            Keys::Each(_) => return false,
+        };
+        self.protocol.write_request(self.next, plan.kind, &key, value, &mut self.request);
+        (self.next, self.sent_at) = (self.next + 1, Instant::now());
+        true
+    }
+
     fn send(&mut self) -> std::io::Result<()> {
         let request = &self.request;
         while self.sent < request.len() {
@@ -196,8 +172,11 @@ impl Connection {
     /// True when the answer is complete, and counted.
     fn receive(&mut self, outcome: &mut Outcome) -> std::io::Result<bool> {
         loop {
-            if let Some((status, length)) = complete(&self.received) {
+            if let Some(Answer { status, length, owed }) = self.protocol.answer(&self.received) {
                 self.received.drain(..length);
+                self.request.clear();
+                self.request.extend(owed);
+                self.sent = 0;
                 if status == 200 {
                     outcome.latencies.push(self.sent_at.elapsed());
                 } else {
@@ -219,20 +198,4 @@ impl Connection {
             }
         }
     }
-}
-
-/// The status and the length of the answer at the front of these bytes, if all of it is there.
-fn complete(bytes: &[u8]) -> Option<(u16, usize)> {
-    const LENGTH: &[u8] = b"\r\ncontent-length: ";
-    let head = bytes.windows(4).position(|window| window == b"\r\n\r\n")? + 4;
-    let status = std::str::from_utf8(bytes.get(9..12)?).ok()?.parse().ok()?;
-    let field = bytes[..head]
-        .windows(LENGTH.len())
-        .position(|window| window.eq_ignore_ascii_case(LENGTH))
-        .map(|at| {
-            let digits = bytes[at + LENGTH.len()..head].iter().take_while(|byte| byte.is_ascii_digit());
-            digits.fold(0, |number, digit| number * 10 + usize::from(digit - b'0'))
-        });
-    let length = head + field.unwrap_or(0);
-    (bytes.len() >= length).then_some((status, length))
 }

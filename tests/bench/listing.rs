@@ -212,7 +212,7 @@ impl Target<'_> {
     fn counts_and_deletion(&self) {
         let title = self.title("One request for all keys, and the others' requests in a second around it");
         let columns =
-            ["", "takes", "reads p50", "p99", "longest", "writes p50", "p99", "longest", "memory more"];
+            ["", "takes", "reads p50", "p99", "longest", "writes p50", "p99", "longest", "memory more", "longest turn"];
         let mut table = Table::new(&title, &columns);
         let target = "/v1/storage/keys?count&prefix=bench/";
         let delete = "/v1/storage/keys?prefix=bench/&timeout=2m";
@@ -222,7 +222,7 @@ impl Target<'_> {
             ("DELETE", "DELETE", delete, 1),
         ] {
             self.rest();
-            let before = Usage::of(self.pid).anonymous_bytes;
+            let (before, turns) = (Usage::of(self.pid).anonymous_bytes, page(self.address));
             let ((others, took), peak) = self.peak(|| {
                 std::thread::scope(|scope| {
                     let others = scope.spawn(|| self.others(Duration::from_secs(1 + times as u64 / 2)));
@@ -237,6 +237,9 @@ impl Target<'_> {
                 row.extend([0.5, 0.99, 1.0].map(|part| microseconds(outcome.percentile(part))));
             }
             row.push(mebibytes(peak.saturating_sub(before)));
+            // Memory goes back to the system a little later.
+            self.rest();
+            row.push(longest_turn(&turns, &page(self.address), "none"));
             table.row(row);
         }
         table.print();

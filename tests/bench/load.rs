@@ -6,10 +6,12 @@
 #![allow(unreachable_pub, reason = "modules of one program")]
 
 mod amplification;
+mod beside;
 mod disk;
 mod generator;
 mod growth;
 mod listing;
+mod protocol;
 mod report;
 mod scenarios;
 #[path = "../support/mod.rs"]
@@ -60,6 +62,9 @@ struct Options {
     /// Only these parts of the report
     #[arg(long, value_delimiter = ',', value_enum, default_values_t = USUAL_PARTS)]
     only: Vec<Part>,
+    /// Instead of the report: Keva beside these stores
+    #[arg(long, value_delimiter = ',', value_enum, conflicts_with = "only")]
+    beside: Vec<beside::Other>,
     /// Seconds per measurement under load
     #[arg(long, default_value_t = 10)]
     seconds: u64,
@@ -108,7 +113,10 @@ fn main() {
     }
     let options = Options::parse();
     println!("{}", machine());
-    for part in &options.only {
+    if !options.beside.is_empty() {
+        beside::beside(&options);
+    }
+    for part in options.only.iter().filter(|_| options.beside.is_empty()) {
         match part {
             Part::Throughput => scenarios::throughput(&options),
             Part::Latency => scenarios::latency(&options),

@@ -19,7 +19,8 @@ const LATENCY_SLICES: u32 = 5;
 /// Looks at the disk before each measurement of a turn.
 const DISK_SYNCS_PER_SLICE: usize = 200;
 
-fn cluster(options: &Options) -> Cluster {
+/// Three nodes in the directory that is measured.
+pub fn cluster(options: &Options) -> Cluster {
     let mut cluster_options = ClusterOptions::new(3);
     cluster_options.parent_directory.clone_from(&options.directory);
     Cluster::start_with(&cluster_options)
