@@ -55,7 +55,7 @@ fn describe_rest(members: &[MemberJson]) -> String {
         _ if voters.is_multiple_of(2) && members.iter().any(|member| member.state == "joining") => {
             "a spare gets the free vote once it answers and has caught up: see keva status".into()
         }
-        1 if members.len() == 1 => "1 node is left, and nobody else has its data".into(),
+        1 if members.len() == 1 => "1 node is left, and it has the only copy of the data".into(),
         1 => "1 node votes, and the others only have copies".into(),
         2 => "2 nodes vote, and both have to run: start another one".into(),
         voters => format!("{voters} nodes vote, and {} of them have to run", voters / 2 + 1),

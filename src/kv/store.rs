@@ -321,6 +321,12 @@ impl Store {
         });
     }
 
+    /// How many keys [`Store::free_discarded`] has still to free.
+    #[must_use]
+    pub fn discarded_count(&self) -> u64 {
+        self.views.discarded.iter().map(|items| items.len() as u64).sum()
+    }
+
     /// Whether [`Store::free_discarded`] has something to do.
     #[must_use]
     pub fn has_discarded(&self) -> bool {

@@ -93,6 +93,8 @@ pub const MEMORY_ROOM_BYTES_MIN: u64 = 1 << 20;
 pub const KEY_MEMORY_BYTES: u64 = 256;
 /// The pause after free memory was given back is so many times as long as that took, and one to ten seconds.
 pub const MEMORY_TRIM_PAUSE_FACTOR: u64 = 200;
+/// Without a pause, it is given back whenever the data has shrunk by this much. For a million keys at once it takes 100 ms.
+pub const MEMORY_TRIM_STEP_BYTES: u64 = 4 << 20;
 
 /// Most nodes in one cluster.
 pub const NODES_MAX: usize = 9;

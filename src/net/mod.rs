@@ -16,7 +16,6 @@ pub mod frame;
 pub mod http;
 mod json;
 pub mod listener;
-mod memory;
 pub mod metrics;
 pub mod peer;
 mod process;

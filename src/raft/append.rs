@@ -320,11 +320,15 @@ impl<S: Storage> Raft<S> {
 
     /// Entries from `from` on: as many as fit in `bytes_max`, and at least one.
     fn read_entries(&self, from: Index, bytes_max: usize) -> Result<Entries, StorageError> {
-        let mut entries = Entries::default();
-        let mut index = from;
+        let first = self.storage.entry(from)?;
+        // The others are likely to be of about the same size.
+        let count = usize::try_from(self.storage.last_index().0 - from.0 + 1).unwrap_or(usize::MAX);
+        let mut entries = Entries::with_capacity(count.saturating_mul(first.bytes().len()).min(bytes_max));
+        entries.push(first);
+        let mut index = from.next();
         while index <= self.storage.last_index() {
             let entry = self.storage.entry(index)?;
-            if !entries.is_empty() && entries.as_bytes().len() + entry.bytes().len() > bytes_max {
+            if entries.as_bytes().len() + entry.bytes().len() > bytes_max {
                 break;
             }
             entries.push(entry);

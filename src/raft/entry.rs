@@ -184,6 +184,12 @@ impl Entries {
         Ok(Entries { bytes, last })
     }
 
+    /// No entries yet, and room for so many bytes of them.
+    #[must_use]
+    pub fn with_capacity(bytes: usize) -> Entries {
+        Entries { bytes: Vec::with_capacity(bytes), last: EntryId::default() }
+    }
+
     /// Adds an entry at the end.
     ///
     /// # Panics

@@ -18,6 +18,12 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
+    /// About how much memory the keys and values take, with earlier ones that are still being freed.
+    #[must_use]
+    pub fn held_bytes(&self) -> u64 {
+        self.state_bytes() + KEY_MEMORY_BYTES * self.store.discarded_count()
+    }
+
     /// About how much memory the keys and values take. The same on all nodes.
     fn state_bytes(&self) -> u64 {
         self.store.data_bytes() + KEY_MEMORY_BYTES * self.store.key_count()

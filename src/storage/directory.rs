@@ -124,7 +124,7 @@ pub trait Helper<D: Directory> {
 /// Something that changes what is on the disk.
 pub enum Change<D: Directory> {
     /// Bytes of a file, from an offset on.
-    Write(D::Writer, usize, Arc<[u8]>),
+    Write(D::Writer, usize, Arc<Vec<u8>>),
     /// What was written to a file becomes durable.
     Sync(D::Writer),
     /// So many bytes of a file become zeros.

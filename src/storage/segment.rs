@@ -253,7 +253,7 @@ impl<D: Directory> Segment<D> {
         let start = self.place(index).unwrap_or(self.end);
         for (offset, len) in chunks(start, self.end) {
             let chunk = self.file.read(offset, len).to_vec();
-            self.file.write_at(offset, &chunk)?;
+            self.file.write_owned(offset, chunk)?;
         }
         Ok(self.end - start)
     }
@@ -315,11 +315,10 @@ impl<D: Directory> Segment<D> {
 
     /// Hands the newest records to the kernel.
     pub(crate) fn write(&mut self) -> Result<(), StorageError> {
-        self.file.write_at(self.end - self.unwritten.len(), &self.unwritten)?;
-        self.unwritten.clear();
-        // One large record must not keep its memory for ever.
-        self.unwritten.shrink_to(2 * LOG_BUFFER_BYTES_MAX);
-        Ok(())
+        // The next batch is likely to be of about the same size.
+        let next = Vec::with_capacity(self.unwritten.len().next_power_of_two().min(LOG_BUFFER_BYTES_MAX));
+        let records = std::mem::replace(&mut self.unwritten, next);
+        self.file.write_owned(self.end - records.len(), records)
     }
 
     /// Whether the next record should wait until those before it are handed to the kernel.

@@ -33,7 +33,7 @@ pub(crate) struct OpenFile<D: Directory> {
     region: D::Region,
     queue: Rc<RefCell<Queue<D>>>,
     /// What may not be carried out yet, oldest first: the number of its batch, and where it goes.
-    written: Vec<(u64, usize, Arc<[u8]>)>,
+    written: Vec<(u64, usize, Arc<Vec<u8>>)>,
     /// No write follows.
     is_sealed: bool,
 }
@@ -308,7 +308,7 @@ impl<D: Directory> OpenFile<D> {
     pub(crate) fn read(&self, offset: usize, len: usize) -> &[u8] {
         let end = offset + len;
         let is_in =
-            |(_, start, bytes): &&(u64, usize, Arc<[u8]>)| *start < end && offset < start + bytes.len();
+            |(_, start, bytes): &&(u64, usize, Arc<Vec<u8>>)| *start < end && offset < start + bytes.len();
         match self.written.iter().rev().find(is_in) {
             Some((_, start, bytes)) => {
                 let is_whole = *start <= offset && end <= start + bytes.len();
@@ -336,9 +336,14 @@ impl<D: Directory> OpenFile<D> {
 
     /// Writes at `offset`. Durable after [`OpenFile::sync`]: see [`Writer`](super::region::Writer).
     pub(crate) fn write_at(&mut self, offset: usize, bytes: &[u8]) -> Result<(), StorageError> {
+        self.write_owned(offset, bytes.to_vec())
+    }
+
+    /// The same without a copy.
+    pub(crate) fn write_owned(&mut self, offset: usize, bytes: Vec<u8>) -> Result<(), StorageError> {
         assert!(!self.is_sealed && offset + bytes.len() <= self.size(), "a write stays in an open file");
         self.catch_up();
-        let bytes: Arc<[u8]> = bytes.into();
+        let bytes = Arc::new(bytes);
         self.change("write", |file| Change::Write(file, offset, Arc::clone(&bytes)))?;
         let queue = self.queue.borrow();
         if queue.helper.is_some() {

@@ -8,7 +8,7 @@ use crate::paths::{Mention, mentions};
 /// Most lines of a source file, without the tests at its end.
 const LINES_MAX: usize = 550;
 /// The only files with unsafe code: one maps files, and one gives free memory back.
-const UNSAFE_FILES: [&str; 2] = ["src/storage/region.rs", "src/net/memory.rs"];
+const UNSAFE_FILES: [&str; 2] = ["src/storage/region.rs", "src/net/event_loop/memory.rs"];
 /// Modules that must give the same results for the same calls.
 const CORE: &[&str] = &["raft", "kv", "replica"];
 /// Packages that the core may use: they compute, and do nothing else.

@@ -30,6 +30,7 @@ pub mod listeners;
 pub mod node;
 
 mod client_socket;
+mod memory;
 mod observer;
 mod requests;
 mod setup;
@@ -45,8 +46,8 @@ pub use self::listeners::Listeners;
 pub use self::setup::{NodeSetup, Portions, RunError};
 use crate::limits::{ACCEPTS_PER_TURN_MAX, POLL_EVENTS_MAX};
 use crate::net::event_loop::clock::Clock;
+use crate::net::event_loop::memory::Memory;
 use crate::net::event_loop::node::{Node, Step};
-use crate::net::memory::Memory;
 use crate::net::service_manager::notify_ready;
 use crate::net::signals::Signals;
 use crate::net::socket::Tcp;
@@ -109,7 +110,7 @@ impl<S: NodeStorage> EventLoop<S> {
             context.responses.time.set(elapsed);
             Clock::millis(elapsed)
         };
-        if let Some(used) = self.memory.measure(clock, self.node.now) {
+        if let Some(used) = self.memory.measure(clock, self.node.now, self.node.replica.held_bytes()) {
             self.node.replica.set_memory_use(used, self.memory.bytes_max);
         }
         self.node.do_step(&look)?;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use rustix::param::page_size;
 
-use crate::limits::{HOUSEKEEPING_PAUSE_MS, MEMORY_RESERVE_BYTES, MEMORY_TRIM_PAUSE_FACTOR};
+use crate::limits::{HOUSEKEEPING_PAUSE_MS, MEMORY_RESERVE_BYTES, MEMORY_TRIM_PAUSE_FACTOR, MEMORY_TRIM_STEP_BYTES};
 use crate::net::event_loop::clock::Clock;
 use crate::util::time::Millis;
 
@@ -15,6 +15,8 @@ pub(super) struct Memory {
     /// From so many bytes in use on, the data may not grow.
     pub(super) bytes_max: u64,
     due_at: Millis,
+    /// The most bytes that keys and values have held since free memory was last given back.
+    held_max: u64,
 }
 
 impl Memory {
@@ -22,14 +24,18 @@ impl Memory {
     pub(super) fn new(setting: Option<u64>) -> Memory {
         // The setting is about the whole process: some of it stays free for the program and for requests on their way.
         let with_reserve = |most: u64| most - (MEMORY_RESERVE_BYTES + most / 16).min(most / 2);
-        Memory { bytes_max: setting.map_or_else(|| available() / 10 * 9, with_reserve), due_at: Millis(0) }
+        let bytes_max = setting.map_or_else(|| available() / 10 * 9, with_reserve);
+        Memory { bytes_max, due_at: Millis(0), held_max: 0 }
     }
 
-    /// If it is time for that: gives free memory back, and says how many bytes are in use then.
-    pub(super) fn measure(&mut self, clock: Clock, now: Millis) -> Option<u64> {
-        if now < self.due_at {
+    /// If it is time for that: gives free memory back, and says how many bytes are in use then. Keys and values hold
+    /// about `held` bytes.
+    pub(super) fn measure(&mut self, clock: Clock, now: Millis, held: u64) -> Option<u64> {
+        self.held_max = self.held_max.max(held);
+        if now < self.due_at && self.held_max - held < MEMORY_TRIM_STEP_BYTES {
             return None;
         }
+        self.held_max = held;
         let began = clock.now();
         trim();
         let pause = (clock.now() - began) * MEMORY_TRIM_PAUSE_FACTOR;
@@ -108,6 +114,13 @@ mod tests {
         ] {
             assert_eq!(group_limit(groups, mount.path()), limit, "{groups}");
         }
+    }
+
+    #[test]
+    fn a_long_deletion_gives_memory_back_in_steps() {
+        let (mut memory, clock) = (Memory::new(None), Clock::start());
+        let mut is_trimmed = |quarters: u64| memory.measure(clock, Millis(0), quarters * MEMORY_TRIM_STEP_BYTES / 4).is_some();
+        assert_eq!([0, 20, 17, 16, 13, 12].map(&mut is_trimmed), [true, false, false, true, false, true]);
     }
 
     #[test]
