@@ -59,8 +59,8 @@
 //! # One read
 //!
 //! All reads that arrive in one turn share one question to the leader: up to where must the state be applied so that
-//! nothing committed is missed? The leader answers after a round of heartbeats has confirmed that it still is the
-//! leader; then each node answers from its own state.
+//! nothing committed is missed? The leader answers once a majority has confirmed that it still is the leader: by a round
+//! of heartbeats, or by the question itself. Then each node answers from its own state.
 
 pub mod cli;
 pub mod config;

@@ -35,8 +35,8 @@
 //! # One read
 //!
 //! No log entry is written. The leader notes its commit index, makes sure with one round of heartbeats that it is
-//! still the leader, and the asking node (which may be a follower) answers once it has applied that index: see
-//! `read_index` and section 6.4 of the thesis.
+//! still the leader, and the asking node (which may be a follower) answers once it has applied that index. With
+//! three voters, a follower's question takes the place of the round: see `read_index` and section 6.4 of the thesis.
 //!
 //! # One crash
 //!

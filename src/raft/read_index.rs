@@ -5,11 +5,15 @@
 //! is confirmed when a majority has answered that round or a later one. So an answer confirms only reads that were
 //! registered before its heartbeat was sent, and a late answer confirms nothing newer.
 //!
+//! A follower's question is such an answer in itself: the follower was in the leader's term after its reads arrived. So where
+//! the two are a majority, as with three voters, no round is needed.
+//!
 //! Until the leader has committed an entry of its own term it does not know how far the log is committed (paper,
 //! section 8), and reads wait.
 
 use crate::limits::READ_CONTEXTS_MAX;
 use crate::raft::message::{Message, ReadContext};
+use crate::raft::quorum::majority;
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
 use crate::raft::storage::Storage;
@@ -41,6 +45,12 @@ impl<S: Storage> Raft<S> {
     /// Whether there was room for it.
     pub(super) fn register_read(&mut self, from: NodeId, context: ReadContext) -> bool {
         let index = self.has_committed_in_term().then_some(self.commit_index);
+        if let Some(index) = index
+            && self.is_majority_with(from)
+        {
+            self.confirm_read(from, context, index);
+            return true;
+        }
         let Role::Leader(leader) = &mut self.role else { return false };
         let has_room = leader.reads.waiting_from(from) < READ_CONTEXTS_MAX;
         if has_room {
@@ -49,16 +59,26 @@ impl<S: Storage> Raft<S> {
         has_room
     }
 
+    /// Whether this node and that one are a majority of the voters.
+    fn is_majority_with(&self, other: NodeId) -> bool {
+        let together = self.members.voters().filter(|voter| [self.config.id, other].contains(voter));
+        together.count() >= majority(self.members.voters().count())
+    }
+
+    fn confirm_read(&mut self, from: NodeId, context: ReadContext, index: Index) {
+        if from == self.config.id {
+            self.confirmed_reads.push((context, index));
+        } else {
+            self.send(from, Message::ReadIndexResponse { context, index });
+        }
+    }
+
     /// Hands out every read whose round a majority has answered.
     pub(super) fn confirm_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let confirmed = leader.reached(&self.members, leader.reads.round, |progress| progress.round_acked);
         for read in leader.reads.take_confirmed(confirmed) {
-            if read.from == self.config.id {
-                self.confirmed_reads.push((read.context, read.index));
-            } else {
-                self.send(read.from, Message::ReadIndexResponse { context: read.context, index: read.index });
-            }
+            self.confirm_read(read.from, read.context, read.index);
         }
     }
 

@@ -45,12 +45,13 @@ fn a_leader_stops_without_failing_a_request() {
 #[test]
 fn a_stopping_node_ends_what_has_begun() {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
+    cluster.write(leader, "old", "v");
     for id in [cluster.others(leader)[0], leader] {
         let early = cluster.start_write(id, "early", "v");
         let now = cluster.clock(id);
         cluster.replica_mut(id).start_shutdown(now);
         assert!(!cluster.replica(id).is_shut_down(), "a client waits");
-        let (write, read) = (cluster.start_write(id, "late", "v"), cluster.start_read(id, "early"));
+        let (write, read) = (cluster.start_write(id, "late", "v"), cluster.start_read(id, "old"));
         let hand_over = cluster.submit(id, Request::HandOver { to: None }, PATIENCE_MS);
         assert_eq!(cluster.await_reply(early).outcome, WRITTEN);
         assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
