@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::vec::Drain;
 
 use crate::kv::items::Item;
 use crate::raft::types::Index;
@@ -56,7 +57,10 @@ pub(super) struct Changes {
 impl Changes {
     /// The next entry begins.
     pub(super) fn clear(&mut self) {
-        (self.list, self.bytes) = (Vec::new(), 0);
+        self.list.clear();
+        // Most entries change one key, and should not allocate for that.
+        self.list.shrink_to(4);
+        self.bytes = 0;
     }
 
     /// Adds one, behind all others in the order of the keys.
@@ -69,14 +73,13 @@ impl Changes {
     }
 
     /// The entry is done. `None`: they are more than are kept.
-    pub(super) fn take(&mut self) -> Option<Vec<Change>> {
+    pub(super) fn take(&mut self) -> Option<Drain<'_, Change>> {
         let are_kept = !self.are_too_many();
-        let mut list = std::mem::take(&mut self.list);
         self.bytes = 0;
-        if let Some(last) = list.last_mut() {
+        if let Some(last) = self.list.last_mut() {
             last.is_last = true;
         }
-        are_kept.then_some(list)
+        are_kept.then(|| self.list.drain(..))
     }
 
     fn are_too_many(&self) -> bool {
@@ -108,16 +111,17 @@ impl History {
     ///
     /// # Panics
     /// When the changes are not of one entry, or of one that is not behind all others.
-    pub fn push(&mut self, changes: Vec<Change>) {
-        let Some(revision) = changes.last().map(|change| change.revision) else { return };
+    pub fn push(&mut self, changes: impl IntoIterator<Item = Change> + AsRef<[Change]>) {
+        let list = changes.as_ref();
+        let Some(revision) = list.last().map(|change| change.revision) else { return };
         let newest = self.changes.back().map_or(self.floor, |change| change.revision);
         assert!(revision > newest, "changes come in the order of the log");
-        let is_one = changes.iter().all(|change| change.revision == revision);
+        let is_one = list.iter().all(|change| change.revision == revision);
         assert!(is_one, "changes are pushed entry by entry");
-        let bytes: usize = changes.iter().map(Change::bytes).sum();
+        let bytes: usize = list.iter().map(Change::bytes).sum();
         if bytes > self.bytes_max {
             self.clear(revision);
-            self.first += changes.len() as u64;
+            self.first += list.len() as u64;
             return;
         }
         while self.bytes > self.bytes_max - bytes {

@@ -1,6 +1,7 @@
 //! The keys and their values: what all nodes compute alike from the same log.
 
 use std::ops::Bound;
+use std::vec::Drain;
 
 use crate::kv::capture::Capture;
 use crate::kv::count::Count;
@@ -101,7 +102,7 @@ impl Store {
 
     /// What the last entry changed, in the order of the keys; given once, and only until the next entry. `None`: too
     /// much to be kept.
-    pub fn take_changes(&mut self) -> Option<Vec<Change>> {
+    pub fn take_changes(&mut self) -> Option<Drain<'_, Change>> {
         self.changes.take()
     }
 

@@ -117,6 +117,9 @@ pub const USER_PORT_DEFAULT: u16 = 8380;
 
 /// Bytes of entries in one AppendEntries. One entry is always sent, however large.
 pub const APPEND_ENTRIES_BYTES_MAX: usize = 512 << 10;
+/// Messages with entries, or with parts of a snapshot, that are made for one peer at a time. That happens twice in a turn,
+/// and the peer's answers bring further turns.
+pub const MESSAGES_AT_ONCE_MAX: usize = 4;
 /// Most AppendEntries on their way to one peer without an answer.
 pub const IN_FLIGHT_MESSAGES_MAX: usize = 64;
 /// Most bytes of entries on their way to one peer without an answer. One message is always allowed.
@@ -292,6 +295,8 @@ pub const WATCH_BUFFER_BYTES_MAX: usize = 64 << 10;
 pub const WATCH_BYTES_PER_TURN_MAX: usize = 4 << 20;
 /// What it costs to look at a change, as bytes of events.
 pub const WATCH_CHANGE_BYTES: usize = 64;
+/// What it costs to end a wait, or to give an event to a stream that had none waiting, as bytes of events: a microsecond or two.
+pub const WATCH_WAKE_BYTES: usize = 2 << 10;
 /// Streams that are written to in one turn, and waiting requests that are answered: each takes a system call.
 pub const WATCHERS_PER_TURN_MAX: usize = 256;
 /// Changes that one watcher which is behind looks at before the next one has its turn.

@@ -36,10 +36,18 @@ impl ProcessUse {
             resident_bytes: pages * page_size() as u64,
             virtual_bytes,
             started: started(ticks(started_at))?,
-            // One of them reads the list.
-            descriptors: fs::read_dir("/proc/self/fd").ok()?.count() as u64 - 1,
+            descriptors: descriptors()?,
             descriptors_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
         })
+    }
+}
+
+/// Since Linux 6.2 their number is the size of their directory. Listing 10,000 takes 15 ms.
+fn descriptors() -> Option<u64> {
+    match fs::metadata("/proc/self/fd").ok()?.len() {
+        // One of them reads the list.
+        0 => Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64 - 1),
+        count => Some(count),
     }
 }
 

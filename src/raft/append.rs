@@ -1,6 +1,6 @@
 //! Log replication: AppendEntries and heartbeats, on both sides (paper, section 5.3), and the commit rule (5.4.2).
 
-use crate::limits::APPEND_ENTRIES_BYTES_MAX;
+use crate::limits::{APPEND_ENTRIES_BYTES_MAX, MESSAGES_AT_ONCE_MAX};
 use crate::raft::entry::{Entries, EntryKind};
 use crate::raft::members::list_crc;
 use crate::raft::message::{AppendOutcome, Message, ReadRound};
@@ -255,9 +255,9 @@ impl<S: Storage> Raft<S> {
     /// Sends every peer what it lacks, as far as its window allows, and the commit index when that is all there is.
     pub(super) fn replicate(&mut self, now: Millis) -> Result<(), StorageError> {
         for peer in self.peers.clone().iter().copied() {
-            let mut sent = false;
-            while self.replicate_to(now, peer, sent)? {
-                sent = true;
+            let mut sent = 0;
+            while sent < MESSAGES_AT_ONCE_MAX && self.replicate_to(now, peer, sent > 0)? {
+                sent += 1;
             }
         }
         Ok(())

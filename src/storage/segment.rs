@@ -315,8 +315,8 @@ impl<D: Directory> Segment<D> {
 
     /// Hands the newest records to the kernel.
     pub(crate) fn write(&mut self) -> Result<(), StorageError> {
-        // The next batch is likely to be of about the same size.
-        let next = Vec::with_capacity(self.unwritten.len().next_power_of_two().min(LOG_BUFFER_BYTES_MAX));
+        // Batches vary in size, and a buffer that has to grow is copied.
+        let next = Vec::with_capacity((4 * self.unwritten.len()).min(LOG_BUFFER_BYTES_MAX));
         let records = std::mem::replace(&mut self.unwritten, next);
         self.file.write_owned(self.end - records.len(), records)
     }

@@ -66,7 +66,11 @@ pub fn beside(options: &Options) {
         stores.push(Store::start(*other, address, cluster.directory()));
     }
     for store in &stores {
-        store.run(&Plan { keys: Keys::Each(KEYS), duration: Duration::MAX, ..store.plan(options, Kind::Write) });
+        store.run(&Plan {
+            keys: Keys::Each(KEYS),
+            duration: Duration::MAX,
+            ..store.plan(options, Kind::Write)
+        });
     }
     for (name, kind) in [("Writes", Kind::Write), ("Linearizable reads", Kind::Read)] {
         let round = |_| stores.iter().map(|store| store.turn(options, kind)).collect();
@@ -80,7 +84,8 @@ pub fn beside(options: &Options) {
 }
 
 fn print(title: &str, stores: &[Store], rounds: &[Vec<Turn>]) {
-    let columns = ["", "per second", "Keva's to it", "lowest", "highest", "p99", "CPU/request", "RSS per node"];
+    let columns =
+        ["", "per second", "Keva's to it", "lowest", "highest", "p99", "CPU/request", "RSS per node"];
     let mut table = Table::new(title, &columns);
     for (place, store) in stores.iter().enumerate() {
         let sorted = |figure: &dyn Fn(&Turn, &Turn) -> f64| {
@@ -127,10 +132,15 @@ impl Store {
             store.children.push(child);
         }
         let (nodes, keys) = (store.nodes.clone(), Keys::Each(count));
-        let plan = Plan { nodes, connections: count, kind: Kind::Write, keys, value_bytes: 1, duration: WARM_UP };
+        let plan =
+            Plan { nodes, connections: count, kind: Kind::Write, keys, value_bytes: 1, duration: WARM_UP };
         wait_for(&format!("{program} takes writes"), || {
             let has_ended = store.children.iter_mut().any(|child| !matches!(child.try_wait(), Ok(None)));
-            assert!(!has_ended, "{program} has ended:\n{}", std::fs::read_to_string(&log_path).unwrap_or_default());
+            assert!(
+                !has_ended,
+                "{program} has ended:\n{}",
+                std::fs::read_to_string(&log_path).unwrap_or_default()
+            );
             run_with(protocol, &plan).ok().filter(|outcome| outcome.refused.is_empty())
         });
         store
@@ -177,10 +187,13 @@ impl Drop for Store {
 fn arguments(other: Other, address: &LoopbackAddress, position: usize) -> String {
     let (ip, port) = (address.ip(), address.user_port(position));
     if other == Other::Redis {
-        return format!("--bind {ip} --port {port} --protected-mode no --appendonly yes --appendfsync always");
+        return format!(
+            "--bind {ip} --port {port} --protected-mode no --appendonly yes --appendfsync always"
+        );
     }
     let peer = |position| format!("http://{ip}:{}", address.keva_port(position));
-    let (own, all) = (peer(position), [0, 1, 2].map(|other| format!("node{other}={}", peer(other))).join(","));
+    let (own, all) =
+        (peer(position), [0, 1, 2].map(|other| format!("node{other}={}", peer(other))).join(","));
     format!(
         "--name node{position} --listen-client-urls http://{ip}:{port} --advertise-client-urls http://{ip}:{port} \
          --listen-peer-urls {own} --initial-advertise-peer-urls {own} --initial-cluster {all}"

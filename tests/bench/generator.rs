@@ -102,7 +102,8 @@ pub fn run_with(protocol: Protocol, plan: &Plan) -> std::io::Result<Outcome> {
         let mut stream = TcpStream::from_std(stream);
         poll.registry().register(&mut stream, Token(number), Interest::READABLE | Interest::WRITABLE)?;
         let (request, received, sent_at) = (Vec::new(), Vec::with_capacity(16 << 10), Instant::now());
-        let mut connection = Connection { stream, protocol, number, request, next: 0, sent: 0, sent_at, received };
+        let mut connection =
+            Connection { stream, protocol, number, request, next: 0, sent: 0, sent_at, received };
         if connection.prepare(plan, &value) {
             connections.push(connection);
         }

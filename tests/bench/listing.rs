@@ -211,8 +211,18 @@ impl Target<'_> {
     /// How long the others wait while all keys are counted, and while all are deleted.
     fn counts_and_deletion(&self) {
         let title = self.title("One request for all keys, and the others' requests in a second around it");
-        let columns =
-            ["", "takes", "reads p50", "p99", "longest", "writes p50", "p99", "longest", "memory more", "longest turn"];
+        let columns = [
+            "",
+            "takes",
+            "reads p50",
+            "p99",
+            "longest",
+            "writes p50",
+            "p99",
+            "longest",
+            "memory more",
+            "longest turn",
+        ];
         let mut table = Table::new(&title, &columns);
         let target = "/v1/storage/keys?count&prefix=bench/";
         let delete = "/v1/storage/keys?prefix=bench/&timeout=2m";

@@ -88,7 +88,8 @@ impl Protocol {
 fn http_answer(bytes: &[u8]) -> Option<Answer> {
     const LENGTH: &[u8] = b"\r\nContent-Length: ";
     let head = memchr::memmem::find(bytes, b"\r\n\r\n")? + 4;
-    let body = memchr::memmem::find(&bytes[..head], LENGTH).map_or(0, |at| number(&bytes[at + LENGTH.len()..]));
+    let body =
+        memchr::memmem::find(&bytes[..head], LENGTH).map_or(0, |at| number(&bytes[at + LENGTH.len()..]));
     let status = u16::try_from(number(bytes.get(9..12)?)).expect("three digits");
     Some(Answer { status, length: head + body, owed: Vec::new() })
 }
@@ -119,10 +120,16 @@ fn write_call(number: usize, kind: Kind, key: &str, value: &[u8], out: &mut Vec<
         // Enough for all answers of a run.
         write_frame(WINDOW_UPDATE, 0, 0, &0x7fff_0000_u32.to_be_bytes(), out);
         let path = if kind == Kind::Write { "/etcdserverpb.KV/Put" } else { "/etcdserverpb.KV/Range" };
-        let fields =
-            [(":path", path), (":authority", "localhost"), ("content-type", "application/grpc"), ("te", "trailers")];
+        let fields = [
+            (":path", path),
+            (":authority", "localhost"),
+            ("content-type", "application/grpc"),
+            ("te", "trailers"),
+        ];
         for (name, value) in fields {
-            headers.extend([&[0x40, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat());
+            headers.extend(
+                [&[0x40, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat(),
+            );
         }
     } else {
         headers.extend([65, 64, 63, 62].map(|place| 0x80 | place));

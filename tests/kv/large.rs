@@ -58,7 +58,9 @@ fn large_states() {
     let outcome = timed("delete a million by prefix", || copy.run(delete_prefix("some/")));
     assert_eq!(outcome, Applied::Deleted(KEYS));
     let mut history = History::new(Index(0), HISTORY_BYTES_DEFAULT);
-    let changes = timed("  take its changes", || copy.store.take_changes().expect("without a bound"));
+    let changes = timed("  take its changes", || {
+        copy.store.take_changes().map(Vec::from_iter).expect("without a bound")
+    });
     timed("  push them into the history", || history.push(changes));
     timed("  drop the rest", || drop(copy));
 

@@ -401,7 +401,7 @@ impl Run {
 
     /// The changes are those between the states, in order, the last one marked, and nothing else.
     fn check_changes(&mut self, index: Index) {
-        let changes = self.store.take_changes().expect("without a bound");
+        let changes = self.store.take_changes().map(Vec::from_iter).expect("without a bound");
         assert!(changes.is_sorted_by(|one, next| one.key < next.key), "{changes:?}");
         for (at, change) in changes.iter().enumerate() {
             assert_eq!((change.revision, change.is_last), (index, at + 1 == changes.len()));

@@ -38,8 +38,11 @@ fn too_many_changes_are_not_kept() {
     let mut too_small = State { store: bounded.store.clone() };
     too_small.store.set_changes_max(bytes - 1);
     let _ = (bounded.run(delete_prefix("")), too_small.run(delete_prefix("")));
-    assert_eq!(bounded.store.take_changes(), whole.store.take_changes());
-    assert_eq!(too_small.store.take_changes(), None);
+    assert_eq!(
+        bounded.store.take_changes().map(Vec::from_iter),
+        whole.store.take_changes().map(Vec::from_iter)
+    );
+    assert_eq!(too_small.store.take_changes().map(Vec::from_iter), None);
     assert_eq!(too_small.store, whole.store);
     let _ = too_small.run(put("a", "1"));
     assert_eq!(too_small.store.take_changes().map(|changes| changes.len()), Some(1), "the next entry's are");
@@ -102,7 +105,7 @@ proptest! {
         prop_assert_eq!(&outcome, &Applied::Deleted(gone as u64));
         prop_assert_eq!(turns, gone / removals_max + 1);
         prop_assert_eq!(outcome, expected);
-        prop_assert_eq!(parts.take_changes(), whole.take_changes());
+        prop_assert_eq!(parts.take_changes().map(Vec::from_iter), whole.take_changes().map(Vec::from_iter));
         prop_assert_eq!(parts.next_expiry(), whole.next_expiry());
         prop_assert_eq!(parts.state_hash(), whole.state_hash());
         prop_assert_eq!(parts, whole);

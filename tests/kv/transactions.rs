@@ -114,7 +114,7 @@ fn operations_see_one_another() {
         added("t", 2),
     ];
     assert_eq!(results(state.run(when(vec![], operations))), expected);
-    let changes = state.store.take_changes().expect("without a bound");
+    let changes = state.store.take_changes().map(Vec::from_iter).expect("without a bound");
     let put = |key| (key, "put", false);
     assert_eq!(
         told(&changes),
@@ -152,7 +152,10 @@ fn all_or_nothing() {
         assert_eq!(state.run(when(vec![], operations)), Applied::Refused(refusal));
         assert_eq!((state.store.get("text").cloned(), state.store.get("life").cloned()), before);
         assert_eq!(
-            (state.store.key_count(), state.store.take_changes().expect("without a bound")),
+            (
+                state.store.key_count(),
+                state.store.take_changes().map(Vec::from_iter).expect("without a bound")
+            ),
             (2, vec![])
         );
     }

@@ -294,6 +294,23 @@ fn turns_are_bounded_and_fair() {
     }
 }
 
+#[test]
+fn one_change_for_very_many_takes_several_turns() {
+    let mut world = World::new(100_000);
+    (0..5_000).for_each(|_| _ = world.add(KeyRange::key("k"), Format::ServerSentEvents));
+    while world.hub.has_work(&world.history) {
+        world.pump_to(&mut Taker::default());
+    }
+    world.apply(put("k", b"v"));
+    let served = [(); 4].map(|()| {
+        let mut taker = Taker::default();
+        world.pump_to(&mut taker);
+        taker.events.len()
+    });
+    assert!(served.iter().all(|count| *count <= 2_048), "{served:?}");
+    assert_eq!(served.iter().sum::<usize>(), 5_000);
+}
+
 /// What a watcher that nothing happens to costs in the hub.
 #[test]
 fn idle_watchers_are_small() {
@@ -304,7 +321,9 @@ fn idle_watchers_are_small() {
         for number in 0..COUNT {
             world.add(KeyRange::key(&format!("application/service/{number}")), Format::ServerSentEvents);
         }
-        world.pump_to(&mut taker);
+        while world.hub.has_work(&world.history) {
+            world.pump_to(&mut taker);
+        }
         taker = Taker::default();
     });
     let bytes = info.bytes_current / COUNT as i64;

@@ -161,7 +161,7 @@ impl World {
 
     pub(crate) fn apply(&mut self, command: Command) {
         self.apply_one(command);
-        match self.store.take_changes() {
+        match self.store.take_changes().map(Vec::from_iter) {
             Some(changes) => self.history.push(changes),
             None => self.history.clear(self.store.applied_index()),
         }
@@ -170,7 +170,7 @@ impl World {
     /// An entry without a command.
     pub(crate) fn pass(&mut self) {
         self.store.pass(self.store.applied_index().next());
-        assert_eq!(self.store.take_changes(), Some(Vec::new()));
+        assert_eq!(self.store.take_changes().map(Vec::from_iter), Some(Vec::new()));
         self.truth.note(&self.store, false);
     }
 

@@ -5,7 +5,9 @@ use std::path::Path;
 
 use rustix::param::page_size;
 
-use crate::limits::{HOUSEKEEPING_PAUSE_MS, MEMORY_RESERVE_BYTES, MEMORY_TRIM_PAUSE_FACTOR, MEMORY_TRIM_STEP_BYTES};
+use crate::limits::{
+    HOUSEKEEPING_PAUSE_MS, MEMORY_RESERVE_BYTES, MEMORY_TRIM_PAUSE_FACTOR, MEMORY_TRIM_STEP_BYTES,
+};
 use crate::net::event_loop::clock::Clock;
 use crate::util::time::Millis;
 
@@ -119,7 +121,8 @@ mod tests {
     #[test]
     fn a_long_deletion_gives_memory_back_in_steps() {
         let (mut memory, clock) = (Memory::new(None), Clock::start());
-        let mut is_trimmed = |quarters: u64| memory.measure(clock, Millis(0), quarters * MEMORY_TRIM_STEP_BYTES / 4).is_some();
+        let mut is_trimmed =
+            |quarters: u64| memory.measure(clock, Millis(0), quarters * MEMORY_TRIM_STEP_BYTES / 4).is_some();
         assert_eq!([0, 20, 17, 16, 13, 12].map(&mut is_trimmed), [true, false, false, true, false, true]);
     }
 

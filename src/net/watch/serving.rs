@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::limits::{WATCH_BUFFER_BYTES_MAX, WATCH_CHANGE_BYTES, WATCH_CHANGES_PER_SLICE_MAX};
+use crate::limits::{
+    WATCH_BUFFER_BYTES_MAX, WATCH_CHANGE_BYTES, WATCH_CHANGES_PER_SLICE_MAX, WATCH_WAKE_BYTES,
+};
 use crate::net::watch::event::Resume;
 use crate::net::watch::hub::{Hub, Turn};
 use crate::net::watch::watcher::{Dump, Fired, Kind, Watcher};
@@ -28,13 +30,11 @@ impl Turn<'_> {
 
     /// Sends an event, unless too much waits already.
     fn send(&mut self, id: Ticket, watcher: &mut Watcher, event: &Arc<[u8]>) -> bool {
-        let fits = |unsent| unsent == 0 || unsent + event.len() <= WATCH_BUFFER_BYTES_MAX;
-        if !self.outlets.unsent_bytes(id).is_some_and(fits) {
-            return false;
-        }
+        let fits = |unsent: &usize| *unsent == 0 || unsent + event.len() <= WATCH_BUFFER_BYTES_MAX;
+        let Some(unsent) = self.outlets.unsent_bytes(id).filter(fits) else { return false };
         self.outlets.send(self.now, id, event);
         watcher.last_sent = self.now;
-        self.spend(event.len());
+        self.spend(event.len().max(if unsent == 0 { WATCH_WAKE_BYTES } else { 0 }));
         true
     }
 }
@@ -68,17 +68,18 @@ impl Hub {
     /// Gives a change to a watcher, if it wants it, or leaves the watcher behind.
     fn offer(&mut self, turn: &mut Turn<'_>, id: Ticket, number: u64, change: &Change) -> Slice {
         let watcher = self.watchers.get_mut(&id).expect("filed watchers exist");
-        if !watcher.wants(change) {
-            return Slice::Done;
-        }
-        let Kind::Stream(format) = watcher.interest.kind else {
-            self.fire(id, Fired::News(change.clone()));
-            return Slice::Stuck;
-        };
         if turn.budget == 0 {
             watcher.behind = Some(number);
             return Slice::More;
         }
+        if !watcher.wants(change) {
+            return Slice::Done;
+        }
+        let Kind::Stream(format) = watcher.interest.kind else {
+            turn.spend(WATCH_WAKE_BYTES);
+            self.fire(id, Fired::News(change.clone()));
+            return Slice::Stuck;
+        };
         let resume = watcher.resume(number, change, turn.history);
         let event = self.shared.get(number, change, format, resume);
         if !turn.send(id, watcher, &event) {
