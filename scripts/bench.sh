@@ -20,9 +20,9 @@ Options:
   --only PARTS         some of: throughput,latency,idle,failover,size [default: these],
                        growth,keys,rejoin,amplification,listing,watchers
   --beside STORES      instead of the report: Keva beside etcd, redis or both, in turns, with ratios.
-                       Takes 14 times --seconds per store. On Debian and Ubuntu, missing stores are
-                       installed. Their packages also start services, which are not used here:
-                       sudo systemctl disable --now etcd redis-server
+                       Takes 14 times --seconds for each store, Keva included. On Debian and Ubuntu,
+                       missing stores are installed. Their packages also start services, which are
+                       not used here: sudo systemctl disable --now etcd redis-server
   --no-install         when programs are missing, print the command that installs them instead of running it
   --seconds N          seconds per measurement under load [default: 10]
   --idle-seconds N     seconds per measurement without requests [default: 60]

@@ -93,8 +93,10 @@ pub const MEMORY_ROOM_BYTES_MIN: u64 = 1 << 20;
 pub const KEY_MEMORY_BYTES: u64 = 256;
 /// The pause after free memory was given back is so many times as long as that took, and one to ten seconds.
 pub const MEMORY_TRIM_PAUSE_FACTOR: u64 = 200;
-/// Without a pause, it is given back whenever the data has shrunk by this much. For a million keys at once it takes 100 ms.
+/// Free memory is given back earlier when the data has shrunk by this much: for a million keys at once it takes 100 ms.
 pub const MEMORY_TRIM_STEP_BYTES: u64 = 4 << 20;
+/// The pause between two such steps is so many times as long as the first one took.
+pub const MEMORY_TRIM_STEP_PAUSE_FACTOR: u64 = 4;
 
 /// Most nodes in one cluster.
 pub const NODES_MAX: usize = 9;
@@ -296,7 +298,7 @@ pub const WATCH_BYTES_PER_TURN_MAX: usize = 4 << 20;
 /// What it costs to look at a change, as bytes of events.
 pub const WATCH_CHANGE_BYTES: usize = 64;
 /// What it costs to end a wait, or to give an event to a stream that had none waiting, as bytes of events: a microsecond or two.
-pub const WATCH_WAKE_BYTES: usize = 2 << 10;
+pub const WATCH_WAKE_BYTES: usize = 1 << 10;
 /// Streams that are written to in one turn, and waiting requests that are answered: each takes a system call.
 pub const WATCHERS_PER_TURN_MAX: usize = 256;
 /// Changes that one watcher which is behind looks at before the next one has its turn.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{Advice, FallocateFlags, IFlags, ioctl_getflags, ioctl_setflags};
+use rustix::fs::{Advice, FallocateFlags, IFlags, Mode, OFlags, ioctl_getflags, ioctl_setflags};
 use rustix::io::Errno;
 
 use crate::raft::storage::{DiskSpace, StorageError, Wake};
@@ -268,9 +268,10 @@ impl Directory for DataDir {
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.assert_writable();
-        // Whoever unmaps a removed file last has to free its cached pages: 20 ms for a large snapshot. That would be the event
-        // loop, and this is a helper. It is only a hint.
-        if let Ok(file) = File::open(self.path.join(name)) {
+        // The thread that unmaps a removed file has to free its cached pages: 20 ms for a large snapshot. That is the event loop,
+        // so the disk's helper frees them here. It is only a hint.
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        if let Ok(file) = rustix::fs::open(self.path.join(name), flags, Mode::empty()) {
             let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
         }
         match fs::remove_file(self.path.join(name)) {

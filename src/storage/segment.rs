@@ -315,8 +315,8 @@ impl<D: Directory> Segment<D> {
 
     /// Hands the newest records to the kernel.
     pub(crate) fn write(&mut self) -> Result<(), StorageError> {
-        // Batches vary in size, and a buffer that has to grow is copied.
-        let next = Vec::with_capacity((4 * self.unwritten.len()).min(LOG_BUFFER_BYTES_MAX));
+        // A buffer that has to grow is copied. Batches vary in size, and a full one is a record over the limit.
+        let next = Vec::with_capacity((4 * self.unwritten.len()).min(LOG_BUFFER_BYTES_MAX / 8 * 9));
         let records = std::mem::replace(&mut self.unwritten, next);
         self.file.write_owned(self.end - records.len(), records)
     }

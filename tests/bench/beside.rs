@@ -14,7 +14,7 @@ use super::protocol::{ETCD_VALUE_BYTES_MAX, Protocol};
 use super::scenarios::cluster;
 use super::support::cluster::wait_for;
 use super::support::loopback::LoopbackAddress;
-use super::table::{Table, mebibytes, microseconds};
+use super::table::{Table, microseconds};
 use super::usage::Usage;
 
 /// Each store has so many turns for each load. Odd, so that one is in the middle.
@@ -27,7 +27,7 @@ const WARM_UP: Duration = Duration::from_millis(500);
 /// A store to compare with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Other {
-    /// Three nodes with the default settings.
+    /// Three nodes with the default settings, but for a larger quota: they keep every revision.
     Etcd,
     /// One node, not replicated, that syncs each write.
     Redis,
@@ -84,8 +84,7 @@ pub fn beside(options: &Options) {
 }
 
 fn print(title: &str, stores: &[Store], rounds: &[Vec<Turn>]) {
-    let columns =
-        ["", "per second", "Keva's to it", "lowest", "highest", "p99", "CPU/request", "RSS per node"];
+    let columns = ["", "per second", "Keva / this", "lowest ratio", "highest ratio", "p99", "CPU/request"];
     let mut table = Table::new(title, &columns);
     for (place, store) in stores.iter().enumerate() {
         let sorted = |figure: &dyn Fn(&Turn, &Turn) -> f64| {
@@ -97,10 +96,9 @@ fn print(title: &str, stores: &[Store], rounds: &[Vec<Turn>]) {
             microseconds(Duration::from_secs_f64(sorted(&|turn, _| figure(turn).as_secs_f64())[ROUNDS / 2]))
         };
         let ratios = sorted(&|turn, keva| keva.rate / turn.rate);
-        let memory = store.pids.iter().map(|pid| Usage::of(*pid).memory_bytes).max().unwrap_or(0);
         let mut row = vec![store.name.to_owned(), format!("{:.0}", sorted(&|turn, _| turn.rate)[ROUNDS / 2])];
         row.extend([ROUNDS / 2, 0, ROUNDS - 1].map(|rank| format!("{:.2}", ratios[rank])));
-        row.extend([time(|turn| turn.p99), time(|turn| turn.processor), mebibytes(memory)]);
+        row.extend([time(|turn| turn.p99), time(|turn| turn.processor)]);
         table.row(row);
     }
     table.print();
@@ -196,6 +194,7 @@ fn arguments(other: Other, address: &LoopbackAddress, position: usize) -> String
         (peer(position), [0, 1, 2].map(|other| format!("node{other}={}", peer(other))).join(","));
     format!(
         "--name node{position} --listen-client-urls http://{ip}:{port} --advertise-client-urls http://{ip}:{port} \
-         --listen-peer-urls {own} --initial-advertise-peer-urls {own} --initial-cluster {all}"
+         --listen-peer-urls {own} --initial-advertise-peer-urls {own} --initial-cluster {all} \
+         --quota-backend-bytes 8589934592"
     )
 }

@@ -144,7 +144,7 @@ pub fn run_with(protocol: Protocol, plan: &Plan) -> std::io::Result<Outcome> {
 }
 
 impl Connection {
-    /// Makes the next request, behind what is owed. `false`: the plan has no more.
+    /// Makes the next request, after the pending acknowledgements. `false`: the plan has no more.
     fn prepare(&mut self, plan: &Plan, value: &[u8]) -> bool {
         let number = self.next * plan.connections + self.number;
         let key = match plan.keys {

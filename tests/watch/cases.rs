@@ -294,21 +294,24 @@ fn turns_are_bounded_and_fair() {
     }
 }
 
+/// Those that wait for their turn do not fall behind what is written meanwhile.
 #[test]
 fn one_change_for_very_many_takes_several_turns() {
-    let mut world = World::new(100_000);
-    (0..5_000).for_each(|_| _ = world.add(KeyRange::key("k"), Format::ServerSentEvents));
+    let mut world = World::new(400_000);
+    (0..10_000).for_each(|_| _ = world.add(KeyRange::key("k"), Format::ServerSentEvents));
     while world.hub.has_work(&world.history) {
         world.pump_to(&mut Taker::default());
     }
     world.apply(put("k", b"v"));
     let served = [(); 4].map(|()| {
         let mut taker = Taker::default();
+        (0..1_000).for_each(|_| world.apply(put("other", b"")));
         world.pump_to(&mut taker);
         taker.events.len()
     });
-    assert!(served.iter().all(|count| *count <= 2_048), "{served:?}");
-    assert_eq!(served.iter().sum::<usize>(), 5_000);
+    assert!(served.iter().all(|count| *count <= 4_096), "{served:?}");
+    assert_eq!(served.iter().sum::<usize>(), 10_000);
+    assert!(!world.hub.has_work(&world.history));
 }
 
 /// What a watcher that nothing happens to costs in the hub.

@@ -205,11 +205,14 @@ impl Outbox {
         assert!(!piece.is_empty(), "an empty chunk is the last one");
         let stream =
             self.stream.filter(|_| self.lent.is_none()).expect("a piece is for a stream that takes one");
+        // An idle stream has no buffer. The length and the line ends of a chunk are 12 bytes at most.
+        let is_copied = piece.len() <= COPY_BYTES_MAX;
+        self.output.tail().reserve(12 + if is_copied { piece.len() } else { 0 });
         if stream.is_chunked {
             write!(self.output.tail(), "{:x}\r\n", piece.len()).expect("writing to a Vec cannot fail");
         }
         let end: &[u8] = if stream.is_chunked { b"\r\n" } else { b"" };
-        if piece.len() <= COPY_BYTES_MAX {
+        if is_copied {
             self.output.extend(piece);
             self.output.extend(end);
         } else {

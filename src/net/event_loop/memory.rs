@@ -7,6 +7,7 @@ use rustix::param::page_size;
 
 use crate::limits::{
     HOUSEKEEPING_PAUSE_MS, MEMORY_RESERVE_BYTES, MEMORY_TRIM_PAUSE_FACTOR, MEMORY_TRIM_STEP_BYTES,
+    MEMORY_TRIM_STEP_PAUSE_FACTOR,
 };
 use crate::net::event_loop::clock::Clock;
 use crate::util::time::Millis;
@@ -17,6 +18,8 @@ pub(super) struct Memory {
     /// From so many bytes in use on, the data may not grow.
     pub(super) bytes_max: u64,
     due_at: Millis,
+    /// Before this, not even a deletion makes it due.
+    step_at: Millis,
     /// The most bytes that keys and values have held since free memory was last given back.
     held_max: u64,
 }
@@ -27,20 +30,24 @@ impl Memory {
         // The setting is about the whole process: some of it stays free for the program and for requests on their way.
         let with_reserve = |most: u64| most - (MEMORY_RESERVE_BYTES + most / 16).min(most / 2);
         let bytes_max = setting.map_or_else(|| available() / 10 * 9, with_reserve);
-        Memory { bytes_max, due_at: Millis(0), held_max: 0 }
+        Memory { bytes_max, due_at: Millis(0), step_at: Millis(0), held_max: 0 }
     }
 
     /// If it is time for that: gives free memory back, and says how many bytes are in use then. Keys and values hold
     /// about `held` bytes.
     pub(super) fn measure(&mut self, clock: Clock, now: Millis, held: u64) -> Option<u64> {
         self.held_max = self.held_max.max(held);
-        if now < self.due_at && self.held_max - held < MEMORY_TRIM_STEP_BYTES {
+        let is_step = self.held_max - held >= MEMORY_TRIM_STEP_BYTES && now >= self.step_at;
+        if now < self.due_at && !is_step {
             return None;
         }
         self.held_max = held;
         let began = clock.now();
         trim();
-        let pause = (clock.now() - began) * MEMORY_TRIM_PAUSE_FACTOR;
+        let took = clock.now() - began;
+        let pause = took * MEMORY_TRIM_PAUSE_FACTOR;
+        // `now` is from before it.
+        self.step_at = now.after(took + took * MEMORY_TRIM_STEP_PAUSE_FACTOR);
         self.due_at = now.after(pause.clamp(HOUSEKEEPING_PAUSE_MS, 10 * HOUSEKEEPING_PAUSE_MS));
         Some(own_pages(&fs::read_to_string("/proc/self/statm").ok()?)? * page_size() as u64)
     }
@@ -93,6 +100,8 @@ fn group_limit(groups: &str, mount: &Path) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -120,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_long_deletion_gives_memory_back_in_steps() {
-        let (mut memory, clock) = (Memory::new(None), Clock::start());
+        let (mut memory, clock) = (Memory::new(None), Clock::reading(|| Duration::ZERO));
         let mut is_trimmed =
             |quarters: u64| memory.measure(clock, Millis(0), quarters * MEMORY_TRIM_STEP_BYTES / 4).is_some();
         assert_eq!([0, 20, 17, 16, 13, 12].map(&mut is_trimmed), [true, false, false, true, false, true]);

@@ -44,6 +44,9 @@ pub struct Hub {
     question: Option<Question>,
     /// The number of the first change that was not handed out. Watchers that are behind have an own one.
     pub(super) next: u64,
+    /// If that change was handed out in part: the watchers that still have to get it, the next one last. Nothing else is done
+    /// until they have.
+    pub(super) recipients: Vec<Ticket>,
     /// Everything up to this revision was handed out.
     pub revision: Index,
     pub(super) shared: SharedEvents,
@@ -82,6 +85,7 @@ impl Hub {
             doubtful: Vec::new(),
             question: None,
             next: history.next_number(),
+            recipients: Vec::new(),
             revision: store.applied_index(),
             shared: SharedEvents::default(),
             fired: Vec::new(),
@@ -238,6 +242,7 @@ impl Hub {
             return;
         }
         self.next = history.next_number();
+        self.recipients.clear();
         self.revision = store.applied_index();
         let mut ids: Vec<Ticket> = self.watchers.keys().copied().collect();
         ids.sort_unstable();

@@ -40,24 +40,28 @@ impl Turn<'_> {
 }
 
 impl Hub {
-    /// Hands every change to the watchers of its key.
+    /// Hands every change to the watchers of its key. Where they are many, that takes several turns.
     pub(super) fn pass_changes(&mut self, turn: &mut Turn<'_>) {
         let history = turn.history;
         if self.watchers.is_empty() {
             self.next = history.next_number();
+            self.recipients.clear();
         }
-        let mut found = Vec::new();
         while turn.budget > 0 && self.next < history.next_number() {
             let change = history.get(self.next).expect("a gap was noticed");
-            turn.spend(0);
-            self.finder.find(&change.key, &mut found);
-            for id in found.drain(..) {
-                let is_up_to_date = self.watchers[&id].behind.is_none();
-                if is_up_to_date && self.offer(turn, id, self.next, change) == Slice::More {
-                    self.make_ready(id);
+            if self.recipients.is_empty() {
+                turn.spend(0);
+                self.finder.find(&change.key, &mut self.recipients);
+                self.recipients.reverse();
+            }
+            while turn.budget > 0
+                && let Some(id) = self.recipients.pop()
+            {
+                if self.watchers.get(&id).is_some_and(|watcher| watcher.behind.is_none()) {
+                    self.offer(turn, id, self.next, change);
                 }
             }
-            self.next += 1;
+            self.next += u64::from(self.recipients.is_empty());
         }
         self.revision = match history.get(self.next) {
             Some(change) => Index(change.revision.0 - 1),
@@ -68,10 +72,6 @@ impl Hub {
     /// Gives a change to a watcher, if it wants it, or leaves the watcher behind.
     fn offer(&mut self, turn: &mut Turn<'_>, id: Ticket, number: u64, change: &Change) -> Slice {
         let watcher = self.watchers.get_mut(&id).expect("filed watchers exist");
-        if turn.budget == 0 {
-            watcher.behind = Some(number);
-            return Slice::More;
-        }
         if !watcher.wants(change) {
             return Slice::Done;
         }
