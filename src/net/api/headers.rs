@@ -16,7 +16,9 @@ pub(super) const ALLOW_READ: &str = "GET, HEAD";
 
 /// Refuses a method that is not in the list `allow`.
 pub(super) fn check_method(head: &RequestHead<'_, '_>, allow: &'static str) -> Result<(), Problem> {
-    let is_allowed = allow.split(", ").any(|method| method == head.method);
+    // As bytes: a search for ", " takes 600 instructions.
+    let mut allowed = allow.as_bytes().split(|byte| *byte == b',');
+    let is_allowed = allowed.any(|method| method.trim_ascii_start() == head.method.as_bytes());
     if is_allowed { Ok(()) } else { Err(method_not_allowed(head.method, allow)) }
 }
 

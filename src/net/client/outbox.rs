@@ -263,6 +263,7 @@ impl Outbox {
             && self.holds_too_much()
     }
 
+    #[inline(never)]
     fn holds_too_much(&self) -> bool {
         let is_long = |slot: &Slot| slot.manner.reads_many && slot.response.is_none();
         let lent = self.lent.as_ref().map_or(0, |lent| lent.body.as_slice().len() - lent.sent);

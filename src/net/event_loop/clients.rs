@@ -174,7 +174,7 @@ impl Clients {
             self.table.keys().into_iter().for_each(|key| self.close(key));
         }
         let mut budget = CLIENTS_READ_BYTES_PER_TURN_MAX;
-        let listed = std::mem::take(&mut self.readable);
+        let listed = take_list(&mut self.readable);
         for (position, key) in listed.iter().copied().enumerate() {
             if budget == 0 {
                 // They come first in the next turn.
@@ -273,7 +273,7 @@ impl Clients {
 
     /// Gives the sockets what they take, and looks after every connection that something happened to.
     pub fn write(&mut self, now: Millis) {
-        for key in std::mem::take(&mut self.touched) {
+        for key in take_list(&mut self.touched) {
             self.look_after(now, key);
         }
         for _ in 0..WATCHERS_PER_TURN_MAX {
@@ -392,6 +392,11 @@ impl Clients {
         let key = self.waiting.get(&ticket)?.client;
         self.table.get_mut(key).map(|client| (key, client))
     }
+}
+
+/// Takes the list of a turn. That of the next turn is likely to be as long, and should not grow step by step.
+fn take_list(list: &mut Vec<Key>) -> Vec<Key> {
+    std::mem::replace(list, Vec::with_capacity(2 * list.len()))
 }
 
 /// Where the events of watched keys go.

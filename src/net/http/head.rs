@@ -163,6 +163,7 @@ impl<'h, 'b> RequestHead<'h, 'b> {
     ///
     /// # Errors
     /// When it is given twice.
+    #[inline]
     pub fn single(&self, name: &'static str) -> Result<Option<&'b [u8]>, Problem> {
         let mut values = self.values(name);
         let first = values.next();
