@@ -41,7 +41,7 @@ Options:
   -h, --help           print this
 
 Examples:
-  scripts/bench.sh --beside etcd,redis --seconds 3
+  scripts/bench.sh --beside etcd,redis --seconds 2
   scripts/bench.sh --only throughput,latency --seconds 5
   scripts/bench.sh --only failover --directory /mnt/sdcard
 TEXT
