@@ -94,7 +94,7 @@ impl Peer {
         if self.seen_at.replace(ip).is_some_and(|before| before != ip) {
             self.see_at(&ip.to_canonical().to_string(), port);
             (self.is_elsewhere, self.stood_elsewhere) = (!self.address.is_at(ip), None);
-        } else if self.incoming.is_none() {
+        } else {
             self.is_elsewhere = self.stood_elsewhere.unwrap_or(self.is_elsewhere);
         }
     }
