@@ -3,7 +3,6 @@
 use keva::raft::members::Configuration;
 use keva::raft::raft::Raft;
 use keva::raft::storage::{Storage, StorageError};
-use keva::raft::types::Incarnation;
 use keva::replica::io::Standing;
 use keva::storage::RecoveryReport;
 
@@ -86,12 +85,12 @@ impl World {
         }
         let Some(met) = self.env.checks.atlas.noticed_before(node) else { return };
         let copies = std::mem::take(&mut self.copies[node]);
-        let old: Vec<&(Incarnation, SimDisk)> = copies.iter().filter(|copy| copy.0 <= met).collect();
+        let old: Vec<_> = copies.iter().filter(|(_, incarnation, _)| *incarnation <= met).collect();
         if old.is_empty() {
             self.copies[node] = copies;
             return;
         }
-        let (incarnation, copy) = old[self.faults.rng(Class::RollBack).usize(..old.len())];
+        let (_, incarnation, copy) = old[self.faults.rng(Class::RollBack).usize(..old.len())];
         if self.nodes[node].process.is_some() {
             self.die(node, Death::Kill);
         }
@@ -281,7 +280,9 @@ impl World {
         // One that votes alone serves before anybody can tell it that others vote by now.
         let copy = copy.filter(|_| raft.configuration().voters().count() != 1);
         let copies = &mut self.copies[node];
-        copies.extend(copy.map(|copy| (raft.storage().life().incarnation, copy)));
+        // Starts under another number do not compare. The start that changed it may have been cut short, without a report.
+        copies.retain(|(number, ..)| *number == raft.id());
+        copies.extend(copy.map(|copy| (raft.id(), raft.storage().life().incarnation, copy)));
         if copies.len() > 4 {
             copies.remove(0);
         }

@@ -3,7 +3,7 @@
 use keva::limits::PLACE_SILENCE_MS;
 use keva::net::event_loop::node::Step;
 use keva::raft::storage::StorageError;
-use keva::raft::types::Incarnation;
+use keva::raft::types::{Incarnation, NodeId};
 use keva::storage::LogStorage;
 
 use crate::asks::ttl_ms_max;
@@ -45,8 +45,8 @@ pub(crate) struct World {
     pub(crate) env: Env,
     pub(crate) nodes: Vec<Node>,
     pub(crate) disks: Vec<SimDisk>,
-    /// Of each disk: as it was before some start, and with which incarnation the process began.
-    pub(crate) copies: Vec<Vec<(Incarnation, SimDisk)>>,
+    /// Of each disk: as it was before some start, and with which number and incarnation the process began.
+    pub(crate) copies: Vec<Vec<(NodeId, Incarnation, SimDisk)>>,
     /// Of each disk: as it was at some time since the last start.
     pub(crate) recent: Vec<Option<SimDisk>>,
     /// Whose disk goes back to that as soon as nothing can be lost with it.
