@@ -120,8 +120,8 @@ pub const USER_PORT_DEFAULT: u16 = 8380;
 /// Bytes of entries in one AppendEntries. One entry is always sent, however large.
 pub const APPEND_ENTRIES_BYTES_MAX: usize = 512 << 10;
 /// Messages with entries, or with parts of a snapshot, that are made for one peer at a time. That happens twice in a turn,
-/// and the peer's answers bring further turns.
-pub const MESSAGES_AT_ONCE_MAX: usize = 4;
+/// and the peer's answers bring further turns. A full message can take 3 ms, most of it in page faults.
+pub const MESSAGES_AT_ONCE_MAX: usize = 2;
 /// Most AppendEntries on their way to one peer without an answer.
 pub const IN_FLIGHT_MESSAGES_MAX: usize = 64;
 /// Most bytes of entries on their way to one peer without an answer. One message is always allowed.

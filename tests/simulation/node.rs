@@ -208,7 +208,8 @@ impl Node {
         };
         let network = HostNetwork { network: Rc::clone(&env.network), host: self.index };
         let now = self.clock.read(env.now);
-        let node = keva::net::event_loop::node::Node::new(now, setup, Box::new(network))?;
+        let connections_max = setup.config.limits.client_connections_max;
+        let node = keva::net::event_loop::node::Node::new(now, setup, Box::new(network), connections_max)?;
         self.process =
             Some(Process { node, life, now, asked: BTreeMap::new(), has_promised: false, spins: 0 });
         (self.pause, self.die_at_send, self.busy_until) = (None, None, env.now);

@@ -48,6 +48,7 @@ use crate::limits::{ACCEPTS_PER_TURN_MAX, POLL_EVENTS_MAX};
 use crate::net::event_loop::clock::Clock;
 use crate::net::event_loop::memory::Memory;
 use crate::net::event_loop::node::{Node, Step};
+use crate::net::event_loop::setup::reserve_descriptors;
 use crate::net::service_manager::notify_ready;
 use crate::net::signals::Signals;
 use crate::net::socket::Tcp;
@@ -73,9 +74,10 @@ pub fn run<S: NodeStorage>(
     signals.register(poll.registry(), Token::from(Source::Signals)).map_err(system("watch for signals"))?;
     let waker =
         Waker::new(poll.registry(), Token::from(Source::Disk)).map_err(system("be woken by the disk"))?;
+    let connections_max = reserve_descriptors(setup.config.limits.client_connections_max);
     setup.storage.start_helper(Arc::new(move || waker.wake().expect("a poll can be woken")))?;
     let memory = Memory::new(setup.config.limits.memory_bytes_max);
-    let node = Node::new(clock.now(), setup, Box::new(tcp.clone()))?;
+    let node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
     listeners.register(poll.registry()).map_err(system("watch sockets"))?;
     notify_ready();
     let events = Events::with_capacity(POLL_EVENTS_MAX);

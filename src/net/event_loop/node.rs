@@ -15,7 +15,7 @@ use crate::net::client::ClientContext;
 use crate::net::event_loop::clients::Clients;
 use crate::net::event_loop::observer::Observer;
 use crate::net::event_loop::requests::HUB_TICKET;
-use crate::net::event_loop::setup::{NodeSetup, reserve_descriptors};
+use crate::net::event_loop::setup::NodeSetup;
 use crate::net::metrics::TurnTimes;
 use crate::net::peer::{PeerEvent, Peers};
 use crate::net::socket::{Network, Readiness};
@@ -86,7 +86,7 @@ pub struct Node<S: NodeStorage> {
 }
 
 impl<S: NodeStorage> Node<S> {
-    /// A node that begins now.
+    /// A node that begins now, and serves up to `connections_max` clients at a time.
     ///
     /// # Errors
     /// When the storage fails.
@@ -94,13 +94,13 @@ impl<S: NodeStorage> Node<S> {
         now: Millis,
         setup: NodeSetup<'_, S>,
         network: Box<dyn Network>,
+        connections_max: usize,
     ) -> Result<Node<S>, StorageError> {
         let context = Rc::new(setup.client_context());
         let others = setup.others();
         let heartbeat_ms = setup.node.wait_time_ms / HEARTBEATS_PER_ELECTION_TIMEOUT;
         let seed = setup.seed.wrapping_add(1);
         let peers = Peers::new(setup.identity(), &setup.sought(), network, heartbeat_ms, seed);
-        let connections_max = reserve_descriptors(setup.config.limits.client_connections_max);
         let own = setup.node.member(setup.id, setup.life);
         let observer = Observer::new([own].into_iter().chain(others).collect());
         let replica = Replica::new(setup.replica_config(), setup.storage, now)?;

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::{AccessSettings, Config, NodeConfig, ROOT, Rights, host_and_port};
@@ -211,6 +212,16 @@ fn digest(nodes: &[NodeConfig]) -> u64 {
 /// Returns for how many there is room.
 pub(super) fn reserve_descriptors(wanted: usize) -> usize {
     let reserved = DESCRIPTORS_RESERVED + CLIENTS_REFUSED_MAX as u64;
+    let room = raise_descriptor_limit(wanted, reserved);
+    // Linux doubles the table of descriptors on demand. Once there is a second thread, each doubling stalls `accept` for up
+    // to 25 ms. If growing it now fails, only that time is lost.
+    if let Ok(highest) = i32::try_from(room as u64 + reserved - 1) {
+        let _ = fcntl_dupfd_cloexec(io::stderr(), highest);
+    }
+    room
+}
+
+fn raise_descriptor_limit(wanted: usize, reserved: u64) -> usize {
     let needed = wanted as u64 + reserved;
     let limit = getrlimit(Resource::Nofile);
     if limit.current.is_none_or(|current| current >= needed) {
