@@ -57,9 +57,10 @@ pub(super) struct Changes {
 impl Changes {
     /// The next entry begins.
     pub(super) fn clear(&mut self) {
+        /// Most entries change a few keys, and should not allocate for that.
+        const CAPACITY_KEPT: usize = 4;
         self.list.clear();
-        // Most entries change one key, and should not allocate for that.
-        self.list.shrink_to(4);
+        self.list.shrink_to(CAPACITY_KEPT);
         self.bytes = 0;
     }
 

@@ -315,8 +315,11 @@ impl<D: Directory> Segment<D> {
 
     /// Hands the newest records to the kernel.
     pub(crate) fn write(&mut self) -> Result<(), StorageError> {
-        // A buffer that has to grow is copied. Batches vary in size, and a full one is a record over the limit.
-        let next = Vec::with_capacity((4 * self.unwritten.len()).min(LOG_BUFFER_BYTES_MAX / 8 * 9));
+        /// A buffer that has to grow is copied, so there is room for a batch this many times as large as the last one.
+        const HEADROOM: usize = 4;
+        /// A full batch is one record over the limit.
+        const CAPACITY_MAX: usize = LOG_BUFFER_BYTES_MAX + LOG_BUFFER_BYTES_MAX / 8;
+        let next = Vec::with_capacity((HEADROOM * self.unwritten.len()).min(CAPACITY_MAX));
         let records = std::mem::replace(&mut self.unwritten, next);
         self.file.write_owned(self.end - records.len(), records)
     }

@@ -202,12 +202,14 @@ impl Outbox {
     /// # Panics
     /// When the stream takes nothing: see [`Outbox::stream_unsent_bytes`].
     pub(crate) fn send_piece(&mut self, now: Millis, piece: &Arc<[u8]>) {
+        /// The length of a chunk, and its two line ends.
+        const FRAMING_BYTES_MAX: usize = "ffffffff\r\n\r\n".len();
         assert!(!piece.is_empty(), "an empty chunk is the last one");
         let stream =
             self.stream.filter(|_| self.lent.is_none()).expect("a piece is for a stream that takes one");
-        // An idle stream has no buffer. The length and the line ends of a chunk are 12 bytes at most.
+        // An idle stream has no buffer.
         let is_copied = piece.len() <= COPY_BYTES_MAX;
-        self.output.tail().reserve(12 + if is_copied { piece.len() } else { 0 });
+        self.output.tail().reserve(FRAMING_BYTES_MAX + if is_copied { piece.len() } else { 0 });
         if stream.is_chunked {
             write!(self.output.tail(), "{:x}\r\n", piece.len()).expect("writing to a Vec cannot fail");
         }
@@ -263,6 +265,7 @@ impl Outbox {
             && self.holds_too_much()
     }
 
+    // Out of line, so that `is_full` stays small enough to be inlined.
     #[inline(never)]
     fn holds_too_much(&self) -> bool {
         let is_long = |slot: &Slot| slot.manner.reads_many && slot.response.is_none();

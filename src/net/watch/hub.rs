@@ -234,6 +234,12 @@ impl Hub {
         self.fired.push((id, fired));
     }
 
+    /// Hands out nothing more of what the history has now.
+    pub(super) fn skip_to_end(&mut self, history: &History) {
+        self.next = history.next_number();
+        self.recipients.clear();
+    }
+
     /// Changes that were not handed out may be lost: a snapshot was installed, or the history is too short for what was
     /// applied at once. Whoever follows keys is told that it does not know them.
     fn notice_gap(&mut self, history: &History, store: &Store) {
@@ -241,8 +247,7 @@ impl Hub {
             self.next = self.next.max(history.first_number());
             return;
         }
-        self.next = history.next_number();
-        self.recipients.clear();
+        self.skip_to_end(history);
         self.revision = store.applied_index();
         let mut ids: Vec<Ticket> = self.watchers.keys().copied().collect();
         ids.sort_unstable();

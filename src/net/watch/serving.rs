@@ -44,8 +44,7 @@ impl Hub {
     pub(super) fn pass_changes(&mut self, turn: &mut Turn<'_>) {
         let history = turn.history;
         if self.watchers.is_empty() {
-            self.next = history.next_number();
-            self.recipients.clear();
+            self.skip_to_end(history);
         }
         while turn.budget > 0 && self.next < history.next_number() {
             let change = history.get(self.next).expect("a gap was noticed");
