@@ -33,7 +33,7 @@
 //!
 //! One thread does everything, but wait for the disk: helpers without any state do that. The order within a turn is the
 //! design; each step has a name in
-//! [`Step`](net::event_loop::node::Step):
+//! [`Step`](server::node::Step):
 //!
 //! ```text
 //! poll       until something is ready or the next deadline
@@ -62,16 +62,22 @@
 //! nothing committed is missed? The leader answers once a majority has confirmed that it still is the leader: by a round
 //! of heartbeats, or by the question itself. Then each node answers from its own state.
 
+pub mod api;
 pub mod cli;
 pub mod config;
 pub mod help;
+pub mod http;
 pub mod kv;
 pub mod limits;
 pub mod logging;
+pub mod metrics;
 pub mod net;
+pub mod peer;
 pub mod raft;
 pub mod replica;
 pub mod secrets;
+pub mod server;
 pub mod stopped;
 pub mod storage;
 pub mod util;
+pub mod watch;

@@ -39,9 +39,25 @@ pub fn parse_level(text: &str) -> Result<Builder, String> {
             let advice = "use off, error, warn, info or debug, and for parts such as info,raft=debug";
             format!("log level {item:?} is unknown; {advice}")
         })?;
-        builder.filter(part.map(|part| format!("keva::{part}")).as_deref(), level);
+        let Some(part) = part else {
+            builder.filter_level(level);
+            continue;
+        };
+        for module in modules_of(part) {
+            builder.filter_module(&format!("keva::{module}"), level);
+        }
     }
     Ok(builder)
+}
+
+/// The modules that a part in `--log-level` stands for. Filters that were written for version 0.1.0 find all of the
+/// server below `net`.
+fn modules_of(part: &str) -> Vec<String> {
+    match part.strip_prefix("net::") {
+        Some(rest) => vec![part.to_owned(), rest.replace("event_loop", "server"), format!("server::{rest}")],
+        None if part == "net" => ["net", "api", "http", "peer", "server", "watch"].map(String::from).into(),
+        None => vec![part.to_owned()],
+    }
 }
 
 /// What stands in a line for a node, and the name that people know it by.
@@ -365,8 +381,16 @@ mod tests {
             ("keva::kv", Level::Warn, true),
             ("keva::kv", Level::Info, false),
             ("keva::net", Level::Error, false),
+            ("keva::peer::peers", Level::Error, false),
         ] {
             assert_eq!(says("WARN, raft=debug,net = off", target, level), is_said, "{target} {level}");
+        }
+        for (part, target) in [
+            ("net::peer", "keva::peer::peers"),
+            ("net::event_loop::clients", "keva::server::clients"),
+            ("net::client", "keva::server::client::connection"),
+        ] {
+            assert!(says(&format!("{part}=debug"), target, Level::Debug), "{part}");
         }
         for wrong in ["", "loud", "info,raft=loud", "=info", "info,,warn"] {
             let message = parse_level(wrong).unwrap_err();

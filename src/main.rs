@@ -14,9 +14,6 @@ use keva::config::{IDENTITY_DEFAULT, NodeArguments, Settings};
 use keva::help;
 use keva::limits::{LOG_MARGIN_BYTES, RECOVERY_BYTES_TOLD};
 use keva::logging;
-use keva::net::event_loop::clock::Clock;
-use keva::net::event_loop::{self, Listeners, NodeSetup, Portions, RunError};
-use keva::net::signals::Signals;
 use keva::raft::members::{ADDRESS_UNKNOWN, Member};
 use keva::raft::quorum::majority;
 use keva::raft::storage::{NodeStorage, StorageError};
@@ -27,6 +24,9 @@ use keva::secrets::Keyring;
 use keva::secrets::certificate::authority_pem;
 #[cfg(feature = "tls")]
 use keva::secrets::tls::server_from_files;
+use keva::server::clock::Clock;
+use keva::server::signals::Signals;
+use keva::server::{self, Listeners, NodeSetup, Portions, RunError};
 use keva::stopped::Files;
 use keva::storage::{
     DataDir, LogStorage, Rehearsal, StorageOptions, check, open_lone, owner, rename, watch_for_bus_errors,
@@ -248,7 +248,7 @@ fn run_node(settings: &Settings, signals: Signals) -> Result<Result<(), RunError
         seed: random_seed(),
         portions: Portions::default(),
     };
-    let stopped = event_loop::run(setup, listeners, signals, Clock::start());
+    let stopped = server::run(setup, listeners, signals, Clock::start());
     Ok(stopped.and_then(|storage| storage.close().map_err(RunError::Storage)))
 }
 

@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
+use crate::api::backup::BackupWriter;
 use crate::cli::{Failure, Founded, SavedKey, StoppedNodes, StoredKeys};
 use crate::config::{NodeConfig, check_identity, host_name};
 use crate::kv::command::{Command, Condition, Write};
@@ -10,7 +11,6 @@ use crate::kv::payload::Payload;
 use crate::kv::session::WriteId;
 use crate::kv::store::Store;
 use crate::limits::{BACKUP_PIECE_BYTES, COUNTER_MAX, LOG_MARGIN_BYTES, SEGMENT_BYTES};
-use crate::net::api::backup::BackupWriter;
 use crate::raft::entry::EntryKind;
 use crate::raft::members::Configuration;
 use crate::raft::storage::{NodeStorage, Storage, StorageError};

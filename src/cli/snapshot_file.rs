@@ -1,5 +1,5 @@
 //! The file that `GET /v1/snapshot` gives, read line by line and checked on the way. What it looks like is explained in
-//! `net::api::backup`, which writes it.
+//! `api::backup`, which writes it.
 
 use std::io::{BufRead, Read as _};
 

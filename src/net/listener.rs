@@ -8,7 +8,7 @@ use mio::{Interest, Registry, Token};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
 
 use crate::limits::ACCEPT_PAUSE_MS;
-use crate::net::peer::Throttle;
+use crate::net::throttle::Throttle;
 use crate::util::time::Millis;
 
 /// Connections that the system takes before the node does: as many as Linux allows by default. One more is not answered, and

@@ -15,3 +15,4 @@ pub mod rng;
 pub mod signals;
 pub mod text;
 pub mod time;
+pub mod uptime;

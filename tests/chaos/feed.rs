@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use keva::net::watch::Format;
+use keva::watch::Format;
 
 use super::mixer::{COUNTER, PREFIX};
 use super::place::Observation;

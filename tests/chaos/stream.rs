@@ -4,7 +4,7 @@ use std::io::{Error, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use keva::net::watch::Format;
+use keva::watch::Format;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the head of the answer may take.

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use keva::net::watch::Format;
+use keva::watch::Format;
 
 use super::place::{Observation, Place};
 use super::stream::Stream;

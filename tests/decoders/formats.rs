@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 
 use keva::kv::payload::Payload;
 use keva::kv::store::Store;
-use keva::net::frame::{FRAME_PREFIX_BYTES, decode_frame, encode_frame};
-use keva::net::peer::greeting::Greeting;
-use keva::net::peer::seal::Seal;
+use keva::peer::frame::{FRAME_PREFIX_BYTES, decode_frame, encode_frame};
+use keva::peer::greeting::Greeting;
+use keva::peer::seal::Seal;
 use keva::raft::members::{Configuration, LEVEL};
 use keva::raft::message::Envelope;
 use keva::raft::types::{EntryId, Index, Term};

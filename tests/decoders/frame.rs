@@ -2,7 +2,7 @@
 
 use keva::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
 use keva::net::buffer::Buffer;
-use keva::net::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
+use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
 use keva::raft::entry::Entries;
 use keva::raft::message::{
     AppendOutcome, Envelope, HandOverError, JoinError, Message, ReadContext, ReadRound, RemoveError,

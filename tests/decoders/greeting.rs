@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use keva::limits::{GREETING_BYTES_MAX, GREETING_TEXT_BYTES_MAX};
-use keva::net::peer::greeting::{Greeting, Hello, Identity};
+use keva::peer::greeting::{Greeting, Hello, Identity};
 use keva::raft::members::Member;
 use keva::raft::types::{ClusterId, NodeId};
 use keva::secrets::Keyring;

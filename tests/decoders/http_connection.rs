@@ -2,15 +2,15 @@
 
 use std::rc::Rc;
 
+use keva::api::{Access, Action};
 use keva::config::Rights;
 use keva::kv::command::{Command, CommandError};
 use keva::limits::{
     KEY_BYTES_MAX, PAGE_KEYS_MAX, REQUEST_HEAD_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, UNSENT_BYTES_MAX,
 };
-use keva::net::api::{Access, Action};
-use keva::net::client::{Call, ClientContext};
 use keva::replica::io::{Listing, Request};
 use keva::secrets::TokenHash;
+use keva::server::client::{Call, ClientContext};
 use keva::util::rng::Rng;
 
 use crate::bytes::{below, mutate, noise, one_in, pick, pieces};

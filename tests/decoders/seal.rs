@@ -1,7 +1,7 @@
 //! What strangers can send to a node whose links are sealed, and what may stand in the files with secrets.
 
 use keva::net::buffer::Buffer;
-use keva::net::peer::seal::{Channel, Seal};
+use keva::peer::seal::{Channel, Seal};
 use keva::secrets::{AccessFile, Keyring, Secret, Token};
 use keva::util::rng::Rng;
 

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use keva::net::api::HostNames;
-use keva::net::client::ClientContext;
+use keva::api::HostNames;
+use keva::server::client::ClientContext;
 
 use crate::support::http::{self, Client};
 

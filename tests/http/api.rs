@@ -1,7 +1,7 @@
 //! The API: what requests ask for, and what the answers look like, byte by byte where it matters.
 
+use keva::api::{Action, Render, StatusPage, render};
 use keva::kv::command::{Command, Condition, Matcher, Write};
-use keva::net::api::{Action, Render, StatusPage, render};
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
 use keva::util::time::LogicalTime;

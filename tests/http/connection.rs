@@ -1,12 +1,12 @@
 //! The life of a connection: order, interim responses, back-pressure, time, and how it ends.
 
+use keva::http::response::{Response, TEXT};
+use keva::http::status::Status;
 use keva::kv::store::Store;
 use keva::limits::{
     LINGER_MS, LINGER_MS_MAX, PIPELINED_REQUESTS_MAX, SHUTDOWN_LAST_CALL_MS, UNSENT_BYTES_MAX,
 };
-use keva::net::client::{Call, ClientConnection};
-use keva::net::http::response::{Response, TEXT};
-use keva::net::http::status::Status;
+use keva::server::client::{Call, ClientConnection};
 use keva::util::time::Millis;
 
 use crate::support::http::{Client, VALUE_BYTES_MAX, context, get, put, request};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use keva::api::target::percent_decode;
+use keva::api::{Action, ListingForm, Render, render};
 use keva::kv::command::{Command, Condition};
 use keva::limits::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};
-use keva::net::api::target::percent_decode;
-use keva::net::api::{Action, ListingForm, Render, render};
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Listing, NotApplied, Outcome, Request};
 use keva::util::percent::percent_encoded as encoded;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use keva::net::client::ClientConnection;
+use keva::server::client::ClientConnection;
 use keva::util::time::LogicalTime;
 use serde_json::Value;
 

@@ -1,12 +1,12 @@
 //! Pages about a node and its cluster (first page, health, readiness, status), and requests to hand leadership over.
 
-use keva::config::Rights;
-use keva::net::api::{
+use keva::api::{
     Action, Member, NodeView, StatusPage, describe, health_text, no_such_node, render_hand_over,
     render_ready, render_remove,
 };
-use keva::net::http::response::Response;
-use keva::net::peer::PeerLinkStatus;
+use keva::config::Rights;
+use keva::http::response::Response;
+use keva::peer::PeerLinkStatus;
 use keva::raft::members;
 use keva::raft::types::{ClusterId, EntryId, Index, NodeId, Term};
 use keva::replica::io::{

@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
+use keva::api::Action;
+use keva::api::target::parse_key;
+use keva::http::body::BodyDecoder;
+use keva::http::framing::BodyLength;
+use keva::http::response::{Response, TEXT};
+use keva::http::status::Status;
 use keva::kv::command::Command;
 use keva::limits::{PIPELINED_REQUESTS_MAX, UNSENT_BYTES_MAX};
-use keva::net::api::Action;
-use keva::net::api::target::parse_key;
-use keva::net::http::body::BodyDecoder;
-use keva::net::http::framing::BodyLength;
-use keva::net::http::response::{Response, TEXT};
-use keva::net::http::status::Status;
 use keva::replica::io::Request;
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use keva::api::{Access, Action, Grant, HostNames, Render};
 use keva::config::{ROOT, Rights};
 use keva::kv::command::Command;
-use keva::net::api::{Access, Action, Grant, HostNames, Render};
-use keva::net::client::{Call, ClientConnection, ClientContext};
 use keva::replica::io::Request;
 use keva::secrets::{AccessFile, Token};
+use keva::server::client::{Call, ClientConnection, ClientContext};
 use keva::util::time::Millis;
 use proptest::prelude::*;
 

@@ -1,7 +1,7 @@
 //! What a node says about its cluster: whether it works, what the next failure does, and what needs to be seen to.
 
-use keva::net::api::{Member, NodeView, StatusPage, describe, render_ready};
-use keva::net::peer::PeerLinkStatus;
+use keva::api::{Member, NodeView, StatusPage, describe, render_ready};
+use keva::peer::PeerLinkStatus;
 use keva::raft::members;
 use keva::raft::message::{JoinError, Trouble};
 use keva::raft::types::{Index, NodeId};

@@ -1,10 +1,10 @@
 //! Transactions: what their JSON means, what is wrong with it, and what the answers look like.
 
+use keva::api::Action;
+use keva::api::transaction_json::parse_transaction;
+use keva::http::status::Status;
 use keva::kv::command::{Command, Operation, Requirement, Transaction};
 use keva::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX};
-use keva::net::api::Action;
-use keva::net::api::transaction_json::parse_transaction;
-use keva::net::http::status::Status;
 use keva::raft::types::Index;
 use keva::replica::io::Request;
 use keva::util::time::LogicalTime;

@@ -1,8 +1,8 @@
 //! Writes of one key besides the plain ones: append, add, lives, idempotency keys.
 
+use keva::api::{Action, Render, render};
 use keva::kv::command::{Command, Condition, Write};
 use keva::limits::TTL_MS_MAX;
-use keva::net::api::{Action, Render, render};
 use keva::raft::types::Index;
 use keva::replica::io::{Applied, Item, Outcome, Refusal, Request};
 use keva::util::time::LogicalTime;

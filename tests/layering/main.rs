@@ -116,9 +116,9 @@ fn planted_violations_are_reported() {
         ("src/replica/io.rs", "use crate::storage::log::Log;", "replica must not import storage"),
         ("src/storage/log.rs", "use crate::raft::raft::Raft;", "storage must not import raft::raft::Raft"),
         ("src/storage/log.rs", "use crate::config;", "storage must not import config"),
-        ("src/net/api.rs", "use crate::kv::store::Store;", "net must not import kv::store"),
-        ("src/net/api.rs", "use crate::storage::log;", "net must not import storage::log"),
-        ("src/net/api.rs", "use crate::raft::raft::Raft;", "net must not import raft::raft"),
+        ("src/api/key.rs", "use crate::kv::store::Store;", "api must not import kv::store"),
+        ("src/api/key.rs", "use crate::storage::log;", "api must not import storage::log"),
+        ("src/api/key.rs", "use crate::raft::raft::Raft;", "api must not import raft::raft"),
         ("src/config/mod.rs", "use crate::raft::entry::Entry;", "config must not import raft::entry"),
         ("src/config.rs", "use crate::logging;", "config must not import logging"),
         ("src/cli/get.rs", "use crate::net::run;", "cli must not import net::run"),
@@ -235,10 +235,13 @@ fn allowed_code_is_not_reported() {
         ),
         ("src/storage/region.rs", "fn f() { unsafe { g() } }"),
         (
-            "src/net/api.rs",
-            "use crate::kv::command::Command; use crate::raft::{entry, message, types}; use crate::config;",
+            "src/api/key.rs",
+            "use crate::kv::command::Command; use crate::raft::{members, message, types}; use crate::config;",
         ),
-        ("src/net/loop.rs", "use std::time::Instant; use std::collections::HashMap; use crate::replica::io;"),
+        (
+            "src/server/loop.rs",
+            "use std::time::Instant; use std::collections::HashMap; use crate::replica::io;",
+        ),
         ("src/config/mod.rs", "use crate::raft::types::NodeId; use self::node::NodeConfig;"),
         ("src/logging.rs", "use crate::{limits, util}; #[allow(unsafe_code)] fn f() {}"),
         ("src/main.rs", "use keva::{config, logging, net, storage};"),
@@ -307,13 +310,13 @@ fn lengths_are_checked() {
 fn file_names_are_checked() {
     let names = |names: &[&str]| show(&rules::check_names(names.iter().copied()));
     assert_eq!(
-        names(&["src/lib.rs", "src/raft/mod.rs", "src/raft/log.rs", "src/kv.rs", "src/net/api/mod.rs"])
+        names(&["src/lib.rs", "src/raft/mod.rs", "src/raft/log.rs", "src/kv.rs", "src/api/mod.rs"])
             .matches("mod.rs")
             .count(),
         1
     );
-    assert!(names(&["src/net/api/mod.rs"]).contains("is alone in its folder: make it src/net/api.rs"));
-    assert_eq!(names(&["src/net/mod.rs", "src/net/api/mod.rs", "src/net/api/key.rs"]), "");
+    assert!(names(&["src/api/mod.rs"]).contains("is alone in its folder: make it src/net/api.rs"));
+    assert_eq!(names(&["src/net/mod.rs", "src/api/mod.rs", "src/api/key.rs"]), "");
     for name in ["src/net/utils.rs", "src/helpers.rs", "src/raft/common.rs", "src/misc/mod.rs"] {
         assert!(names(&[name, "src/net/a.rs", "src/misc/b.rs"]).contains("says nothing"), "{name}");
     }

@@ -8,7 +8,7 @@ use crate::paths::{Mention, mentions};
 /// Most lines of a source file, without the tests at its end.
 const LINES_MAX: usize = 550;
 /// The only files with unsafe code: one maps files, and one gives free memory back.
-const UNSAFE_FILES: [&str; 2] = ["src/storage/region.rs", "src/net/event_loop/memory.rs"];
+const UNSAFE_FILES: [&str; 2] = ["src/storage/region.rs", "src/server/memory.rs"];
 /// Modules that must give the same results for the same calls.
 const CORE: &[&str] = &["raft", "kv", "replica"];
 /// Packages that the core may use: they compute, and do nothing else.
@@ -63,25 +63,67 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("config", &["raft::types", "raft::members", "secrets", "util", "limits"]),
     ("logging", &["util", "limits"]),
     ("help", &[]),
+    ("net", &["secrets", "util", "limits"]),
+    ("http", &["net::buffer", "raft::types", "limits"]),
+    ("metrics", &["http::status", "replica::io", "util"]),
+    ("watch", &["http::json", "replica", "raft::types", "util", "limits"]),
     (
-        "net",
+        "peer",
         &[
+            "net",
+            "metrics",
             "replica",
             "raft::types",
             "raft::members",
             "raft::message",
             "raft::entry",
+            "secrets",
+            "util",
+            "limits",
+        ],
+    ),
+    (
+        "api",
+        &[
+            "http",
+            "watch",
+            "peer",
+            "metrics",
+            "replica",
+            "raft::types",
+            "raft::members",
+            "raft::message",
             "kv::command",
             "config",
             "secrets",
-            "logging",
             "help",
             "util",
             "limits",
         ],
     ),
+    (
+        "server",
+        &[
+            "api",
+            "http",
+            "watch",
+            "peer",
+            "net",
+            "metrics",
+            "replica",
+            "raft::types",
+            "raft::members",
+            "raft::message",
+            "kv::command",
+            "config",
+            "secrets",
+            "logging",
+            "util",
+            "limits",
+        ],
+    ),
     ("cli", &["config", "secrets", "logging", "util", "limits"]),
-    ("stopped", &["cli", "storage", "replica", "raft", "kv", "net::api::backup", "config", "util", "limits"]),
+    ("stopped", &["cli", "storage", "replica", "raft", "kv", "api::backup", "config", "util", "limits"]),
 ];
 
 /// A broken rule.

@@ -11,11 +11,12 @@ use std::thread;
 use std::time::Duration;
 
 use keva::config::Config;
-use keva::net::event_loop::clock::{Clock, host_age};
-use keva::net::event_loop::{Listeners, NodeSetup, Portions, RunError, run};
-use keva::net::signals::Signals;
 use keva::raft::storage::NodeStorage;
 use keva::raft::types::{HardState, Incarnation, Index, Life, NodeId};
+use keva::server::clock::Clock;
+use keva::server::signals::Signals;
+use keva::server::{Listeners, NodeSetup, Portions, RunError, run};
+use keva::util::uptime::host_age;
 
 use crate::support::cluster::{PATIENCE, wait_for};
 use crate::support::loopback::LoopbackAddress;

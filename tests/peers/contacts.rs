@@ -8,10 +8,10 @@ use std::time::Instant;
 
 use keva::limits::{ADDRESS_PATIENCE_MS, CALLER_PATIENCE_MS, CONNECT_TIMEOUT_MS, PEER_GREETINGS_MAX};
 use keva::net::listener::Listener;
-use keva::net::peer::greeting::{Greeting, Identity};
-use keva::net::peer::{PeerEvent, Peers};
 use keva::net::socket::{Network, Socket};
 use keva::net::source::Source;
+use keva::peer::greeting::{Greeting, Identity};
+use keva::peer::{PeerEvent, Peers};
 use keva::raft::members::{ADDRESS_UNKNOWN, Member, Membership};
 use keva::raft::types::{Index, Life, NodeId};
 use keva::util::time::Millis;

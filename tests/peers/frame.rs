@@ -4,7 +4,7 @@ use keva::limits::{
     COUNTER_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, NODES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES,
 };
 use keva::net::buffer::Buffer;
-use keva::net::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
+use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
 use keva::raft::entry::{Entries, Entry, EntryError, EntryKind, encode_entry};
 use keva::raft::members::Member;
 use keva::raft::message::{

@@ -6,17 +6,17 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use keva::limits::{PEER_GREETINGS_MAX, PEER_READ_BYTES_PER_TURN_MAX};
-use keva::net::event_loop::clock::Clock;
-use keva::net::frame::encode_frame;
 use keva::net::listener::Listener;
-use keva::net::peer::greeting::Identity;
-use keva::net::peer::{PeerEvent, Peers};
 use keva::net::socket::Tcp;
 use keva::net::source::Source;
+use keva::peer::frame::encode_frame;
+use keva::peer::greeting::Identity;
+use keva::peer::{PeerEvent, Peers};
 use keva::raft::members::Member;
 use keva::raft::message::{Envelope, Message, ReadContext};
 use keva::raft::types::{Incarnation, Life, NodeId, Term};
 use keva::secrets::Keyring;
+use keva::server::clock::Clock;
 use keva::util::time::Millis;
 use mio::{Events, Poll, Token};
 

@@ -3,8 +3,8 @@
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 
-use keva::net::frame::encode_frame;
-use keva::net::peer::greeting::{Greeting, Identity};
+use keva::peer::frame::encode_frame;
+use keva::peer::greeting::{Greeting, Identity};
 use keva::raft::types::NodeId;
 use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 

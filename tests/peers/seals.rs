@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use keva::limits::SEALED_MESSAGES_PER_KEY;
 use keva::net::listener::Listener;
-use keva::net::peer::PeerEvent;
-use keva::net::peer::greeting::{Greeting, Identity};
+use keva::peer::PeerEvent;
+use keva::peer::greeting::{Greeting, Identity};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::{NodeId, Term};
 use keva::secrets::{Keyring, Secret};

@@ -103,7 +103,7 @@ fn every_node_takes_every_request() {
     // Nobody is alarmed about other nodes when all is well.
     for node in 0..3 {
         let log = cluster.node(node).log_since(0);
-        assert!(!log.contains("WARN  net::peer") && !log.contains(" ERROR "), "{log}");
+        assert!(!log.contains("WARN  peer") && !log.contains(" ERROR "), "{log}");
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use keva::net::backup::Backups;
-use keva::net::http::status::Status;
-use keva::net::watch::Outlets;
+use keva::http::status::Status;
 use keva::replica::io::Ticket;
+use keva::server::backup::Backups;
 use keva::util::time::{LogicalTime, Millis};
+use keva::watch::Outlets;
 
 use crate::cluster::Cluster;
 

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use keva::config::{Config, LimitSettings, NodeConfig, StorageSettings};
-use keva::net::event_loop::{NodeSetup, Portions};
 use keva::raft::members::ADDRESS_UNKNOWN;
 use keva::raft::types::{Life, NodeId, Term};
 use keva::replica::io::{NodeStorage, StorageError, Ticket};
+use keva::server::{NodeSetup, Portions};
 use keva::storage::{LogStorage, RecoveryReport, StorageOptions};
 use keva::util::time::Millis;
 
@@ -91,7 +91,7 @@ impl Clock {
 
 /// What runs on a host: everything that is lost when it ends.
 pub(crate) struct Process {
-    pub(crate) node: keva::net::event_loop::node::Node<SimStorage>,
+    pub(crate) node: keva::server::node::Node<SimStorage>,
     pub(crate) life: Life,
     /// The time that the second half of the turn works with.
     pub(crate) now: Millis,
@@ -209,7 +209,7 @@ impl Node {
         let network = HostNetwork { network: Rc::clone(&env.network), host: self.index };
         let now = self.clock.read(env.now);
         let connections_max = setup.config.limits.client_connections_max;
-        let node = keva::net::event_loop::node::Node::new(now, setup, Box::new(network), connections_max)?;
+        let node = keva::server::node::Node::new(now, setup, Box::new(network), connections_max)?;
         self.process =
             Some(Process { node, life, now, asked: BTreeMap::new(), has_promised: false, spins: 0 });
         (self.pause, self.die_at_send, self.busy_until) = (None, None, env.now);

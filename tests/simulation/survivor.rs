@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use keva::kv::items::Item;
 use keva::kv::range::KeyRange;
-use keva::net::event_loop::node::Step;
 use keva::raft::storage::StorageError;
 use keva::raft::types::{ClusterId, Index};
 use keva::replica::recover::{RECOVERY_LEAP, look, recover};
 use keva::replica::replica::Replica;
+use keva::server::node::Step;
 use keva::storage::LogStorage;
 
 use crate::env::Event;

@@ -1,14 +1,14 @@
-//! One turn of a node: the steps of `keva::net::event_loop::node`, with a look at what each is about to do, and at what
+//! One turn of a node: the steps of `keva::server::node`, with a look at what each is about to do, and at what
 //! came of it. Between any two steps the process may stand still, or die.
 
-use keva::net::api::Render;
-use keva::net::event_loop::node::Step;
-use keva::net::peer::PeerEvent;
+use keva::api::Render;
 use keva::net::source::Source;
+use keva::peer::PeerEvent;
 use keva::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
 use keva::raft::raft::Raft;
 use keva::raft::storage::Storage;
 use keva::replica::io::{Applied, HandOverError, NotApplied, Outcome};
+use keva::server::node::Step;
 use keva::util::time::Millis;
 
 use crate::env::{Env, Event};

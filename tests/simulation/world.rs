@@ -1,9 +1,9 @@
 //! One run: the nodes, the users, the faults, and how it ends.
 
 use keva::limits::PLACE_SILENCE_MS;
-use keva::net::event_loop::node::Step;
 use keva::raft::storage::StorageError;
 use keva::raft::types::{Incarnation, NodeId};
+use keva::server::node::Step;
 use keva::storage::LogStorage;
 
 use crate::asks::ttl_ms_max;

@@ -3,24 +3,24 @@
 
 use std::rc::Rc;
 
+use keva::api::action::{Goal, Wait};
+use keva::api::{
+    Action, HostNames, Member, NodeView, Render, describe, no_such_node, render, render_hand_over,
+    render_ready, render_remove,
+};
 use keva::config::LimitSettings;
+use keva::http::response::Response;
 use keva::kv::command::{Condition, Matcher, Write};
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::kv::store::Store;
-use keva::net::api::action::{Goal, Wait};
-use keva::net::api::{
-    Action, HostNames, Member, NodeView, Render, describe, no_such_node, render, render_hand_over,
-    render_ready, render_remove,
-};
-use keva::net::client::{Call, ClientConnection, ClientContext};
-use keva::net::http::response::Response;
-use keva::net::metrics::StorageUse;
+use keva::metrics::StorageUse;
 use keva::raft::members;
 use keva::raft::types::{ClusterId, EntryId, Incarnation, Index, NodeId, Term};
 use keva::replica::io::{
     Applied, InFlight, Listing, Outcome, ReplicaStatus, Reply, Request, RoleName, Standing, Ticket,
 };
+use keva::server::client::{Call, ClientConnection, ClientContext};
 use keva::util::time::{LogicalTime, Millis};
 
 use super::members::member;
@@ -99,7 +99,7 @@ impl TestNode {
         let (revision, outcome) = match &how {
             Render::Watch(watch) => return watch.stream.response(self.store.applied_index()),
             Render::Backup(stream) => return stream.response(self.store.applied_index()),
-            // As in `keva::net::event_loop`.
+            // As in `keva::server`.
             Render::Wait(wait) if matches!(wait.goal, Goal::List { .. }) => {
                 let condition = Condition { if_none_match: Some(Matcher::Any), ..wait.condition.clone() };
                 let how = Wait { condition, ..(**wait).clone() }.into_render();

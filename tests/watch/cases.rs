@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use keva::kv::command::{Command, Condition, Operation, Transaction};
 use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT_MS};
-use keva::net::watch::{Fired, Format, Interest, Kind, Outlets};
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::Millis;
+use keva::watch::{Fired, Format, Interest, Kind, Outlets};
 
 use crate::reader::Reader;
 use crate::world::{Pipe, World};

@@ -3,13 +3,13 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use keva::net::api::{Action, Render};
-use keva::net::client::{Call, ClientConnection, ClientContext};
-use keva::net::http::response::Response;
-use keva::net::watch::{Format, Kind};
+use keva::api::{Action, Render};
+use keva::http::response::Response;
 use keva::raft::types::Index;
 use keva::replica::io::KeyRange;
+use keva::server::client::{Call, ClientConnection, ClientContext};
 use keva::util::time::Millis;
+use keva::watch::{Format, Kind};
 
 const WATCH: &str = "GET /v1/storage/key/k?watch HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
@@ -144,7 +144,7 @@ fn pipelines_end_with_a_stream() {
     client.connection.respond(
         client.now,
         calls[0].id,
-        Response::empty(keva::net::http::status::Status::NO_CONTENT),
+        Response::empty(keva::http::status::Status::NO_CONTENT),
     );
     assert!(client.connection.stream_unsent_bytes().is_some());
     let text = wire(client.drain());

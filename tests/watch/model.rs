@@ -2,8 +2,8 @@
 
 use keva::kv::command::{Command, Condition, Operation, Transaction};
 use keva::limits::WATCH_COMMENT_MS;
-use keva::net::watch::Format;
 use keva::replica::io::{KeyRange, Ticket};
+use keva::watch::Format;
 use proptest::prelude::*;
 
 use crate::reader::Reader;

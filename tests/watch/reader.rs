@@ -1,6 +1,6 @@
 //! A client that follows keys, and holds what it gets against what has really happened.
 
-use keva::net::watch::Format;
+use keva::watch::Format;
 
 use crate::watch_event::{Event, parse};
 use crate::world::{Kind, Record, Truth};

@@ -2,10 +2,10 @@
 
 use keva::kv::command::{Command, Condition};
 use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_MS};
-use keva::net::watch::{Fired, Interest, Kind, WaitFor};
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::Millis;
+use keva::watch::{Fired, Interest, Kind, WaitFor};
 
 use crate::world::World;
 

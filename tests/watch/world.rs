@@ -9,10 +9,10 @@ use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::kv::store::Store;
 use keva::limits::WATCH_BUFFER_BYTES_MAX;
-use keva::net::watch::{self, Fired, Hub, Interest, Outlets};
 use keva::raft::types::{Incarnation, Index, NodeId};
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::{LogicalTime, Millis};
+use keva::watch::{self, Fired, Hub, Interest, Outlets};
 
 use crate::reader::Reader;
 
@@ -229,7 +229,7 @@ impl World {
         let pipe = self.pipes.0.get_mut(&id).expect("a pipe");
         let count = count.min(pipe.unsent.len());
         let bytes: Vec<u8> = pipe.unsent.drain(..count).collect();
-        // As in `keva::net::event_loop`.
+        // As in `keva::server`.
         if pipe.is_open && pipe.is_full && pipe.unsent.len() <= WATCH_BUFFER_BYTES_MAX / 2 {
             pipe.is_full = !pipe.unsent.is_empty();
             self.hub.drained(id);

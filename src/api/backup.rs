@@ -1,0 +1,118 @@
+//! `GET /v1/snapshot`: the whole state as lines of JSON, for `keva restore` and for eyes.
+//!
+//! ```text
+//! {"keva_snapshot":1,"revision":8421,"keys":2}
+//! {"put":"app/x","value":"text"}
+//! {"put":"logo","value_base64":"/9g=","content_type":"image/jpeg","ttl":"29500ms"}
+//! {"crc32c":"1c291ca3"}
+//! ```
+//!
+//! A key's line is an operation of a transaction that brings it back (`POST /v1/storage/txn`); `ttl` is what its life
+//! has left. The last line has the checksum of all bytes before it. Without it the file is not whole.
+//!
+//! What this leaves out: the revisions of single keys, and remembered idempotency keys. A restored key gets a new revision,
+//! after the one in the first line.
+
+use std::io::Write as _;
+
+use crate::api::action::{Action, Render, Stream};
+use crate::api::headers::{ALLOW_READ, check_method};
+use crate::api::query::Query;
+use crate::http::head::RequestHead;
+use crate::http::json::{write_string, write_value};
+use crate::http::problem::Problem;
+use crate::raft::types::Index;
+use crate::replica::io::{Consistency, Item, Request};
+use crate::util::time::LogicalTime;
+
+const FORMAT_VERSION: u32 = 1;
+const WRITE_TO_MEMORY: &str = "writing to a Vec cannot fail";
+
+/// What a request to this path asks for. `query` is still encoded.
+pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+    check_method(head, ALLOW_READ)?;
+    let query = Query::parse(query, "consistency, timeout")?;
+    let request = match query.consistency()? {
+        Consistency::Linearizable => Request::Barrier,
+        // A read of nothing: answered as soon as this node has carried out an entry to its end.
+        Consistency::Stale => Request::Read { key: String::new(), consistency: Consistency::Stale },
+    };
+    let stream = Stream::new(head, "application/x-ndjson; charset=utf-8", false);
+    let render = Render::Backup(Box::new(stream));
+    Ok(Action::Submit { request, timeout_ms: query.timeout_ms()?, render })
+}
+
+/// Writes a backup, piece by piece.
+#[derive(Debug)]
+pub struct BackupWriter {
+    /// The cluster's time when it began.
+    time: LogicalTime,
+    checksum: u32,
+}
+
+impl BackupWriter {
+    /// Begins with the first line: the last entry whose effects are in it, and how many keys it has.
+    #[must_use]
+    pub fn begin(revision: Index, keys: u64, time: LogicalTime, out: &mut Vec<u8>) -> BackupWriter {
+        writeln!(out, "{{\"keva_snapshot\":{FORMAT_VERSION},\"revision\":{revision},\"keys\":{keys}}}")
+            .expect(WRITE_TO_MEMORY);
+        BackupWriter { time, checksum: 0 }
+    }
+
+    /// Adds a key's line, and says how many bytes it has.
+    pub fn item(&self, key: &str, item: &Item, out: &mut Vec<u8>) -> usize {
+        let start = out.len();
+        out.extend_from_slice(b"{\"put\":");
+        write_string(key, out);
+        write_value(&item.value, out);
+        if let Some(content_type) = &item.content_type {
+            out.extend_from_slice(b",\"content_type\":");
+            write_string(content_type, out);
+        }
+        if let Some(end) = item.expires_at {
+            // One that is over is about to go, but is there.
+            let left_ms = end.0.saturating_sub(self.time.0).max(1);
+            write!(out, ",\"ttl\":\"{left_ms}ms\"").expect(WRITE_TO_MEMORY);
+        }
+        out.extend_from_slice(b"}\n");
+        out.len() - start
+    }
+
+    /// The piece is complete: everything that was written since the last one. Adds the last line behind the last key.
+    pub fn end_piece(&mut self, piece: &mut Vec<u8>, is_last: bool) {
+        self.checksum = crc32c::crc32c_append(self.checksum, piece);
+        if is_last {
+            writeln!(piece, "{{\"crc32c\":\"{:08x}\"}}", self.checksum).expect(WRITE_TO_MEMORY);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_line_by_line() {
+        let mut out = Vec::new();
+        let mut writer = BackupWriter::begin(Index(8421), 3, LogicalTime(1_000), &mut out);
+        let item = |value: &[u8], content_type: Option<&str>, end: Option<u64>| Item {
+            value: value.into(),
+            content_type: content_type.map(Into::into),
+            revision: Index(7),
+            expires_at: end.map(LogicalTime),
+        };
+        writer.item("app/x", &item(b"a \"b\"\n", None, None), &mut out);
+        writer.item("logo", &item(&[0xff, 0xd8], Some("image/jpeg"), Some(30_500)), &mut out);
+        writer.item("over", &item(b"", None, Some(900)), &mut out);
+        let checksum = crc32c::crc32c(&out);
+        writer.end_piece(&mut out, true);
+        let expected = format!(
+            "{{\"keva_snapshot\":1,\"revision\":8421,\"keys\":3}}\n\
+             {{\"put\":\"app/x\",\"value\":\"a \\\"b\\\"\\n\"}}\n\
+             {{\"put\":\"logo\",\"value_base64\":\"/9g=\",\"content_type\":\"image/jpeg\",\"ttl\":\"29500ms\"}}\n\
+             {{\"put\":\"over\",\"value\":\"\",\"ttl\":\"1ms\"}}\n\
+             {{\"crc32c\":\"{checksum:08x}\"}}\n"
+        );
+        assert_eq!(String::from_utf8(out).expect("it is text"), expected);
+    }
+}

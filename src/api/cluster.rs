@@ -1,0 +1,172 @@
+//! `/v1/cluster` and `/v1/cluster/leader`.
+
+use serde::ser::SerializeMap as _;
+use serde::{Serialize, Serializer};
+
+use crate::api::action::DONE;
+use crate::api::failure::not_applied;
+use crate::api::query::{bad_parameter, shortened};
+use crate::api::summary::Summary;
+use crate::api::view::NodeView;
+use crate::http::problem::Problem;
+use crate::http::response::{JSON, Response, TEXT};
+use crate::http::status::Status;
+use crate::replica::io::{HandOverError, Outcome, RemoveError, Standing};
+
+/// The newest snapshot.
+#[derive(Serialize)]
+struct SnapshotJson {
+    index: u64,
+    bytes: u64,
+}
+
+/// The cluster as JSON.
+pub(super) fn describe(view: &NodeView<'_>) -> Response {
+    let mut body = Vec::new();
+    write(view, &mut serde_json::Serializer::pretty(&mut body))
+        .expect("the status is plain strings and numbers");
+    body.push(b'\n');
+    Response::new(Status::OK, JSON, body)
+}
+
+/// Clients see the members of the object in this order.
+fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> {
+    let (status, count) = (&view.status, view.voters().count());
+    let Summary { text, spare, problems, notes } = Summary::of(view);
+    let snapshot = status.snapshot.map(|it| SnapshotJson { index: it.last.index.0, bytes: it.bytes });
+    let standing = match status.standing {
+        Standing::Voter => "voter",
+        Standing::Copy | Standing::Spare | Standing::LastingCopy => "copy",
+        Standing::New => "new",
+    };
+    let mut json = out.serialize_map(None)?;
+    json.serialize_entry("summary", &text)?;
+    json.serialize_entry("works", &spare.is_some())?;
+    json.serialize_entry("problems", &problems)?;
+    json.serialize_entry("notes", &notes)?;
+    json.serialize_entry("node", view.own_identity())?;
+    json.serialize_entry("role", status.role.as_str())?;
+    json.serialize_entry("leader", &view.leader())?;
+    json.serialize_entry("term", &status.term)?;
+    json.serialize_entry("commit", &status.commit_index)?;
+    json.serialize_entry("applied", &status.applied_index)?;
+    json.serialize_entry("last", &status.last_index)?;
+    json.serialize_entry("log_first", &status.log_start.index.next())?;
+    json.serialize_entry("snapshot", &snapshot)?;
+    json.serialize_entry("cluster", &status.cluster.map(|cluster| cluster.to_string()))?;
+    json.serialize_entry("configuration", &status.configuration_index)?;
+    json.serialize_entry("standing", standing)?;
+    json.serialize_entry("disk_full", &status.is_full)?;
+    json.serialize_entry("leader_disk_full", &status.leader_is_full)?;
+    json.serialize_entry("keys", &status.keys)?;
+    json.serialize_entry("quorum", &(count / 2 + 1))?;
+    json.serialize_entry("failures_tolerated", &spare.unwrap_or_default())?;
+    json.serialize_entry("members", &view.members)?;
+    json.end()
+}
+
+/// The leader's name as text.
+pub(super) fn leader(view: &NodeView<'_>) -> Response {
+    let detail = "this node knows of no leader; try again in a moment, or see /v1/cluster";
+    match view.leader() {
+        Some(leader) => Response::new(Status::OK, TEXT, format!("{leader}\n")),
+        None => Problem::new(Status::SERVICE_UNAVAILABLE, "no-leader", detail).to_response(),
+    }
+}
+
+/// The response to a request whose action was [`super::Action::HandOver`].
+///
+/// # Panics
+/// The outcome is not one of such a request.
+#[must_use]
+pub fn render_hand_over(outcome: Outcome, view: &NodeView<'_>) -> Response {
+    let name = |id| view.identity(id).unwrap_or("another node");
+    let problem = match outcome {
+        Outcome::HandedOver(leader) => {
+            return Response::new(Status::OK, TEXT, format!("{}\n", name(leader)));
+        }
+        Outcome::NotHandedOver(_, HandOverError::Busy) => {
+            let detail =
+                "leadership is being handed over to another node already; try again when that is done";
+            Problem::new(Status::SERVICE_UNAVAILABLE, "hand-over-busy", detail)
+        }
+        Outcome::NotHandedOver(wanted, HandOverError::NoSuccessor) => {
+            let (nobody, whom) = match wanted {
+                Some(wanted) => (format!("{} cannot", name(wanted)), "it"),
+                None => (String::from("no other node can"), "any"),
+            };
+            let detail = format!(
+                "{nobody} take over: the leader has not heard from {whom} lately, or has to send it a snapshot first; see \
+                 /v1/cluster"
+            );
+            Problem::new(Status::SERVICE_UNAVAILABLE, "no-successor", detail)
+        }
+        // The message that it is to take over may still be on its way.
+        Outcome::NotHandedOver(wanted, HandOverError::GivenUp) => {
+            let wanted = wanted.map_or("the other node", name);
+            let detail = format!(
+                "{wanted} did not take over in time; GET /v1/cluster/leader says who leads; try again"
+            );
+            Problem::new(Status::GATEWAY_TIMEOUT, "hand-over-failed", detail)
+        }
+        Outcome::NotApplied(reason) => not_applied(reason),
+        Outcome::OutcomeUnknown => {
+            let detail = "the leader was told to hand over, and no other node was seen to lead in time; GET \
+                          /v1/cluster/leader says who leads";
+            Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+        }
+        other => unreachable!("{other:?} is no end of a hand-over"),
+    };
+    problem.to_response()
+}
+
+/// The response to a request to remove the member of this name.
+///
+/// # Panics
+/// The outcome is not one of such a request.
+#[must_use]
+pub fn render_remove(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Response {
+    let problem = match outcome {
+        Outcome::Removed => return Response::new(Status::OK, JSON, DONE),
+        Outcome::NotApplied(reason) => not_applied(reason),
+        Outcome::NotRemoved(RemoveError::NotFound) => {
+            Problem { status: Status::NOT_FOUND, code: "no-such-node", ..no_such_node(name, view) }
+        }
+        Outcome::NotRemoved(RemoveError::VotesAlone) => {
+            Problem::new(Status::CONFLICT, "is-needed", format!("{name} is the only node that votes"))
+        }
+        Outcome::NotRemoved(RemoveError::IsNeeded) => {
+            let others = || view.voters().filter(|member| member.identity != name);
+            let names = |members: Vec<&str>| Some(members.join(" and ")).filter(|names| !names.is_empty());
+            let down = names(others().filter(|it| !it.is_there()).map(|it| it.identity).collect());
+            let behind = names(others().filter(|it| !it.counts()).map(|it| it.identity).collect());
+            let detail = match (down, behind) {
+                (Some(down), _) => format!(
+                    "{name} is needed as long as {down} does not answer; bring {down} back, or remove that first"
+                ),
+                (None, Some(behind)) => format!(
+                    "{name} is needed until {behind} has caught up and has space on its disk; see keva status"
+                ),
+                (None, None) => format!(
+                    "{name} is needed: another node was just away, has to catch up, or has no space left; see keva status"
+                ),
+            };
+            Problem::new(Status::CONFLICT, "is-needed", detail)
+        }
+        Outcome::OutcomeUnknown => {
+            let detail = "the leader was asked to remove it, and that was not certain in time; GET /v1/cluster says who \
+                          belongs to the cluster";
+            Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+        }
+        other => unreachable!("{other:?} is no end of a removal"),
+    };
+    problem.to_response()
+}
+
+/// What is wrong when no node has the identity that was asked for.
+#[must_use]
+pub fn no_such_node(wanted: &str, view: &NodeView<'_>) -> Problem {
+    let identities: Vec<&str> = view.members.iter().map(|member| member.identity).collect();
+    let (wanted, identities) = (shortened(wanted), identities.join(", "));
+    bad_parameter(format!("no node is called \"{wanted}\"; the nodes are {identities}"))
+}

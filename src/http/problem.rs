@@ -1,0 +1,66 @@
+//! Errors as clients see them: problem details (RFC 9457).
+
+use std::borrow::Cow;
+
+use crate::http::response::Response;
+use crate::http::status::Status;
+
+/// The media type of problem details.
+pub const PROBLEM_JSON: &str = "application/problem+json";
+
+/// An error answer. The request had no effect, but for one with [`Status::GATEWAY_TIMEOUT`]: it may have had one, or may
+/// still have one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Problem {
+    /// The status code.
+    pub status: Status,
+    /// A short name of the case that never changes, for programs.
+    pub code: &'static str,
+    /// What is wrong and what to do about it, for people.
+    pub detail: Cow<'static, str>,
+    /// `Allow`, with 405.
+    pub allow: Option<&'static str>,
+}
+
+impl Problem {
+    /// A problem without an `Allow`.
+    pub fn new(status: Status, code: &'static str, detail: impl Into<Cow<'static, str>>) -> Problem {
+        Problem { status, code, detail: detail.into(), allow: None }
+    }
+
+    /// A 400.
+    pub fn bad_request(code: &'static str, detail: impl Into<Cow<'static, str>>) -> Problem {
+        Problem::new(Status::BAD_REQUEST, code, detail)
+    }
+
+    /// The problem as a response. Its member `error` is the original Keva's name of the detail.
+    #[must_use]
+    pub fn to_response(&self) -> Response {
+        let detail = serde_json::to_string(&self.detail).expect("a string is JSON");
+        let applied = if self.status == Status::GATEWAY_TIMEOUT { "unknown" } else { "no" };
+        let (status, title, code) = (self.status.code, self.status.reason, self.code);
+        let body = format!(
+            "{{\"type\":\"about:blank\",\"title\":\"{title}\",\"status\":{status},\"detail\":{detail},\
+             \"code\":\"{code}\",\"applied\":\"{applied}\",\"error\":{detail}}}"
+        );
+        Response { allow: self.allow, ..Response::new(self.status, PROBLEM_JSON, body) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn has_the_documented_shape() {
+        let detail = "key \"app/x\" is at revision 8425, not 8421";
+        let problem = Problem::new(Status::PRECONDITION_FAILED, "precondition-failed", detail);
+        let body = problem.to_response().body;
+        let expected = concat!(
+            r#"{"type":"about:blank","title":"Precondition Failed","status":412,"#,
+            r#""detail":"key \"app/x\" is at revision 8425, not 8421","code":"precondition-failed","#,
+            r#""applied":"no","error":"key \"app/x\" is at revision 8425, not 8421"}"#
+        );
+        assert_eq!(std::str::from_utf8(body.as_slice()).unwrap(), expected);
+    }
+}

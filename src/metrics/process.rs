@@ -1,0 +1,81 @@
+//! What the system knows of this process, for `GET /metrics`.
+
+use std::fs;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rustix::param::{clock_ticks_per_second, page_size};
+use rustix::process::{Resource, getrlimit};
+
+use crate::util::uptime::host_age;
+
+/// The numbers that programs show to Prometheus under the same names.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ProcessUse {
+    /// Time of processors, spent by all threads.
+    pub(crate) cpu: Duration,
+    /// Memory that is really there.
+    pub(crate) resident_bytes: u64,
+    /// Addresses that are in use: files that are mapped count in full.
+    pub(crate) virtual_bytes: u64,
+    /// When it was started, since 1970.
+    pub(crate) started: Duration,
+    /// Open files and sockets.
+    pub(crate) descriptors: u64,
+    /// Most of them.
+    pub(crate) descriptors_max: u64,
+}
+
+impl ProcessUse {
+    /// As it is now. `None`: the system hides it.
+    pub(crate) fn read() -> Option<ProcessUse> {
+        let stat = fs::read_to_string("/proc/self/stat").ok()?;
+        let [user, kernel, started_at, virtual_bytes, pages] = numbers(&stat)?;
+        let ticks = |count: u64| Duration::from_millis(count * 1_000 / clock_ticks_per_second());
+        Some(ProcessUse {
+            cpu: ticks(user + kernel),
+            resident_bytes: pages * page_size() as u64,
+            virtual_bytes,
+            started: started(ticks(started_at))?,
+            descriptors: descriptors()?,
+            descriptors_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
+        })
+    }
+}
+
+/// Since Linux 6.2 their number is the size of their directory. Listing 10,000 takes 15 ms.
+fn descriptors() -> Option<u64> {
+    match fs::metadata("/proc/self/fd").ok()?.len() {
+        // One of them reads the list.
+        0 => Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64 - 1),
+        count => Some(count),
+    }
+}
+
+/// When the process was started, since 1970, if that was so long after the start of the host. `/proc/stat` says when that
+/// was, but services may not see it. In whole seconds: two clocks are never read at the same moment, and the same start
+/// has to be the same number each time.
+fn started(after_host: Duration) -> Option<Duration> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
+    let start = (now + after_host).checked_sub(host_age())?;
+    Some(Duration::from_secs((start + Duration::from_millis(500)).as_secs()))
+}
+
+/// Fields 14, 15, 22, 23 and 24 of `/proc/self/stat`: see proc(5).
+fn numbers(stat: &str) -> Option<[u64; 5]> {
+    // The second one is the program's name in brackets, which may have any characters.
+    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split_whitespace().collect();
+    let number = |field: usize| fields.get(field - 3)?.parse().ok();
+    Some([number(14)?, number(15)?, number(22)?, number(23)?, number(24)?])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_may_look_like_fields() {
+        let stat = "7 (a) S 1 2) S 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25\n";
+        assert_eq!(numbers(stat), Some([14, 15, 22, 23, 24]));
+        assert_eq!(numbers("7 (a) S 4"), None);
+    }
+}

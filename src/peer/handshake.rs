@@ -1,0 +1,348 @@
+//! What the table of peers does with greetings.
+
+use std::net::IpAddr;
+
+use crate::net::slab::Key;
+use crate::peer::greeting::{Greeting, GreetingError, Hello, went_on_without};
+use crate::peer::link::{Direction, Link, LinkError, Stage};
+use crate::peer::peer::{Outgoing, Peer};
+use crate::peer::peers::{PeerEvent, Peers};
+use crate::peer::seal::SealError;
+use crate::raft::types::{Life, NodeId};
+use crate::secrets::SecretId;
+use crate::util::time::Millis;
+
+impl Peers {
+    /// A greeting came on a link that waits for one. An error ends the link.
+    ///
+    /// A node with a secret says and hears nothing of weight before the link is sealed, whatever the other side says.
+    pub(super) fn handle_greeting(
+        &mut self,
+        now: Millis,
+        key: Key,
+        mut greeting: Greeting,
+    ) -> Result<(), LinkError> {
+        let link = self.links.get_mut(key).expect("its bytes were just read");
+        let (direction, is_sealed) = (link.direction, link.is_sealed());
+        if let Greeting::Hello(hello) | Greeting::Welcome(hello) = &mut greeting {
+            hello.member.see_at(&link.remote.ip().to_canonical().to_string());
+        }
+        match (direction, greeting) {
+            (_, Greeting::Refusal(reason)) => {
+                if let (Direction::Outgoing(peer), false) = (direction, is_sealed) {
+                    // Perhaps only this secret, while the cluster gets another one.
+                    self.peer_mut(peer).refused_secrets += 1;
+                }
+                if let Direction::Outgoing(peer) = direction
+                    && (is_sealed || self.identity.secrets.is_empty())
+                    && reason.starts_with(&went_on_without(&self.identity.own.name))
+                    && self.peer_mut(peer).is_missed()
+                {
+                    // Releases up to 0.2.0 say no more than that.
+                    self.events.push_back(PeerEvent::Separated { peer });
+                }
+                Err(LinkError::Refused(reason))
+            }
+            (Direction::Incoming, Greeting::Opening(opening)) if !is_sealed => {
+                let accepted = link.accept_seal(&self.identity.secrets, &opening);
+                accepted.map_err(|error| match error {
+                    SealError::Unknown(id) => self.other_secret(Some(id)),
+                    SealError::Broken => LinkError::Seal,
+                })?;
+                self.flush_link(now, key);
+                Ok(())
+            }
+            (Direction::Outgoing(peer), Greeting::Answer(answer)) if !is_sealed => {
+                link.finish_seal(&answer).map_err(|_| LinkError::Seal)?;
+                self.peer_mut(peer).refused_secrets = 0;
+                self.say_hello(key, peer);
+                self.flush_link(now, key);
+                Ok(())
+            }
+            _ if !is_sealed && !self.identity.secrets.is_empty() => Err(self.other_secret(None)),
+            (Direction::Incoming, Greeting::Hello(hello)) => self.handle_hello(now, key, &hello),
+            (Direction::Outgoing(peer), Greeting::Welcome(hello)) => {
+                self.handle_welcome(now, key, peer, hello)
+            }
+            _ => Err(LinkError::Greeting(GreetingError::Malformed)),
+        }
+    }
+
+    /// The two sides cannot understand one another.
+    fn other_secret(&self, theirs: Option<SecretId>) -> LinkError {
+        let named = |id: String| if id.is_empty() { "no secret".into() } else { format!("secret {id}") };
+        let (ours, theirs) =
+            (self.identity.secrets.to_string(), theirs.map_or_else(String::new, |id| id.to_string()));
+        LinkError::Unwanted(format!(
+            "{} has {}, the other side has {}; unless the secret is just being replaced, copy secret_file from one node to all",
+            self.identity.own.name,
+            named(ours),
+            named(theirs)
+        ))
+    }
+
+    /// Begins a link to a peer: with who this node is, or with a seal for that.
+    pub(super) fn open_link(&mut self, key: Key, peer: NodeId) {
+        let (refused, secrets) = (self.peer_mut(peer).refused_secrets, &self.identity.secrets);
+        match secrets.iter().nth(refused).or(secrets.iter().next()) {
+            Some(secret) => self.links.get_mut(key).expect("just inserted").begin_seal(secret),
+            None => self.say_hello(key, peer),
+        }
+    }
+
+    fn say_hello(&mut self, key: Key, peer: NodeId) {
+        let remote = self.links.get(key).expect("the caller has it").remote.ip();
+        let hello = Greeting::Hello(self.hello(peer, remote));
+        hello.encode(self.links.get_mut(key).expect("the caller has it").output.tail());
+    }
+
+    /// What this node says to a peer, which it sees there.
+    fn hello(&mut self, peer: NodeId, seen_at: IpAddr) -> Hello {
+        let peer = self.peers.iter().find(|other| other.id == peer).expect("whoever has a link is known");
+        // Before it knows its cluster, a node looks for whoever is there: also for one that has another directory by now.
+        let is_wanted = peer.is_id_known && self.identity.membership.is_some();
+        self.identity.hello(is_wanted.then_some(peer.id), seen_at)
+    }
+
+    /// Somebody dialled this node.
+    fn handle_hello(&mut self, now: Millis, key: Key, hello: &Hello) -> Result<(), LinkError> {
+        let (id, life) = (hello.member.id, hello.member.life);
+        let link = self.links.get_mut(key).expect("its bytes were just read");
+        let remote = link.remote.ip();
+        // This process itself, at an address that it was told to try. Its other end of the link takes it from there.
+        let is_own = (id, life) == (self.identity.own.id, self.identity.own.life);
+        // A member tries addresses because somebody is lost, and has found this node, which it knows. The link that stands
+        // is the one that counts.
+        let has_link = |peer: &Peer| peer.id == id && peer.life == Some(life) && peer.incoming.is_some();
+        let is_search = hello.to.is_none() && hello.membership.is_some() && self.peers.iter().any(has_link);
+        if is_own || is_search {
+            Greeting::Welcome(self.identity.hello(None, remote)).encode(link.output.tail());
+            self.flush_link(now, key);
+            return if is_own { Ok(()) } else { Err(LinkError::Replaced) };
+        }
+        if let Err(reason) = self.identity.check(hello) {
+            if self.meet_relative(now, hello) {
+                // A refusal is text for people. So the other side sees which cluster this is.
+                let welcome = Greeting::Welcome(self.identity.hello(None, remote));
+                welcome.encode(self.links.get_mut(key).expect("its bytes were just read").output.tail());
+            }
+            self.note_refusal(&hello.member.name, &reason);
+            self.call_back(now, hello);
+            return Err(LinkError::Unwanted(reason));
+        }
+        self.know(now, &hello.member)?;
+        let peer = self.peer_mut(id);
+        peer.see_at(&hello.member.address, hello.member.keva_port);
+        if peer.address.is(&hello.member.address, hello.member.keva_port) {
+            // Its own file may have the earlier address, too.
+            peer.see_at(&remote.to_canonical().to_string(), hello.member.keva_port);
+        }
+        self.refuse_earlier(now, id, life)?;
+        self.peer_mut(id).call_from(remote, hello.member.keva_port);
+        if let Some(older) = self.peer_mut(id).incoming {
+            // The newer link takes its place first: that the older one ends says nothing about the peer. What the older
+            // one has brought and nobody has looked at is dropped with it. It may be the promise of a process whose
+            // disk is gone, and must not be counted once a later process says what it has.
+            self.peer_mut(id).incoming = Some(key);
+            self.fail(now, older, LinkError::Replaced);
+        }
+        let welcome = Greeting::Welcome(self.hello(id, remote));
+        let link = self.links.get_mut(key).expect("its bytes were just read");
+        welcome.encode(link.output.tail());
+        link.handle_greeted(now, id, life);
+        let peer = self.peer_mut(id);
+        peer.incoming = Some(key);
+        peer.version = Some(hello.version.clone());
+        peer.membership = hello.membership;
+        peer.last_contact = Some(now);
+        log::debug!("{} is connected to this node (start {})", peer.name, hello.member.life.incarnation);
+        self.look_at_own_address(hello.seen_at.to_canonical());
+        self.meet(now, id, life);
+        self.events.push_back(PeerEvent::Met(Box::new(hello.introduction())));
+        self.flush_link(now, key);
+        Ok(())
+    }
+
+    /// Another node has reached this one there. It has tried the address first that this node's file names.
+    fn look_at_own_address(&mut self, reached_at: IpAddr) {
+        let named: Result<IpAddr, _> = self.identity.own.address.parse();
+        self.own_address = named.ok().filter(|named| *named != reached_at).map(|_| reached_at.to_string());
+    }
+
+    /// A member of a cluster means an earlier directory of this node. All that the member knows may be gone by now: then
+    /// nobody else tells it so, and it is no member whom the others look for. Or this node is new, and knows of no others.
+    fn call_back(&mut self, now: Millis, hello: &Hello) {
+        let place_of = |peers: &[Peer]| peers.iter().position(|peer| peer.id == hello.member.id);
+        let is_lost = self.identity.check(&Hello { to: None, ..hello.clone() }).is_ok();
+        if is_lost
+            && (self.identity.membership.is_some() || self.others.is_empty())
+            && place_of(&self.peers).is_none()
+            && self.know(now, &hello.member).is_ok()
+            && let Some(index) = place_of(&self.peers)
+            && matches!(self.peers[index].outgoing, Outgoing::Waiting { .. })
+        {
+            self.dial(now, index);
+        }
+    }
+
+    /// When a peer's starts are counted back, or one comes a second time, either its greeting comes late, from a
+    /// process that has ended, or an older copy of its disk was put in place. Dialling it tells: only a process that
+    /// lives answers. Until then it is not heard, so that what it says never comes before the news of what became of
+    /// its disk.
+    fn refuse_earlier(&mut self, now: Millis, id: NodeId, life: Life) -> Result<(), LinkError> {
+        let peer = self.peer_mut(id);
+        if peer.life.is_none_or(|known| known == life || is_later(life, known)) {
+            return Ok(());
+        }
+        if let Outgoing::Waiting { .. } = peer.outgoing {
+            peer.dial_at(now);
+        }
+        Err(LinkError::Unwanted(
+            "a later process of the same node was seen already; this node calls back".into(),
+        ))
+    }
+
+    /// A peer that dials is there: no reason to wait any longer before dialling it, nor to trust a link to an earlier
+    /// process of it. A link to another address may work: address translation can give each connection its own.
+    fn meet(&mut self, now: Millis, id: NodeId, life: Life) {
+        let peer = self.peer_mut(id);
+        let is_news = peer.life.is_some_and(|known| is_later(life, known));
+        let outgoing = peer.outgoing;
+        if is_news {
+            self.events.push_back(PeerEvent::Connected { peer: id, life });
+        }
+        let peer = self.peer_mut(id);
+        peer.life = Some(life);
+        if let Outgoing::Link(key) = outgoing {
+            // A link that is still to be greeted may have been dialled before that process was there, and the first packet of
+            // one that does not stand may have been lost before the network was back.
+            let is_to_it = self.life_of(key).map_or(!is_news, |known| !is_later(life, known));
+            let stands = self.links.get(key).is_some_and(|link| link.stage != Stage::Connecting);
+            if is_to_it && stands {
+                return;
+            }
+            self.fail(now, key, LinkError::Replaced);
+        }
+        let peer = self.peer_mut(id);
+        peer.failures = 0;
+        peer.place().try_anew();
+        peer.dial_at(now);
+    }
+
+    /// The peer that this node dialled answers.
+    fn handle_welcome(
+        &mut self,
+        now: Millis,
+        key: Key,
+        dialled: NodeId,
+        hello: Hello,
+    ) -> Result<(), LinkError> {
+        let (id, life) = (hello.member.id, hello.member.life);
+        let is_self = (id, life) == (self.identity.own.id, self.identity.own.life);
+        let is_known = is_self || self.peers.iter().any(|peer| peer.id == id);
+        let own_name = self.identity.own.name.clone();
+        let remote = self.links.get(key).expect("its bytes were just read").remote;
+        let peer = self.peer_mut(dialled);
+        let is_contact = peer.is_contact();
+        if is_contact && is_known || is_self && peer.name == own_name {
+            // An address to try that leads to somebody who is known already, or one that this node had earlier.
+            peer.is_guest = true;
+            if let Some(known) = self.peers.iter_mut().find(|peer| peer.id == id) {
+                // Looked for in its place, also when it is away.
+                known.is_guest = false;
+                known.see_at(&remote.ip().to_string(), remote.port());
+            }
+            return Err(LinkError::Replaced);
+        }
+        if is_self {
+            return Err(LinkError::Unwanted("the address leads back to this node; correct it".into()));
+        }
+        if let Err(reason) = self.identity.check(&hello) {
+            if self.meet_relative(now, &hello) {
+                if is_contact {
+                    self.peer_mut(dialled).is_guest = true;
+                    return Err(LinkError::Replaced);
+                }
+                self.handle_separation(dialled, hello.membership);
+            }
+            return Err(LinkError::Unwanted(reason));
+        }
+        if is_contact {
+            self.peer_mut(dialled).name.clone_from(&hello.member.name);
+        }
+        let has_cluster = self.identity.membership.is_some();
+        let peer = self.peer_mut(dialled);
+        let is_other = peer.is_id_known && has_cluster && hello.member.id != dialled;
+        if peer.name != hello.member.name || is_other {
+            return Err(LinkError::Unwanted(format!("{} answers in its place", hello.member.name)));
+        }
+        self.adopt(now, dialled, hello.member.id)?;
+        let dialled = id;
+        self.drop_earlier_incoming(now, dialled, life)?;
+        let link = self.links.get_mut(key).expect("its bytes were just read");
+        link.handle_greeted(now, dialled, life);
+        let remote = link.remote;
+        let peer = self.peer_mut(dialled);
+        // A link that comes and goes is told of once, when it goes.
+        let level = if peer.brief_links > 0 { log::Level::Debug } else { log::Level::Info };
+        log::log!(
+            level,
+            "{} is up: {remote}, Keva {}, start {}",
+            peer.name,
+            hello.version,
+            hello.member.life.incarnation
+        );
+        peer.place().handle_success();
+        peer.stood_elsewhere = Some(peer.is_elsewhere);
+        peer.was_up = true;
+        peer.membership = hello.membership;
+        peer.last_contact = Some(now);
+        peer.life = Some(life);
+        // Of those that only have an address, it may be any.
+        self.refusals.retain(|name, _| *name != hello.member.name && !name.contains(':'));
+        self.relatives.remove(&hello.member.name);
+        self.events.push_back(PeerEvent::Connected { peer: dialled, life });
+        self.events.push_back(PeerEvent::Met(Box::new(hello.introduction())));
+        self.peer_mut(dialled).version = Some(hello.version);
+        Ok(())
+    }
+
+    /// A link from an earlier process of a peer ends when a later one answers, with all that it has brought.
+    fn drop_earlier_incoming(&mut self, now: Millis, id: NodeId, life: Life) -> Result<(), LinkError> {
+        let Some(incoming) = self.peer_mut(id).incoming else { return Ok(()) };
+        match self.life_of(incoming) {
+            Some(known) if known == life => Ok(()),
+            Some(known) if !is_later(life, known) => Err(LinkError::Replaced),
+            _ => {
+                self.peer_mut(id).incoming = None;
+                self.fail(now, incoming, LinkError::Replaced);
+                Ok(())
+            }
+        }
+    }
+
+    /// Whoever speaks no Keva is most likely an HTTP client at the wrong port.
+    pub(super) fn explain_port(&self, link: &mut Link) {
+        let text = format!(
+            "this is keva_port, for other nodes; clients use user_port: {}\n",
+            self.identity.own.place()
+        );
+        let head = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain; charset=utf-8";
+        let answer = format!("{head}\r\nContent-Length: {}\r\n\r\n{text}", text.len());
+        link.output.extend(answer.as_bytes());
+    }
+
+    /// Which process is at the other end of a link, once that is known.
+    fn life_of(&self, key: Key) -> Option<Life> {
+        match self.links.get(key)?.stage {
+            Stage::Up(_, life) => Some(life),
+            Stage::Connecting | Stage::Greeting => None,
+        }
+    }
+}
+
+/// Whether a process came after the one that was known, as far as numbers tell. Of two processes with the same start number
+/// neither is later: one of them runs on an older copy, and which one is for others to find out.
+fn is_later(life: Life, known: Life) -> bool {
+    life.incarnation > known.incarnation
+}

@@ -1,0 +1,340 @@
+//! One client's socket and the connection behind it.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+use crate::api::Action;
+use crate::limits::{CLIENT_WRITE_BYTES_PER_TURN_MAX, WATCH_BUFFER_BYTES_MAX};
+use crate::net::socket::{Readiness, Socket};
+use crate::replica::io::{Request, Ticket};
+use crate::server::client::{Call, ClientConnection};
+use crate::util::time::Millis;
+
+/// A socket, what is spoken over it, and what is known of both.
+#[derive(Debug)]
+pub(super) struct ClientSocket {
+    pub(super) socket: Box<dyn Socket>,
+    pub(super) connection: ClientConnection,
+    /// Complete requests that the node has not begun with, and when each was read.
+    calls: VecDeque<(Millis, Call)>,
+    /// When something was read last.
+    read_at: Millis,
+    /// Requests that the node has begun with and not answered, and a stream. All of them write, or none.
+    pub(super) tickets: Vec<Ticket>,
+    is_writing: bool,
+    /// The last response is a stream.
+    stream: Option<Stream>,
+    /// The table will read from it: once in a turn.
+    pub(super) is_listed: bool,
+    /// The table will write its stream.
+    pub(super) is_queued: bool,
+    /// The socket may have more to read: events are told only once.
+    is_readable: bool,
+    /// The socket may take more.
+    is_writable: bool,
+    is_write_shut: bool,
+    /// What the connection held when it was last looked at, in bytes.
+    pub(super) memory_bytes: usize,
+    /// When the table will look at it again, if nothing happens.
+    pub(super) deadline: Millis,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Stream {
+    ticket: Ticket,
+    /// It took less than was there for it, or nothing was there yet.
+    is_full: bool,
+}
+
+impl ClientSocket {
+    pub(super) fn new(socket: Box<dyn Socket>, connection: ClientConnection) -> ClientSocket {
+        ClientSocket {
+            socket,
+            connection,
+            calls: VecDeque::new(),
+            read_at: Millis(0),
+            tickets: Vec::new(),
+            is_writing: false,
+            stream: None,
+            is_listed: false,
+            is_queued: false,
+            is_readable: false,
+            is_writable: true,
+            is_write_shut: false,
+            memory_bytes: 0,
+            deadline: Millis::NEVER,
+        }
+    }
+
+    /// Its client follows keys. If its host vanishes, the next event or answer would otherwise be sent again for a
+    /// quarter of an hour. Whoever reads a value with pauses is left in peace.
+    pub(super) fn expect_to_follow(&self, stall_ms: u64) {
+        if let Err(error) = self.socket.expect_reader(stall_ms) {
+            log::debug!("a client's connection takes no time limit: {error}");
+        }
+    }
+
+    /// Something is new on the socket.
+    pub(super) fn handle_event(&mut self, now: Millis, readiness: Readiness) {
+        self.is_readable |= readiness.is_readable || readiness.is_read_closed;
+        self.is_writable |= readiness.is_writable;
+        self.socket.handle_event(readiness);
+        if readiness.is_read_closed {
+            // What the client sent before it closed its side may still have to be read.
+            self.connection.announce_end(now);
+        }
+    }
+
+    /// Whether reading is possible, as far as known, and wanted.
+    pub(super) fn wants_read(&self) -> bool {
+        self.is_readable && self.connection.wants_input()
+    }
+
+    /// Reads up to about `budget` bytes, hands them to the connection, and collects the requests that are complete.
+    /// Returns how many bytes there were, or would have been no more work, and whether the socket is of no more use.
+    pub(super) fn read(&mut self, now: Millis, scratch: &mut [u8], budget: usize) -> (usize, bool) {
+        let (mut total, mut is_over) = (0, false);
+        while total < budget && self.wants_read() && !is_over {
+            match self.socket.read(scratch) {
+                Ok(0) => {
+                    self.is_readable = false;
+                    self.connection.receive_end(now);
+                }
+                Ok(count) => {
+                    total += count;
+                    self.read_at = now;
+                    self.connection.set_overheard(!self.socket.is_private());
+                    self.connection.receive(now, &scratch[..count]);
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_readable = false,
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(_) => is_over = true,
+            }
+            self.collect_calls(now);
+        }
+        (total + self.socket.take_effort(), is_over)
+    }
+
+    /// Collects the requests that are complete.
+    pub(super) fn collect_calls(&mut self, now: Millis) {
+        let calls = std::iter::from_fn(|| self.connection.next_call(now));
+        self.calls.extend(calls.map(|call| (self.read_at, call)));
+    }
+
+    /// Whether the node may begin with the next request. A request that reads waits until those before it have written,
+    /// and one that writes until those before it have read: pipelined requests have the effects they would have one
+    /// after the other (RFC 9112, section 9.3.2). Writes keep their order by themselves, and between reads there is
+    /// none.
+    pub(super) fn has_call(&self) -> bool {
+        let is_next = |call: &Call| self.tickets.is_empty() || self.is_writing == is_write(call);
+        self.calls.front().is_some_and(|(_, call)| is_next(call))
+    }
+
+    /// The next request, for the node to begin with, and when it was read.
+    pub(super) fn take_call(&mut self) -> Option<(Millis, Call)> {
+        if !self.has_call() {
+            return None;
+        }
+        let (read_at, call) = self.calls.pop_front()?;
+        self.is_writing = is_write(&call);
+        Some((read_at, call))
+    }
+
+    /// Gives the socket what it takes, up to about `budget` bytes. Sending makes room for more requests, which are
+    /// collected. Returns whether there is more that the socket may take.
+    pub(super) fn write(&mut self, now: Millis, budget: usize) -> io::Result<bool> {
+        let mut total = 0;
+        while self.is_writable && !self.connection.output().is_empty() {
+            if total >= budget {
+                return Ok(true);
+            }
+            match self.socket.write(self.connection.output()) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(count) => {
+                    total += count;
+                    self.connection.sent(now, count);
+                    self.collect_calls(now);
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_writable = false,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if self.connection.wants_shutdown_write() && !self.is_write_shut {
+            self.is_write_shut = true;
+            self.socket.shut_down_write()?;
+        }
+        Ok(false)
+    }
+
+    /// Time has passed. The system tells of room only when a third of its buffer is free, which may be megabytes: a slow
+    /// reader has perhaps made some.
+    pub(super) fn handle_deadline(&mut self, now: Millis) {
+        self.is_writable = true;
+        // The end of the turn meets an error again.
+        let _ = self.write(now, CLIENT_WRITE_BYTES_PER_TURN_MAX);
+        self.connection.handle_deadline(now);
+    }
+
+    /// The last request is answered with a stream, which may be idle for hours: no memory is kept for requests.
+    pub(super) fn begin_stream(&mut self, ticket: Ticket) {
+        self.stream = Some(Stream { ticket, is_full: true });
+        self.calls = VecDeque::new();
+        self.tickets.shrink_to_fit();
+    }
+
+    /// Adds a piece to the stream.
+    pub(super) fn send_piece(&mut self, now: Millis, piece: &Arc<[u8]>) {
+        self.connection.send_piece(now, piece);
+        self.stream.as_mut().expect("only a stream takes pieces").is_full = true;
+    }
+
+    /// The stream, after it has drained: less than half of what may wait is left. As long as there is something left,
+    /// the next event may be too long for the room, so it is told again when there is more.
+    pub(super) fn drained_stream(&mut self) -> Option<Ticket> {
+        let unsent = self.connection.stream_unsent_bytes()?;
+        let stream = self.stream.as_mut()?;
+        if !stream.is_full || unsent > WATCH_BUFFER_BYTES_MAX / 2 {
+            return None;
+        }
+        stream.is_full = unsent > 0;
+        Some(stream.ticket)
+    }
+}
+
+fn is_write(call: &Call) -> bool {
+    matches!(&call.action, Action::Submit { request: Request::Write(_), .. })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+    use std::rc::Rc;
+
+    use mio::net::TcpStream;
+
+    use super::*;
+    use crate::api::Render;
+    use crate::http::response::{Response, TEXT};
+    use crate::http::status::Status;
+    use crate::net::socket::Tcp;
+    use crate::raft::types::Index;
+    use crate::replica::io::{Change, ChangeKind, Consistency, History, Item, KeyRange, Store};
+    use crate::watch::{Format, Hub, Interest, Kind, Outlets};
+
+    const NOW: Millis = Millis(1_000);
+    const TICKET: Ticket = Ticket(7);
+
+    impl Outlets for ClientSocket {
+        fn unsent_bytes(&self, _id: Ticket) -> Option<usize> {
+            self.connection.stream_unsent_bytes()
+        }
+
+        fn send(&mut self, now: Millis, _id: Ticket, event: &Arc<[u8]>) {
+            self.send_piece(now, event);
+        }
+
+        fn close(&mut self, id: Ticket) {
+            panic!("{id:?} reads");
+        }
+
+        fn end(&mut self, _now: Millis, id: Ticket) {
+            panic!("the changes of {id:?} have no end");
+        }
+    }
+
+    /// A connection with this request, and its other end.
+    fn asked(target: &str) -> (ClientSocket, Call, std::net::TcpStream) {
+        let listener = std::net::TcpListener::bind((std::net::Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (stream, _) = listener.accept().unwrap();
+        stream.set_nonblocking(true).unwrap();
+        let connection = ClientConnection::new(NOW, Rc::default());
+        let tcp = Tcp(Rc::new(mio::Poll::new().unwrap().registry().try_clone().unwrap()));
+        let mut socket = ClientSocket::new(tcp.socket(TcpStream::from_std(stream)), connection);
+        socket
+            .connection
+            .receive(NOW, format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes());
+        let call = socket.connection.next_call(NOW).unwrap();
+        (socket, call, client)
+    }
+
+    /// A connection with a stream of the changes of all keys.
+    fn watching() -> ClientSocket {
+        let (mut socket, Call { id, action }, _) = asked("/v1/storage/keys?watch");
+        let Action::Submit { render: Render::Watch(watch), .. } = action else { panic!("{action:?}") };
+        socket.begin_stream(TICKET);
+        socket.connection.respond(NOW, id, watch.stream.response(Index(0)));
+        socket
+    }
+
+    /// A client that reads slowly is there, though the system does not tell of the little room that it makes.
+    #[test]
+    fn who_reads_slowly_is_not_given_up() {
+        let (mut socket, call, mut client) = asked("/v1/storage/key/k");
+        socket.connection.respond(NOW, call.id, Response::new(Status::OK, TEXT, vec![0; 64 << 20]));
+        while socket.write(NOW, usize::MAX).unwrap() {}
+        for (bytes, is_finished) in [(1 << 20, false), (0, true)] {
+            client.read_exact(&mut vec![0; bytes]).unwrap();
+            socket.handle_deadline(socket.connection.next_deadline());
+            assert_eq!(socket.connection.is_finished(), is_finished, "after {bytes} bytes");
+        }
+    }
+
+    /// A node's state, and who follows it.
+    struct World {
+        store: Store,
+        history: History,
+        hub: Hub,
+    }
+
+    impl World {
+        fn put(&mut self, bytes: usize) {
+            let revision = self.store.applied_index().next();
+            let value = vec![b'x'; bytes].into();
+            let kind = ChangeKind::Put(Item { value, content_type: None, revision, expires_at: None });
+            self.store.pass(revision);
+            self.history.push(vec![Change { revision, key: "k".into(), kind, is_last: true }]);
+        }
+
+        /// What a turn does when the system takes all that is sent, or nothing.
+        fn turn(&mut self, socket: &mut ClientSocket, takes_all: bool) -> usize {
+            self.hub.pump(NOW, &self.history, &self.store, socket);
+            let mut total = 0;
+            while takes_all && !socket.connection.output().is_empty() {
+                let count = socket.connection.output().len();
+                socket.connection.sent(NOW, count);
+                total += count;
+            }
+            if let Some(ticket) = socket.drained_stream() {
+                self.hub.drained(ticket);
+            }
+            total
+        }
+    }
+
+    /// An event that was too long for what was left of the buffer is sent when there is room, and not when the next
+    /// comment is due.
+    #[test]
+    fn a_long_event_follows_at_once() {
+        let (store, history) = (Store::default(), History::new(Index(0), 1 << 20));
+        let hub = Hub::new(&history, &store);
+        let mut world = World { store, history, hub };
+        let mut socket = watching();
+        let (range, kind) = (KeyRange::prefix(""), Kind::Stream(Format::ServerSentEvents));
+        let interest = Interest::new(range, kind, None, Consistency::Linearizable);
+        world.hub.follow(NOW, TICKET, interest, &world.history, &world.store);
+        world.turn(&mut socket, true);
+        for _ in 0..2 {
+            world.put(10_000);
+            world.turn(&mut socket, false);
+        }
+        assert!(socket.connection.stream_unsent_bytes().is_some_and(|unsent| unsent > 20_000));
+        world.put(60_000);
+        world.turn(&mut socket, false);
+        assert!(world.turn(&mut socket, true) < 30_000, "both do not fit");
+        assert!(world.turn(&mut socket, true) > 60_000, "there is room");
+        assert!(!world.hub.has_work(&world.history));
+    }
+}

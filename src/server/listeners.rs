@@ -1,0 +1,57 @@
+//! The two sockets that a node listens on.
+
+use std::io;
+
+use mio::{Registry, Token};
+
+use crate::config::{Config, NodeConfig};
+use crate::net::listener::Listener;
+use crate::net::source::Source;
+#[cfg(feature = "tls")]
+use crate::server::tls_acceptor::TlsAcceptor;
+use crate::util::time::Millis;
+
+/// Where peers and clients connect. Bound before anything else is started, so that a port that is taken leaves nothing
+/// behind.
+#[derive(Debug)]
+pub struct Listeners {
+    pub(super) peers: Listener,
+    /// Gone once the node stops.
+    pub(super) clients: Option<Listener>,
+    /// For clients that want it.
+    #[cfg(feature = "tls")]
+    pub(super) tls: Option<TlsAcceptor>,
+}
+
+impl Listeners {
+    /// Listens on the ports of `node`.
+    ///
+    /// # Errors
+    /// When a port is taken or not allowed, the host does not have the address, or the operator's certificate cannot be
+    /// used. The text says what to change.
+    #[cfg_attr(not(feature = "tls"), allow(unused_variables, reason = "only TLS needs the configuration"))]
+    pub fn bind(config: &Config, node: &NodeConfig) -> Result<Listeners, String> {
+        Ok(Listeners {
+            peers: Listener::bind(&node.bind_addresses, node.keva_port, "keva_port")?,
+            clients: Some(Listener::bind(&node.user_bind_addresses, node.user_port, "user_port")?),
+            #[cfg(feature = "tls")]
+            tls: TlsAcceptor::new(config)?,
+        })
+    }
+
+    pub(super) fn register(&mut self, registry: &Registry) -> io::Result<()> {
+        self.peers.register(registry, Token::from(Source::PeerListener))?;
+        log::info!("listening for nodes on {}", self.peers.local_address());
+        if let Some(clients) = &mut self.clients {
+            clients.register(registry, Token::from(Source::ClientListener))?;
+            log::info!("listening for clients on http://{}", clients.local_address());
+        }
+        Ok(())
+    }
+
+    /// When connections may be waiting that can be accepted.
+    pub(super) fn next_deadline(&self) -> Millis {
+        let clients = self.clients.as_ref().map_or(Millis::NEVER, Listener::next_deadline);
+        self.peers.next_deadline().min(clients)
+    }
+}

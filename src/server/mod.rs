@@ -1,0 +1,215 @@
+//! The loop: one thread, one poll, one replica.
+//!
+//! ```text
+//!  poll(no wait if work is left, else until the next deadline)
+//!   1 read    each ready socket, within a byte budget               now = clock
+//!   2 step    peers first, then clients; appends, queues, never blocks
+//!   3 time    deadlines, after the input: a slow turn must not depose a live leader
+//!   4 send    what needs no sync -> peers' sockets                   now = clock
+//!   5 sync    what the last one made certain; begins the next one
+//!   6 apply   committed entries -> answers, events of watched keys
+//!   7 write   promises and answers -> sockets
+//! ```
+//!
+//! The order is what makes it correct and fast. A helper waits for the disk; its end wakes the poll. Whatever is written
+//! during one sync is made durable by the next. The leader's entries travel to its peers (4) while its own disk writes
+//! them (5). Nothing that promises durability leaves before its sync is over: it does not exist before (5). Heartbeats
+//! that waited in a socket during a long turn are read (1) before the election timer is looked at (3).
+//!
+//! A failed storage ends the loop in the middle of the turn, so that nothing else leaves the node.
+//!
+//! Work that has time - the snapshot of the state machine, the log's next file - is the business of another helper. A
+//! turn gives it the next part when it has done the last.
+//!
+//! [`node`] has the steps of a turn, `requests` what happens between a client's request and its answer. Neither knows
+//! the system: this file has the poll, the clock, the signals and the listening sockets.
+
+pub mod backup;
+pub mod client;
+pub mod clients;
+pub mod clock;
+pub mod listeners;
+pub mod node;
+pub mod signals;
+
+mod client_socket;
+mod memory;
+mod observer;
+mod requests;
+mod service_manager;
+mod setup;
+#[cfg(feature = "tls")]
+pub mod tls_acceptor;
+
+use std::io::ErrorKind;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use mio::{Events, Poll, Token, Waker};
+
+pub use self::listeners::Listeners;
+pub use self::setup::{NodeSetup, Portions, RunError};
+use crate::limits::{ACCEPTS_PER_TURN_MAX, POLL_EVENTS_MAX};
+use crate::net::socket::Tcp;
+use crate::net::source::Source;
+use crate::replica::io::NodeStorage;
+use crate::server::clock::Clock;
+use crate::server::memory::Memory;
+use crate::server::node::{Node, Step};
+use crate::server::service_manager::notify_ready;
+use crate::server::setup::reserve_descriptors;
+use crate::server::signals::Signals;
+use crate::util::time::Millis;
+
+/// Runs a node until a signal asks it to stop, and gives its storage back, with everything durable, to be closed.
+/// `listeners` are bound, `signals` taken over, and `clock` was just started.
+///
+/// # Errors
+/// When the storage fails or the system refuses what the loop cannot do without. The process must end then without
+/// using the storage again.
+pub fn run<S: NodeStorage>(
+    mut setup: NodeSetup<'_, S>,
+    mut listeners: Listeners,
+    mut signals: Signals,
+    clock: Clock,
+) -> Result<S, RunError> {
+    let system = |action| move |source| RunError::System { action, source };
+    let poll = Poll::new().map_err(system("watch sockets"))?;
+    let tcp = Tcp(Rc::new(poll.registry().try_clone().map_err(system("watch sockets"))?));
+    signals.register(poll.registry(), Token::from(Source::Signals)).map_err(system("watch for signals"))?;
+    let waker =
+        Waker::new(poll.registry(), Token::from(Source::Disk)).map_err(system("be woken by the disk"))?;
+    let connections_max = reserve_descriptors(setup.config.limits.client_connections_max);
+    setup.storage.start_helper(Arc::new(move || waker.wake().expect("a poll can be woken")))?;
+    let memory = Memory::new(setup.config.limits.memory_bytes_max);
+    let node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
+    listeners.register(poll.registry()).map_err(system("watch sockets"))?;
+    notify_ready();
+    let events = Events::with_capacity(POLL_EVENTS_MAX);
+    let mut event_loop = EventLoop { poll, events, tcp, clock, signals, listeners, memory, node };
+    while !event_loop.node.is_done(clock.now()) {
+        event_loop.turn()?;
+    }
+    let storage = event_loop.node.finish()?;
+    log::info!("stopped");
+    Ok(storage)
+}
+
+/// A node, and what the system gives it.
+struct EventLoop<S: NodeStorage> {
+    poll: Poll,
+    events: Events,
+    tcp: Tcp,
+    clock: Clock,
+    signals: Signals,
+    listeners: Listeners,
+    memory: Memory,
+    node: Node<S>,
+}
+
+impl<S: NodeStorage> EventLoop<S> {
+    fn turn(&mut self) -> Result<(), RunError> {
+        self.wait()?;
+        self.take_events()?;
+        let (clock, context) = (self.clock, Rc::clone(&self.node.context));
+        let look = || {
+            let elapsed = clock.elapsed();
+            context.responses.time.set(elapsed);
+            Clock::millis(elapsed)
+        };
+        if let Some(used) = self.memory.measure(clock, self.node.now, self.node.replica.held_bytes()) {
+            self.node.replica.set_memory_use(used, self.memory.bytes_max);
+        }
+        self.node.do_step(&look)?;
+        while self.node.step() != Step::Read {
+            self.node.do_step(&look)?;
+        }
+        Ok(())
+    }
+
+    /// Sleeps until there is something to do, unless there is already.
+    ///
+    /// The turn that just ended may have been long, so this looks at the clock and not at that turn's time.
+    fn wait(&mut self) -> Result<(), RunError> {
+        let now = self.clock.now();
+        let deadline = if self.node.has_work() { now } else { self.node.next_deadline() };
+        let sleep = Duration::from_millis(deadline.min(self.listeners.next_deadline()) - now);
+        let is_making_snapshot = self.node.replica.raft().storage().snapshot_draft().is_some();
+        self.node.turns.end(self.clock.elapsed(), is_making_snapshot);
+        // Where clients and peers share the processor, each turn would otherwise find a request or two, and pay for a whole
+        // round of messages. On a free processor this returns at once.
+        if self.node.is_busy() {
+            std::thread::yield_now();
+        }
+        match self.poll.poll(&mut self.events, Some(sleep)) {
+            Err(source) if source.kind() != ErrorKind::Interrupted => {
+                return Err(RunError::System { action: "wait for sockets", source });
+            }
+            // Without an event when it was interrupted.
+            _ => {}
+        }
+        self.node.turns.begin(self.clock.elapsed());
+        // Only for the Date header of answers; a wrong clock does no harm.
+        if let Ok(since_epoch) = SystemTime::now().duration_since(UNIX_EPOCH) {
+            self.node.context.set_date(since_epoch.as_secs());
+        }
+        Ok(())
+    }
+
+    /// Hands over what the poll has reported. The first signal begins a clean stop, the second one ends the process.
+    fn take_events(&mut self) -> Result<(), RunError> {
+        let now = self.clock.now();
+        let mut has_signal = false;
+        for event in &self.events {
+            match Source::of(event.token()) {
+                Source::PeerListener => self.listeners.peers.handle_event(),
+                Source::ClientListener => {
+                    if let Some(clients) = &mut self.listeners.clients {
+                        clients.handle_event();
+                    }
+                }
+                Source::Signals => has_signal = self.signals.take_stop(self.node.is_stopping()),
+                source => self.node.handle_event(now, source, event.into()),
+            }
+        }
+        self.accept(now);
+        if has_signal {
+            if self.node.is_stopping() {
+                return Err(RunError::Forced);
+            }
+            log::info!("stopping; a second signal stops at once");
+            self.listeners.clients = None;
+            self.node.ask_to_stop();
+        }
+        Ok(())
+    }
+
+    fn accept(&mut self, now: Millis) {
+        for _ in 0..ACCEPTS_PER_TURN_MAX {
+            let Some((stream, remote)) = self.listeners.peers.accept(now) else { break };
+            self.node.peers.accept(now, self.tcp.socket(stream), remote);
+        }
+        for _ in 0..ACCEPTS_PER_TURN_MAX {
+            let clients = self.listeners.clients.as_mut();
+            let Some(listener) = clients.filter(|clients| clients.next_deadline() <= now) else { break };
+            if !self.node.clients.has_room(now) {
+                listener.rest(now);
+                break;
+            }
+            let Some((stream, _)) = listener.accept(now) else { break };
+            #[cfg(feature = "tls")]
+            let address = stream.local_addr().ok().map(|address| address.ip());
+            let socket = self.tcp.socket(stream);
+            #[cfg(feature = "tls")]
+            let socket = match &mut self.listeners.tls {
+                Some(tls) => {
+                    self.node.context.certificate.set(tls.validity);
+                    tls.accept(now, socket, address)
+                }
+                None => socket,
+            };
+            self.node.clients.accept(now, socket);
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! What happens between a client's request and its answer: the request goes to the replica under a ticket, the reply
+//! becomes a response, or the beginning of one that follows keys.
+
+use crate::api::action::{Goal, Stream, Wait, Watch};
+use crate::api::{
+    Action, Member, NodeView, Render, describe, given_up, no_such_node, render, render_hand_over,
+    render_ready, render_remove,
+};
+use crate::http::problem::Problem;
+use crate::http::response::Response;
+use crate::http::status::Status;
+use crate::kv::command::Matcher;
+use crate::raft::members;
+use crate::raft::types::Index;
+use crate::replica::io::{ChangeKind, Consistency, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
+use crate::server::node::Node;
+use crate::util::time::Millis;
+use crate::watch::{Fired, Outlets};
+
+/// The name of the hub's questions to the replica. Those of clients are higher.
+pub(super) const HUB_TICKET: Ticket = Ticket(0);
+
+impl<S: NodeStorage> Node<S> {
+    /// A client's request is complete.
+    pub(super) fn carry_out(&mut self, ticket: Ticket, action: Action) {
+        match action {
+            Action::Submit { request, timeout_ms, render } => {
+                self.submit(ticket, request, timeout_ms, render);
+            }
+            Action::Describe(page) => self.respond(ticket, describe(page, &self.view())),
+            Action::HandOver { to, timeout_ms } => self.hand_over(ticket, to.as_deref(), timeout_ms),
+            Action::Answer(response) => self.respond(ticket, response),
+        }
+    }
+
+    fn submit(&mut self, ticket: Ticket, request: Request, timeout_ms: Option<u64>, mut render: Render) {
+        if let Render::Wait(wait) = &mut render {
+            wait.interest.until = self.now.after(wait.wait_ms);
+        }
+        let is_change =
+            matches!(request, Request::Write(_) | Request::HandOver { .. } | Request::Remove { .. });
+        let lost_ms = if is_change { self.clients.waiting[&ticket].lost_ms } else { 0 };
+        let deadline = self.deadline(timeout_ms, lost_ms);
+        let revision = self.replica.store().applied_index();
+        let serves = self.replica.raft().is_member() && self.stop_by.is_none();
+        let known = match &render {
+            // After a standstill: its client has given up, and may have done other things since.
+            _ if deadline <= self.now => Some(Outcome::NotApplied(NotApplied::TooLate)),
+            Render::Ready { .. } if self.stop_by.is_some() => Some(Outcome::NotApplied(NotApplied::Stopping)),
+            render
+                if serves && render.interest().is_some_and(|interest| interest.begins_at_once(revision)) =>
+            {
+                Some(Outcome::Reached)
+            }
+            _ => None,
+        };
+        self.clients.expect_reply(ticket, render);
+        match known {
+            Some(outcome) => self.answer(Reply { ticket, revision, outcome }),
+            None => self.replica.submit(self.now, ticket, request, deadline),
+        }
+    }
+
+    fn deadline(&self, timeout_ms: Option<u64>, lost_ms: u64) -> Millis {
+        let timeout_ms = timeout_ms.unwrap_or(self.context.limits.request_timeout_ms);
+        self.now.after(timeout_ms.saturating_sub(lost_ms))
+    }
+
+    /// `to`: the identity of the node that is to lead.
+    fn hand_over(&mut self, ticket: Ticket, to: Option<&str>, timeout_ms: Option<u64>) {
+        let member = to.and_then(|name| self.observer.members().iter().find(|node| node.name == name));
+        let request = Request::HandOver { to: member.map(|node| node.id) };
+        match to.filter(|_| member.is_none()) {
+            None => self.submit(ticket, request, timeout_ms, Render::HandOver),
+            Some(name) if self.replica.membership().is_some() => {
+                self.refuse(ticket, &no_such_node(name, &self.view()));
+            }
+            // As long as this node waits for a cluster, it does not know who belongs to it.
+            Some(_) => {
+                let outcome = Outcome::NotApplied(NotApplied::NotReady);
+                self.respond(ticket, render_hand_over(outcome, &self.view()));
+            }
+        }
+    }
+
+    fn view<'a>(&'a self) -> NodeView<'a> {
+        let (raft, status) = (self.replica.raft(), self.replica.status());
+        let nodes = self.observer.members();
+        let link = |id| self.peers.status().chain([self.peers.own_status()]).find(|link| link.id == id);
+        let troubles = self.replica.troubles(self.now);
+        let member = |node: &'a members::Member| {
+            Member::new(self.now, &status, nodes, node, link(node.id)).with(&troubles)
+        };
+        NodeView {
+            members: nodes.iter().map(member).collect(),
+            named: self.peers.named().collect(),
+            relatives: self.peers.relatives().collect(),
+            in_flight: self.replica.in_flight(),
+            synced_index: raft.synced_index(),
+            is_disk_stalled: raft.is_disk_stalled(self.now),
+            log_bytes: raft.storage().log_bytes(),
+            client_connections: self.clients.count(),
+            watchers: self.hub.count(),
+            responses: &self.context.responses,
+            client_traffic: &self.context.traffic,
+            certificate: self.context.certificate.get(),
+            second: self.context.date.borrow().0,
+            peer_traffic: &self.peers.traffic,
+            storage: raft.storage().usage(),
+            turns: &self.turns,
+            status,
+        }
+    }
+
+    /// Replies become responses.
+    pub(super) fn answer_all(&mut self) {
+        for reply in std::mem::take(&mut self.replies) {
+            self.answer(reply);
+        }
+    }
+
+    fn answer(&mut self, reply: Reply) {
+        if reply.ticket == HUB_TICKET {
+            return self.hub.answer_question(reply.outcome == Outcome::Reached);
+        }
+        // Nobody waits when the connection broke in this turn.
+        let Some(how) = self.clients.take_render(reply.ticket) else { return };
+        let (ticket, has_begun) =
+            (reply.ticket, matches!(reply.outcome, Outcome::Reached | Outcome::Value(_)));
+        let response = match how {
+            Render::Watch(watch) if has_begun => return self.begin_stream(*watch, ticket),
+            Render::Wait(wait) if has_begun => return self.begin_to_wait(wait, reply),
+            Render::Backup(stream) if has_begun => return self.begin_backup(&stream, ticket),
+            Render::Ready { verbose } => render_ready(verbose, &reply, &self.view()),
+            _ if reply.outcome == Outcome::NotApplied(NotApplied::GivenUp) => given_up(&self.view()),
+            Render::HandOver => render_hand_over(reply.outcome, &self.view()),
+            Render::Remove { name } => render_remove(&name, reply.outcome, &self.view()),
+            how => self.render(how, reply),
+        };
+        self.respond(ticket, response);
+    }
+
+    fn render(&self, how: Render, reply: Reply) -> Response {
+        render(how, reply, self.observer.leader(), self.replica.logical_now(self.now))
+    }
+
+    /// Whoever is to hear that there is nothing new hears it when this node knows.
+    pub(super) fn ask_for_hub(&mut self) {
+        if self.hub.take_question(self.now) {
+            let deadline = self.now.after(self.doubt_ms);
+            self.replica.submit(self.now, HUB_TICKET, Request::OwnBarrier, deadline);
+        }
+    }
+
+    fn refuse_surplus(&mut self, ticket: Ticket) {
+        let detail = "too many requests follow keys on this node; try again, or use another node";
+        self.refuse(ticket, &Problem::new(Status::SERVICE_UNAVAILABLE, "overloaded", detail));
+    }
+
+    fn begin_stream(&mut self, mut watch: Watch, ticket: Ticket) {
+        let (store, history) = (self.replica.store(), self.replica.history());
+        let applied = store.applied_index();
+        let response = watch.stream.response(applied);
+        if watch.stream.is_head {
+            return self.respond(ticket, response);
+        }
+        if !self.hub.has_room() {
+            return self.refuse_surplus(ticket);
+        }
+        // A revision that there is not, although the leader was asked, is another cluster's, or its data was lost.
+        watch.interest.since =
+            watch.interest.since.map(|since| if since > applied { Index(0) } else { since });
+        self.hub.follow(self.now, ticket, watch.interest, history, store);
+        self.clients.begin_stream(self.now, ticket, response);
+    }
+
+    fn begin_to_wait(&mut self, wait: Box<Wait>, reply: Reply) {
+        let ticket = reply.ticket;
+        let mut interest = wait.interest.clone();
+        if let Outcome::Value(item) = &reply.outcome {
+            if wait.is_answer(item.as_ref()) {
+                return self.respond(ticket, self.render(wait.into_render(), reply));
+            }
+            interest.since = Some(reply.revision);
+        }
+        if self.stop_by.is_some() {
+            return self.end_wait(ticket, wait, Fired::Unsure);
+        }
+        if !self.hub.has_room() {
+            return self.refuse_surplus(ticket);
+        }
+        let (store, history) = (self.replica.store(), self.replica.history());
+        if interest.since > Some(store.applied_index()) {
+            return self.end_wait(ticket, wait, Fired::Unknown);
+        }
+        self.hub.follow(self.now, ticket, interest, history, store);
+        self.clients.expect_reply(ticket, Render::Wait(wait));
+    }
+
+    fn begin_backup(&mut self, stream: &Stream, ticket: Ticket) {
+        if let Some(problem) = self.backups.refusal().filter(|_| !stream.is_head) {
+            return self.refuse(ticket, &problem);
+        }
+        let response = stream.response(self.replica.store().applied_index());
+        if stream.is_head {
+            return self.respond(ticket, response);
+        }
+        let time = self.replica.logical_now(self.now);
+        self.backups.begin(ticket, &mut self.replica, time);
+        self.clients.begin_stream(self.now, ticket, response);
+    }
+
+    /// Hands out what the turn has changed, answers those who waited for it, and goes on with the backup.
+    pub(super) fn follow(&mut self) {
+        self.backups.go_on(self.now, &mut self.replica, &mut self.clients);
+        self.hub.pump(self.now, self.replica.history(), self.replica.store(), &mut self.clients);
+        for (ticket, fired) in self.hub.take_fired() {
+            if fired == Fired::Unsure {
+                self.clients.end(self.now, ticket);
+            }
+            if let Some(Render::Wait(wait)) = self.clients.take_render(ticket) {
+                self.end_wait(ticket, wait, fired);
+            }
+        }
+    }
+
+    fn end_wait(&mut self, ticket: Ticket, mut wait: Box<Wait>, fired: Fired) {
+        let applied = self.replica.store().applied_index();
+        let (revision, outcome) = match (&wait.goal, fired) {
+            (_, Fired::Unsure) => {
+                let reason = match self.stop_by {
+                    Some(_) => NotApplied::Stopping,
+                    None if self.replica.raft().falls_behind() => NotApplied::Behind,
+                    None => NotApplied::NoLeader,
+                };
+                (applied, Outcome::NotApplied(reason))
+            }
+            (Goal::Key { .. }, Fired::News(change)) => {
+                let item = match change.kind {
+                    ChangeKind::Put(item) => Some(item),
+                    ChangeKind::Delete | ChangeKind::Expire => None,
+                };
+                (change.revision, Outcome::Value(item))
+            }
+            (Goal::Key { key, .. }, fired) => {
+                let outcome = Outcome::Value(self.replica.store().get(key).cloned());
+                if fired == Fired::Unknown {
+                    // Perhaps it goes on.
+                    return self.begin_to_wait(wait, Reply { ticket, revision: applied, outcome });
+                }
+                (applied, outcome)
+            }
+            (Goal::List { .. }, Fired::TimeUp { seen: Some(seen) }) => {
+                // Whatever its revision is, it is known: what the listing has does not matter.
+                wait.condition.if_none_match = Some(Matcher::Any);
+                (wait.interest.since.map_or(seen, |since| seen.max(since)), Outcome::Count(0))
+            }
+            // Something has changed, or may have.
+            (Goal::List { listing, .. }, _) => {
+                let (range, listing) = ((*wait.interest.range).clone(), *listing);
+                let request = Request::List { range, listing, consistency: Consistency::Stale };
+                self.clients.expect_reply(ticket, wait.into_render());
+                let deadline = self.deadline(None, 0);
+                return self.replica.submit(self.now, ticket, request, deadline);
+            }
+        };
+        let response = self.render(wait.into_render(), Reply { ticket, revision, outcome });
+        self.respond(ticket, response);
+    }
+
+    fn refuse(&mut self, ticket: Ticket, problem: &Problem) {
+        self.respond(ticket, problem.to_response());
+    }
+
+    fn respond(&mut self, ticket: Ticket, response: Response) {
+        self.clients.respond(self.now, ticket, response);
+    }
+}

@@ -1,0 +1,292 @@
+//! What a node is started with, and how it can end.
+
+use std::io;
+
+use rustix::io::fcntl_dupfd_cloexec;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::api::{Access, HostNames};
+use crate::config::{AccessSettings, Config, NodeConfig, ROOT, Rights, host_and_port};
+use crate::limits::{
+    BACKUP_PIECE_BYTES, CLIENTS_REFUSED_MAX, COMMIT_NEWS_PAUSE_MS, DESCRIPTORS_RESERVED, FOUNDING_PAUSE_MS,
+    HISTORY_BYTES_MIN, KEYS_PER_TURN_MAX, LONE_PAUSE_MS, SNAPSHOT_SLICE_BYTES,
+};
+use crate::peer::greeting::Identity;
+use crate::raft::members::{ADDRESS_UNKNOWN, Member};
+use crate::raft::types::{ClusterId, Life, NodeId};
+use crate::replica::arrival::Beginning;
+use crate::replica::io::{RaftConfig, StorageError};
+use crate::replica::replica::ReplicaConfig;
+use crate::secrets::Token;
+use crate::server::client::ClientContext;
+use crate::util::hash::fnv1a_64;
+use crate::util::rng::Rng;
+
+/// What a node is started with.
+#[derive(Debug)]
+pub struct NodeSetup<'a, S> {
+    /// The cluster.
+    pub config: &'a Config,
+    /// Which of its nodes this one is.
+    pub node: &'a NodeConfig,
+    /// Already recovered.
+    pub storage: S,
+    /// From the storage: this node's number.
+    pub id: NodeId,
+    /// How often it was started, from the storage, and any number that is another one at every start.
+    pub life: Life,
+    /// Files of an earlier life were set aside.
+    pub has_lost_data: bool,
+    /// Any number, another one at every start: for election timeouts and pauses.
+    pub seed: u64,
+    /// How much of long work is done at once.
+    pub portions: Portions,
+}
+
+/// How much of what takes long a node does in one turn.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Portions {
+    /// Keys that one entry of the log removes.
+    pub keys: usize,
+    /// Bytes of the snapshot that a client is given.
+    pub backup_bytes: usize,
+    /// Bytes of the snapshot that the node takes for itself.
+    pub snapshot_bytes: usize,
+}
+
+impl Default for Portions {
+    fn default() -> Portions {
+        Portions {
+            keys: KEYS_PER_TURN_MAX,
+            backup_bytes: BACKUP_PIECE_BYTES,
+            snapshot_bytes: SNAPSHOT_SLICE_BYTES,
+        }
+    }
+}
+
+/// Why a node ended although nobody asked it to, or not in good order.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// The storage failed. No promise and no answer of that turn has left.
+    #[error("{}", explain(.0))]
+    Storage(#[from] StorageError),
+    /// The system refuses what the loop cannot do without.
+    #[error("cannot {action}: {source}")]
+    System {
+        /// What was tried.
+        action: &'static str,
+        /// The system's answer.
+        source: io::Error,
+    },
+    /// A second signal came before the clean stop was over.
+    #[error("stopped at once by a second signal")]
+    Forced,
+}
+
+fn explain(error: &StorageError) -> String {
+    match error {
+        _ if error.is_disk_full() => {
+            format!("{error}; the node stops at once, because it cannot keep what it would promise")
+        }
+        // These say themselves what to do.
+        StorageError::Damaged { .. } => {
+            format!("the node stops at once, before anybody relies on what is damaged: {error}")
+        }
+        StorageError::Refused(_) | StorageError::Removed | StorageError::StartOver(_) => error.to_string(),
+        StorageError::Io { .. } => format!(
+            "{error}; the node stops at once, because nobody can tell what the disk holds: see to the disk, then start it \
+             again"
+        ),
+    }
+}
+
+impl<S> NodeSetup<'_, S> {
+    pub(super) fn replica_config(&self) -> ReplicaConfig {
+        let limits = &self.config.limits;
+        // Deleting keys frees nothing of the history, so it must not use up the memory by itself.
+        let share = limits.memory_bytes_max.and_then(|bytes| usize::try_from(bytes / 8).ok());
+        let history_bytes = limits.history_bytes.min(share.unwrap_or(usize::MAX));
+        ReplicaConfig {
+            raft: RaftConfig {
+                id: self.id,
+                election_timeout_ms: self.node.wait_time_ms,
+                seed: self.seed,
+                commit_news_pause_ms: COMMIT_NEWS_PAUSE_MS,
+                founders: None,
+            },
+            beginning: self.beginning(),
+            digest: self.digest(),
+            snapshot_log_bytes: self.config.storage.snapshot_log_bytes,
+            keys_per_turn: self.portions.keys,
+            // Whoever follows keys would begin anew after a value that does not fit.
+            history_bytes: history_bytes.max(limits.value_bytes_max + HISTORY_BYTES_MIN),
+        }
+    }
+
+    fn beginning(&self) -> Beginning {
+        let is_one_host = self.config.nodes.iter().all(NodeConfig::is_loopback);
+        Beginning {
+            own: self.node.member(self.id, self.life),
+            others: self.others().into_iter().filter(|other| other.may_vote).collect(),
+            cluster_name: self.config.cluster.clone(),
+            cluster: ClusterId(Rng::new(self.seed).range(1, u64::MAX)),
+            pause_ms: match (is_one_host, self.config.nodes.len()) {
+                (true, 1) => 0,
+                (true, _) => self.node.wait_time_ms,
+                (false, 1) => LONE_PAUSE_MS,
+                (false, _) => FOUNDING_PAUSE_MS,
+            },
+            has_lost_data: self.has_lost_data,
+        }
+    }
+
+    /// The other nodes of the configuration, under numbers that stand for them until they are met.
+    pub(super) fn others(&self) -> Vec<Member> {
+        let mut rng = Rng::new(self.seed.wrapping_add(2));
+        let others = self.config.nodes.iter().filter(|node| node.identity != self.node.identity);
+        others.map(|node| node.member(NodeId(rng.range(1, u64::MAX)), Life::default())).collect()
+    }
+
+    /// Everybody whom this node looks for, as long as no log says who the members are.
+    pub(super) fn sought(&self) -> Vec<Member> {
+        let mut rng = Rng::new(self.seed.wrapping_add(3));
+        let contact = |(host, port): &(String, u16)| Member {
+            name: format!("{host}:{port}"),
+            address: host.clone(),
+            keva_port: *port,
+            ..self.node.member(NodeId(rng.range(1, u64::MAX)), Life::default())
+        };
+        self.others().into_iter().chain(self.config.contacts.iter().map(contact)).collect()
+    }
+
+    /// See [`Introduction::digest`](crate::replica::arrival::Introduction::digest).
+    fn digest(&self) -> u64 {
+        let may_found = self.config.contacts.is_empty() && self.node.votes;
+        if may_found { digest(&self.config.nodes) } else { 0 }
+    }
+
+    pub(super) fn identity(&self) -> Identity {
+        Identity {
+            own: self.node.member(self.id, self.life),
+            membership: None,
+            cluster_name: self.config.cluster.clone(),
+            digest: self.digest(),
+            has_lost_data: self.has_lost_data,
+            secrets: self.config.secrets.clone(),
+        }
+    }
+
+    pub(super) fn client_context(&self) -> ClientContext {
+        // Only this host reaches it, as localhost. Where other names lead, strangers in the network may say.
+        let nodes = if self.node.is_open_to_clients() { self.config.node_names() } else { Vec::new() };
+        let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
+        let hosts = HostNames::new(&nodes, &self.config.access.host_names);
+        ClientContext { limits: self.config.limits, hosts, access: self.access(), ..ClientContext::default() }
+    }
+
+    fn access(&self) -> Access {
+        if !self.config.guards(self.node) {
+            return Access::default();
+        }
+        let AccessSettings { tokens, anonymous, allows_plain_http, .. } = self.config.access.clone();
+        let tokens = tokens.into_iter().map(|token| (token.sha256, token.name, token.rights));
+        let root = |secret| (Token::root(secret).hash(), ROOT.to_owned(), Rights::all());
+        // A node without a table does not know its address, but is called as its host.
+        let is_placed = self.node.address != ADDRESS_UNKNOWN;
+        let host = if is_placed { &self.node.address } else { &self.node.identity };
+        let https_address = (!allows_plain_http).then(|| host_and_port(host, self.node.user_port));
+        Access::guarded(tokens.chain(self.config.secrets.iter().map(root)), anonymous, https_address)
+    }
+}
+
+/// The same on all nodes whose configurations list the same identities, in whatever order, and let the same ones vote.
+fn digest(nodes: &[NodeConfig]) -> u64 {
+    let marked =
+        |node: &NodeConfig| if node.votes { node.identity.clone() } else { format!("({})", node.identity) };
+    let mut names: Vec<String> = nodes.iter().map(marked).collect();
+    names.sort_unstable();
+    fnv1a_64(names.join("\n").as_bytes())
+}
+
+/// Makes room for `wanted` clients' connections in the process's limit of open files, as far as the system allows.
+/// Returns for how many there is room.
+pub(super) fn reserve_descriptors(wanted: usize) -> usize {
+    let reserved = DESCRIPTORS_RESERVED + CLIENTS_REFUSED_MAX as u64;
+    let room = raise_descriptor_limit(wanted, reserved);
+    // Linux doubles the table of descriptors on demand. Once there is a second thread, each doubling stalls `accept` for up
+    // to 25 ms. If growing it now fails, only that time is lost.
+    if let Ok(highest) = i32::try_from(room as u64 + reserved - 1) {
+        let _ = fcntl_dupfd_cloexec(io::stderr(), highest);
+    }
+    room
+}
+
+fn raise_descriptor_limit(wanted: usize, reserved: u64) -> usize {
+    let needed = wanted as u64 + reserved;
+    let limit = getrlimit(Resource::Nofile);
+    if limit.current.is_none_or(|current| current >= needed) {
+        return wanted;
+    }
+    let raised = limit.maximum.map_or(needed, |maximum| maximum.min(needed));
+    let target = Rlimit { current: Some(raised), maximum: limit.maximum };
+    let current = match setrlimit(Resource::Nofile, target) {
+        Ok(()) => raised,
+        Err(_) => limit.current.unwrap_or(needed),
+    };
+    let room = usize::try_from(current.saturating_sub(reserved)).unwrap_or(wanted).clamp(1, wanted);
+    if room < wanted {
+        log::warn!(
+            "the limit of {current} open files leaves room for {room} client connections instead of {wanted}; raise it \
+             (ulimit -n, LimitNOFILE=) or lower client_connections in keva.toml"
+        );
+    }
+    room
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    #[test]
+    fn a_full_disk_is_told_from_a_failing_one() {
+        let text = |number: i32| {
+            let source = io::Error::from_raw_os_error(number);
+            RunError::Storage(StorageError::Io { action: "cannot write f".into(), source }).to_string()
+        };
+        let (failing, no_addresses, full, over_quota) = (5, 12, 28, 122);
+        assert!(text(failing).contains("see to the disk"), "{}", text(failing));
+        for number in [full, over_quota] {
+            let text = text(number);
+            assert!(text.contains("make space on that disk, then start the node again"), "{text}");
+            assert!(!text.contains("see to the disk"), "{text}");
+        }
+        assert!(text(no_addresses).contains("no addresses left"), "{}", text(no_addresses));
+        assert!(!text(no_addresses).contains("disk"), "{}", text(no_addresses));
+    }
+
+    /// What the storage says about damage or a refusal says already what to do: nothing is added to it.
+    #[test]
+    fn damage_is_no_riddle() {
+        let detail = "wrong. Start the node again: it mends it.".into();
+        let damaged = StorageError::Damaged { file: "d/f".into(), offset: 7, detail };
+        assert_eq!(
+            RunError::Storage(damaged).to_string(),
+            "the node stops at once, before anybody relies on what is damaged: d/f is damaged at byte 7: wrong. Start \
+             the node again: it mends it."
+        );
+        let refused = RunError::Storage(StorageError::Refused("too new: start a newer Keva".into()));
+        assert_eq!(refused.to_string(), "too new: start a newer Keva");
+    }
+
+    #[test]
+    fn the_digest_is_of_the_members_whatever_their_order() {
+        let node = |identity: &str| Config::one_node(identity).expect("a good identity").nodes[0].clone();
+        let (one, two, three) = (node("host1"), node("host2"), node("host3"));
+        let both = digest(&[one.clone(), two.clone()]);
+        assert_eq!(both, digest(&[two.clone(), one.clone()]));
+        assert_ne!(both, digest(&[one.clone(), three.clone()]));
+        assert_ne!(both, digest(&[one.clone(), NodeConfig { votes: false, ..two.clone() }]));
+        assert_ne!(both, digest(&[one, two, three]));
+    }
+}

@@ -1,0 +1,187 @@
+//! Handing out changes, and serving those who are behind, are shown all keys, or are owed a word.
+
+use std::sync::Arc;
+
+use crate::limits::{
+    WATCH_BUFFER_BYTES_MAX, WATCH_CHANGE_BYTES, WATCH_CHANGES_PER_SLICE_MAX, WATCH_WAKE_BYTES,
+};
+use crate::raft::types::Index;
+use crate::replica::io::{Change, KeyRange, Ticket};
+use crate::watch::event::Resume;
+use crate::watch::hub::{Hub, Turn};
+use crate::watch::watcher::{Dump, Fired, Kind, Watcher};
+
+/// How a slice of work for one watcher ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Slice {
+    /// It is done with this kind of work.
+    Done,
+    /// There is more, when the others had their turn.
+    More,
+    /// It takes nothing more for the moment, or is no watcher any more.
+    Stuck,
+}
+
+impl Turn<'_> {
+    /// Whatever is looked at costs something.
+    pub(super) fn spend(&mut self, bytes: usize) {
+        self.budget = self.budget.saturating_sub(bytes.max(WATCH_CHANGE_BYTES));
+    }
+
+    /// Sends an event, unless too much waits already.
+    fn send(&mut self, id: Ticket, watcher: &mut Watcher, event: &Arc<[u8]>) -> bool {
+        let fits = |unsent: &usize| *unsent == 0 || unsent + event.len() <= WATCH_BUFFER_BYTES_MAX;
+        let Some(unsent) = self.outlets.unsent_bytes(id).filter(fits) else { return false };
+        self.outlets.send(self.now, id, event);
+        watcher.last_sent = self.now;
+        self.spend(event.len().max(if unsent == 0 { WATCH_WAKE_BYTES } else { 0 }));
+        true
+    }
+}
+
+impl Hub {
+    /// Hands every change to the watchers of its key. Where they are many, that takes several turns.
+    pub(super) fn pass_changes(&mut self, turn: &mut Turn<'_>) {
+        let history = turn.history;
+        if self.watchers.is_empty() {
+            self.skip_to_end(history);
+        }
+        while turn.budget > 0 && self.next < history.next_number() {
+            let change = history.get(self.next).expect("a gap was noticed");
+            if self.recipients.is_empty() {
+                turn.spend(0);
+                self.finder.find(&change.key, &mut self.recipients);
+                self.recipients.reverse();
+            }
+            while turn.budget > 0
+                && let Some(id) = self.recipients.pop()
+            {
+                if self.watchers.get(&id).is_some_and(|watcher| watcher.behind.is_none()) {
+                    self.offer(turn, id, self.next, change);
+                }
+            }
+            self.next += u64::from(self.recipients.is_empty());
+        }
+        self.revision = match history.get(self.next) {
+            Some(change) => Index(change.revision.0 - 1),
+            None => turn.store.applied_index(),
+        };
+    }
+
+    /// Gives a change to a watcher, if it wants it, or leaves the watcher behind.
+    fn offer(&mut self, turn: &mut Turn<'_>, id: Ticket, number: u64, change: &Change) -> Slice {
+        let watcher = self.watchers.get_mut(&id).expect("filed watchers exist");
+        if !watcher.wants(change) {
+            return Slice::Done;
+        }
+        let Kind::Stream(format) = watcher.interest.kind else {
+            turn.spend(WATCH_WAKE_BYTES);
+            self.fire(id, Fired::News(change.clone()));
+            return Slice::Stuck;
+        };
+        let resume = watcher.resume(number, change, turn.history);
+        let event = self.shared.get(number, change, format, resume);
+        if !turn.send(id, watcher, &event) {
+            watcher.behind = Some(number);
+            return Slice::Stuck;
+        }
+        Slice::Done
+    }
+
+    /// Watchers that have something to do take turns.
+    pub(super) fn serve_ready(&mut self, turn: &mut Turn<'_>) {
+        while turn.budget > 0
+            && let Some(id) = self.ready.pop_front()
+        {
+            turn.spend(0);
+            let Some(watcher) = self.watchers.get_mut(&id) else { continue };
+            watcher.is_ready = false;
+            let mut result = self.catch_up(turn, id);
+            if result == Slice::Done {
+                result = self.show(turn, id);
+            }
+            if result == Slice::More {
+                self.make_ready(id);
+            }
+        }
+    }
+
+    /// Reads the history on for one that is behind.
+    fn catch_up(&mut self, turn: &mut Turn<'_>, id: Ticket) -> Slice {
+        let Some(first) = self.watchers[&id].behind else { return Slice::Done };
+        if first < turn.history.first_number() {
+            self.give_up(turn, id);
+            return Slice::Stuck;
+        }
+        let end = self.next.min(first.saturating_add(WATCH_CHANGES_PER_SLICE_MAX as u64));
+        for number in first..end {
+            let change = turn.history.get(number).expect("it is kept, and nothing is taken away meanwhile");
+            turn.spend(0);
+            let offered = self.offer(turn, id, number, change);
+            if offered != Slice::Done {
+                return offered;
+            }
+            if turn.budget == 0 {
+                self.watchers.get_mut(&id).expect("it was just served").behind = Some(number + 1);
+                return Slice::More;
+            }
+        }
+        let is_behind = end < self.next;
+        self.watchers.get_mut(&id).expect("it was just served").behind = is_behind.then_some(end);
+        if is_behind { Slice::More } else { Slice::Done }
+    }
+
+    /// What it wants to see is not kept any more.
+    fn give_up(&mut self, turn: &mut Turn<'_>, id: Ticket) {
+        match self.watchers[&id].interest.kind {
+            Kind::Wait(_) => self.fire(id, Fired::Unknown),
+            Kind::Stream(_) => {
+                self.remove(id);
+                turn.outlets.close(id);
+            }
+        }
+    }
+
+    /// Shows the next keys to one that is shown all of them, and says the revision to one that is owed it. Only called
+    /// when all changes are handed out, and to one that is not behind: what it then sees of the state is what it has
+    /// got of the changes.
+    fn show(&mut self, turn: &mut Turn<'_>, id: Ticket) -> Slice {
+        let revision = self.revision;
+        assert_eq!(revision, turn.store.applied_index(), "keys are shown from the state that was handed out");
+        let watcher = self.watchers.get_mut(&id).expect("the caller has looked");
+        let Kind::Stream(format) = watcher.interest.kind else { return Slice::Done };
+        if watcher.dump == Some(Dump::Reset) {
+            if !turn.send(id, watcher, &format.reset(revision)) {
+                return Slice::Stuck;
+            }
+            watcher.dump = Some(Dump::Keys(None));
+        }
+        if let Some(Dump::Keys(last)) = &watcher.dump {
+            let after = last.as_deref().or(watcher.interest.range.after.as_deref()).map(str::to_owned);
+            let (store, range) = (turn.store, KeyRange { after, ..(*watcher.interest.range).clone() });
+            for (count, (key, item)) in store.range(&range).enumerate() {
+                if turn.budget == 0 || count == WATCH_CHANGES_PER_SLICE_MAX {
+                    return Slice::More;
+                }
+                if !turn.send(id, watcher, &format.item(key, item, Resume::Later)) {
+                    return Slice::Stuck;
+                }
+                watcher.dump = Some(Dump::Keys(Some(key.into())));
+            }
+            watcher.dump = Some(Dump::Sync);
+        }
+        if watcher.dump == Some(Dump::Sync) {
+            if !turn.send(id, watcher, &format.sync(revision)) {
+                return Slice::Stuck;
+            }
+            (watcher.dump, watcher.owes_bookmark) = (None, false);
+        }
+        if watcher.owes_bookmark {
+            if !turn.send(id, watcher, &format.bookmark(revision)) {
+                return Slice::Stuck;
+            }
+            watcher.owes_bookmark = false;
+        }
+        Slice::Done
+    }
+}
