@@ -29,14 +29,14 @@ use keva::server::signals::Signals;
 use keva::server::{self, Listeners, NodeSetup, Portions, RunError};
 use keva::stopped::Files;
 use keva::storage::{
-    DataDir, LogStorage, Rehearsal, StorageOptions, check, open_lone, owner, rename, watch_for_bus_errors,
+    DataDir, DryRun, LogStorage, StorageOptions, check, open_lone, owner, rename, watch_for_bus_errors,
 };
 use keva::util::entropy::entropy;
 use keva::util::loopback::is_loopback;
 use keva::util::rng::Rng;
 
 /// How long `keva recover` waits for each other node to answer.
-const RECOVER_PATIENCE: Duration = Duration::from_secs(1);
+const RECOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Ends with one line on standard error, if there is something to say. A closed standard error is no reason to panic,
 /// and a full one none to stay: whoever watches the process waits for its end to start it again.
@@ -181,7 +181,7 @@ fn recover_data(path: &Path, is_meant: bool) -> Result<(), Failure> {
              you start them. Do not run keva recover --yes on another node: that would make a second cluster"
         )
     } else {
-        let trial = Rehearsal::new(directory).map_err(Failure::usage)?;
+        let trial = DryRun::new(directory).map_err(Failure::usage)?;
         let (storage, _) = LogStorage::open_as_it_is(trial, rng()).map_err(Failure::usage)?;
         let Remains { last, commit_index, members } = look(&storage).map_err(Failure::usage)?;
         check_majority_is_lost(storage.number(), !storage.is_removed(), &members)?;
@@ -205,7 +205,9 @@ fn recover_data(path: &Path, is_meant: bool) -> Result<(), Failure> {
 fn check_majority_is_lost(own: NodeId, can_start: bool, members: &[Member]) -> Result<(), Failure> {
     let answers = |member: &Member| {
         let addresses = (member.address.as_str(), member.keva_port).to_socket_addrs();
-        addresses.is_ok_and(|mut all| all.any(|it| TcpStream::connect_timeout(&it, RECOVER_PATIENCE).is_ok()))
+        addresses.is_ok_and(|mut all| {
+            all.any(|it| TcpStream::connect_timeout(&it, RECOVER_CONNECT_TIMEOUT).is_ok())
+        })
     };
     let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
     let is_there = |member: &&&Member| if member.id == own { can_start } else { answers(member) };
@@ -242,7 +244,7 @@ fn run_node(settings: &Settings, signals: Signals) -> Result<Result<(), RunError
         config: &settings.config,
         node: &settings.node,
         id: storage.number(),
-        life: storage.life(),
+        process_id: storage.process_id(),
         has_lost_data: storage.has_set_aside(),
         storage,
         seed: random_seed(),

@@ -91,7 +91,7 @@ fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, Stor
     let (mut storage, _) = LogStorage::open(files, options)?;
     // No node starts on half of it.
     storage.set_removed(true)?;
-    let own = NodeConfig::anywhere(identity).member(storage.number(), storage.life());
+    let own = NodeConfig::anywhere(identity).member(storage.number(), storage.process_id());
     let revision = found(&mut storage, &Configuration::new(cluster, None, vec![own]), state)?;
     storage.close()?;
     Ok(revision)
@@ -154,14 +154,14 @@ impl Snapshot {
         let (revision, time) = (store.applied_index(), store.logical_time());
         let writer = BackupWriter::begin(revision, store.key_count(), time, &mut piece);
         let mut snapshot = Snapshot { store, writer, piece, read: 0, is_whole: false };
-        snapshot.go_on();
+        snapshot.advance();
         snapshot
     }
 
     /// Writes the next piece behind what there is.
-    fn go_on(&mut self) {
+    fn advance(&mut self) {
         let Snapshot { store, writer, piece, .. } = self;
-        let is_whole = store.go_on_with_backup(BACKUP_PIECE_BYTES, |key, item| writer.item(key, item, piece));
+        let is_whole = store.advance_backup(BACKUP_PIECE_BYTES, |key, item| writer.item(key, item, piece));
         self.is_whole = is_whole.expect("nothing changes the state meanwhile");
         writer.end_piece(piece, self.is_whole);
     }
@@ -172,7 +172,7 @@ impl Read for Snapshot {
         while self.read == self.piece.len() && !self.is_whole {
             self.piece.clear();
             self.read = 0;
-            self.go_on();
+            self.advance();
         }
         let len = (&self.piece[self.read..]).read(buffer)?;
         self.read += len;

@@ -156,14 +156,14 @@ impl Grant {
         match action {
             Action::Answer(_) => Ok(()),
             Action::Describe(_) => self.check_known(),
-            Action::HandOver { .. } => self.may_write(""),
+            Action::TransferLeader { .. } => self.may_write(""),
             Action::Submit { request, render, .. } => {
                 self.check_render(render)?;
                 match request {
                     Request::Write(write) => self.check_command(&write.command),
                     Request::Read { key, .. } => self.may_read(key),
                     Request::List { range, .. } => self.may_read(&range.prefix),
-                    Request::HandOver { .. } | Request::Remove { .. } => self.may_write(""),
+                    Request::TransferLeader { .. } | Request::Remove { .. } => self.may_write(""),
                     // What becomes of it tells the rest.
                     Request::Barrier | Request::OwnBarrier => Ok(()),
                 }
@@ -173,8 +173,8 @@ impl Grant {
 
     fn check_render(&self, render: &Render) -> Result<(), Problem> {
         match render {
-            Render::Watch(watch) => self.may_read(&watch.interest.range.prefix),
-            Render::Wait(wait) => self.may_read(&wait.interest.range.prefix),
+            Render::Watch(watch) => self.may_read(&watch.subscription.range.prefix),
+            Render::Wait(wait) => self.may_read(&wait.subscription.range.prefix),
             Render::Backup(_) => self.may_read(""),
             Render::Ready { verbose: true } => self.check_known(),
             // The request tells what it needs.
@@ -182,7 +182,7 @@ impl Grant {
             | Render::Write { .. }
             | Render::Read { .. }
             | Render::Listing { .. }
-            | Render::HandOver
+            | Render::TransferLeader
             | Render::Remove { .. } => Ok(()),
         }
     }

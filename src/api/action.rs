@@ -8,7 +8,7 @@ use crate::kv::command::{Command, Condition, Operation, Requirement};
 use crate::metrics::Work;
 use crate::raft::types::Index;
 use crate::replica::io::{Listing, Request};
-use crate::watch::Interest;
+use crate::watch::Subscription;
 
 /// The answer when something was done, byte for byte what the original Keva said.
 pub(super) const DONE: &str = "{\"done\":\"true\"}";
@@ -30,7 +30,7 @@ pub enum Action {
     /// Describe the node and its cluster. Answered at once.
     Describe(StatusPage),
     /// Give leadership to another node: a request to the replica, once it is known who is meant.
-    HandOver {
+    TransferLeader {
         /// Its identity; `None`: whoever is fit.
         to: Option<String>,
         /// See [`Action::Submit`].
@@ -42,7 +42,7 @@ pub enum Action {
 
 /// What a connection has to know of a request that waits for its answer.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Manner {
+pub struct RequestOptions {
     /// What it counts as.
     pub work: Option<Work>,
     /// Bytes of the keys and values that it brings.
@@ -60,38 +60,38 @@ pub struct Manner {
 }
 
 impl Action {
-    /// See [`Manner`].
+    /// See [`RequestOptions`].
     #[must_use]
-    pub fn manner(&self) -> Manner {
-        let mut manner = Manner::default();
+    pub fn options(&self) -> RequestOptions {
+        let mut options = RequestOptions::default();
         match self {
             Action::Submit { request: Request::Write(write), .. } => {
-                manner.work = Some(Work::Write);
-                manner.value_bytes = write.command.value_len();
+                options.work = Some(Work::Write);
+                options.value_bytes = write.command.value_len();
                 if let Command::Transaction(transaction) = &write.command {
-                    manner.reads_many =
+                    options.reads_many =
                         transaction.operations().any(|operation| matches!(operation, Operation::Get { .. }));
                 }
             }
             Action::Submit { render, .. } => match render {
-                Render::Listing { .. } => (manner.work, manner.reads_many) = (Some(Work::Read), true),
-                Render::Read { .. } => manner.work = Some(Work::Read),
-                Render::Ready { .. } => manner.is_probe = true,
+                Render::Listing { .. } => (options.work, options.reads_many) = (Some(Work::Read), true),
+                Render::Read { .. } => options.work = Some(Work::Read),
+                Render::Ready { .. } => options.is_probe = true,
                 Render::Wait(wait) => {
-                    manner.waits = true;
-                    manner.reads_many = matches!(wait.goal, Goal::List { .. });
+                    options.waits = true;
+                    options.reads_many = matches!(wait.goal, WaitTarget::List { .. });
                 }
                 Render::Watch(watch) => {
-                    manner.is_streamed = true;
-                    manner.is_event_source = watch.is_event_source;
+                    options.is_streamed = true;
+                    options.is_event_source = watch.is_event_source;
                 }
-                Render::Backup(_) => manner.is_streamed = true,
-                Render::Write { .. } | Render::HandOver | Render::Remove { .. } => {}
+                Render::Backup(_) => options.is_streamed = true,
+                Render::Write { .. } | Render::TransferLeader | Render::Remove { .. } => {}
             },
-            Action::Describe(_) => manner.is_probe = true,
-            Action::HandOver { .. } | Action::Answer(_) => {}
+            Action::Describe(_) => options.is_probe = true,
+            Action::TransferLeader { .. } | Action::Answer(_) => {}
         }
-        manner
+        options
     }
 }
 
@@ -125,7 +125,7 @@ pub enum Render {
         verbose: bool,
     },
     /// Leadership was to be handed over.
-    HandOver,
+    TransferLeader,
     /// A member was to leave the cluster.
     Remove {
         /// Its name.
@@ -204,7 +204,7 @@ impl Stream {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Watch {
     /// What it is to tell.
-    pub interest: Interest,
+    pub subscription: Subscription,
     /// Its client asks for server-sent events by their name, as browsers do.
     pub is_event_source: bool,
     /// How it is sent.
@@ -215,18 +215,18 @@ pub struct Watch {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Wait {
     /// What it waits for. Its time begins when the node is asked.
-    pub interest: Interest,
+    pub subscription: Subscription,
     /// How long it waits, in milliseconds.
     pub wait_ms: u64,
     /// What it asks for.
-    pub goal: Goal,
+    pub goal: WaitTarget,
     /// `If-Match`: anything else is an error at once. `If-None-Match`: what is no news.
     pub condition: Condition,
 }
 
 /// What a waiting request asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Goal {
+pub enum WaitTarget {
     /// A key's value.
     Key {
         /// The key.
@@ -249,10 +249,10 @@ impl Wait {
     pub fn into_render(self) -> Render {
         let condition = self.condition;
         match self.goal {
-            Goal::Key { key, missing_is_error } => {
+            WaitTarget::Key { key, missing_is_error } => {
                 Render::Read { missing_is_error: missing_is_error.then_some(key), condition }
             }
-            Goal::List { form, .. } => Render::Listing { form, condition },
+            WaitTarget::List { form, .. } => Render::Listing { form, condition },
         }
     }
 }
@@ -260,10 +260,10 @@ impl Wait {
 impl Render {
     /// What follows the replica's word that this node is up to date, if that is all that is asked of it.
     #[must_use]
-    pub fn interest(&self) -> Option<&Interest> {
+    pub fn subscription(&self) -> Option<&Subscription> {
         match self {
-            Render::Watch(watch) => Some(&watch.interest),
-            Render::Wait(wait) if matches!(wait.goal, Goal::List { .. }) => Some(&wait.interest),
+            Render::Watch(watch) => Some(&watch.subscription),
+            Render::Wait(wait) if matches!(wait.goal, WaitTarget::List { .. }) => Some(&wait.subscription),
             _ => None,
         }
     }

@@ -11,7 +11,7 @@ use crate::api::view::NodeView;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
-use crate::replica::io::{HandOverError, Outcome, RemoveError, Standing};
+use crate::replica::io::{MemberStatus, Outcome, RemoveError, TransferError};
 
 /// The newest snapshot.
 #[derive(Serialize)]
@@ -35,9 +35,9 @@ fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> 
     let Summary { text, spare, problems, notes } = Summary::of(view);
     let snapshot = status.snapshot.map(|it| SnapshotJson { index: it.last.index.0, bytes: it.bytes });
     let standing = match status.standing {
-        Standing::Voter => "voter",
-        Standing::Copy | Standing::Spare | Standing::LastingCopy => "copy",
-        Standing::New => "new",
+        MemberStatus::Voter => "voter",
+        MemberStatus::Learner | MemberStatus::Spare | MemberStatus::ReadOnly => "copy",
+        MemberStatus::New => "new",
     };
     let mut json = out.serialize_map(None)?;
     json.serialize_entry("summary", &text)?;
@@ -74,23 +74,23 @@ pub(super) fn leader(view: &NodeView<'_>) -> Response {
     }
 }
 
-/// The response to a request whose action was [`super::Action::HandOver`].
+/// The response to a request whose action was [`super::Action::TransferLeader`].
 ///
 /// # Panics
 /// The outcome is not one of such a request.
 #[must_use]
-pub fn render_hand_over(outcome: Outcome, view: &NodeView<'_>) -> Response {
+pub fn render_transfer(outcome: Outcome, view: &NodeView<'_>) -> Response {
     let name = |id| view.identity(id).unwrap_or("another node");
     let problem = match outcome {
         Outcome::HandedOver(leader) => {
             return Response::new(Status::OK, TEXT, format!("{}\n", name(leader)));
         }
-        Outcome::NotHandedOver(_, HandOverError::Busy) => {
+        Outcome::NotHandedOver(_, TransferError::Busy) => {
             let detail =
                 "leadership is being handed over to another node already; try again when that is done";
             Problem::new(Status::SERVICE_UNAVAILABLE, "hand-over-busy", detail)
         }
-        Outcome::NotHandedOver(wanted, HandOverError::NoSuccessor) => {
+        Outcome::NotHandedOver(wanted, TransferError::NoSuccessor) => {
             let (nobody, whom) = match wanted {
                 Some(wanted) => (format!("{} cannot", name(wanted)), "it"),
                 None => (String::from("no other node can"), "any"),
@@ -102,7 +102,7 @@ pub fn render_hand_over(outcome: Outcome, view: &NodeView<'_>) -> Response {
             Problem::new(Status::SERVICE_UNAVAILABLE, "no-successor", detail)
         }
         // The message that it is to take over may still be on its way.
-        Outcome::NotHandedOver(wanted, HandOverError::GivenUp) => {
+        Outcome::NotHandedOver(wanted, TransferError::GivenUp) => {
             let wanted = wanted.map_or("the other node", name);
             let detail = format!(
                 "{wanted} did not take over in time; GET /v1/cluster/leader says who leads; try again"

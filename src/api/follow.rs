@@ -4,7 +4,7 @@
 //! Both begin with a question to the replica, so that what is followed is linearizable: nothing that was acknowledged
 //! before the request is missed. What comes after it is what this node applies.
 
-use crate::api::action::{Action, Goal, ListingForm, Render, Stream, Wait, Watch};
+use crate::api::action::{Action, ListingForm, Render, Stream, Wait, WaitTarget, Watch};
 use crate::api::condition::{parse_since, read_condition, since};
 use crate::api::headers::{is_named, preferred};
 use crate::api::query::{Query, bad_parameter};
@@ -15,12 +15,12 @@ use crate::http::status::Status;
 use crate::kv::command::{Condition, Matcher};
 use crate::raft::types::Index;
 use crate::replica::io::{Consistency, Item, KeyRange, Listing, Request};
-use crate::watch::{Format, Interest, Kind, WaitFor};
+use crate::watch::{Format, Kind, Subscription, WaitFor};
 
 /// The forms of a stream, and an older name of the second one.
 const FORMATS: [&str; 3] = ["text/event-stream", "application/x-ndjson", "application/ndjson"];
 
-impl Interest {
+impl Subscription {
     /// Whether the replica need not be asked by a node that has applied everything up to `applied`.
     #[must_use]
     pub fn begins_at_once(&self, applied: Index) -> bool {
@@ -68,13 +68,14 @@ pub fn follow_key(
         None => Render::Read { missing_is_error: missing_is_error.then(|| key.clone()), condition },
         Some(wait_ms) => {
             let wait_for = match &condition.if_none_match {
-                None => WaitFor::Presence,
+                None => WaitFor::PeerHealth,
                 Some(Matcher::Any) => WaitFor::Absence,
                 Some(Matcher::Revisions(_)) => WaitFor::Change,
             };
-            let interest = Interest::new(KeyRange::key(&key), Kind::Wait(wait_for), None, consistency);
-            let goal = Goal::Key { key: key.clone(), missing_is_error };
-            Render::Wait(Box::new(Wait { interest, wait_ms, goal, condition }))
+            let subscription =
+                Subscription::new(KeyRange::key(&key), Kind::Wait(wait_for), None, consistency);
+            let goal = WaitTarget::Key { key: key.clone(), missing_is_error };
+            Render::Wait(Box::new(Wait { subscription, wait_ms, goal, condition }))
         }
     };
     Ok(Action::Submit { request: Request::Read { key, consistency }, timeout_ms, render })
@@ -108,9 +109,9 @@ pub fn follow_listing(
     };
     let (request, render) = match wait_ms {
         Some(wait_ms) if since.is_some() => {
-            let interest = Interest::new(range, Kind::Wait(WaitFor::Change), since, consistency);
-            let goal = Goal::List { listing, form };
-            (Request::Barrier, Render::Wait(Box::new(Wait { interest, wait_ms, goal, condition })))
+            let subscription = Subscription::new(range, Kind::Wait(WaitFor::Change), since, consistency);
+            let goal = WaitTarget::List { listing, form };
+            (Request::Barrier, Render::Wait(Box::new(Wait { subscription, wait_ms, goal, condition })))
         }
         // With nothing to compare with, what there is is news.
         _ => (Request::List { range, listing, consistency }, Render::Listing { form, condition }),
@@ -130,7 +131,12 @@ fn watch(head: &RequestHead<'_, '_>, query: &Query<'_>, range: KeyRange) -> Resu
     let is_json = preferred(head, &FORMATS) > 0;
     let format = if is_json { Format::JsonLines } else { Format::ServerSentEvents };
     let watch = Watch {
-        interest: Interest::new(range, Kind::Stream(format), beginning(head, query)?, query.consistency()?),
+        subscription: Subscription::new(
+            range,
+            Kind::Stream(format),
+            beginning(head, query)?,
+            query.consistency()?,
+        ),
         is_event_source: is_named(head, FORMATS[0]),
         stream: Stream::new(head, format.content_type(), true),
     };

@@ -5,7 +5,7 @@ use crate::api::view::NodeView;
 use crate::http::problem::Problem;
 use crate::http::response::{Response, TEXT};
 use crate::http::status::Status;
-use crate::replica::io::{NotApplied, Outcome, ReplicaStatus, Reply, Standing};
+use crate::replica::io::{MemberStatus, NotApplied, Outcome, ReplicaStatus, Reply};
 
 /// What a node can do at the moment, besides its role: lines for people, each with its line end.
 #[must_use]
@@ -26,15 +26,15 @@ pub fn health_text(status: &ReplicaStatus) -> String {
     format!("votes: {votes}\ndisk: {disk}\nsnapshot: {snapshot}\n{next_snapshot}log: {log}\n")
 }
 
-fn vote_text(standing: Standing) -> &'static str {
+fn vote_text(standing: MemberStatus) -> &'static str {
     match standing {
-        Standing::Voter => "yes",
-        Standing::Copy => "not yet, it is getting its data, or waits for a third node",
-        Standing::Spare => {
+        MemberStatus::Voter => "yes",
+        MemberStatus::Learner => "not yet, it is getting its data, or waits for a third node",
+        MemberStatus::Spare => {
             "no, it is a spare, and gets a vote when a voter is removed, or with a second spare"
         }
-        Standing::LastingCopy => "no, its configuration says votes = false",
-        Standing::New => "not yet, it is new, or lost its data, and waits for the other nodes",
+        MemberStatus::ReadOnly => "no, its configuration says votes = false",
+        MemberStatus::New => "not yet, it is new, or lost its data, and waits for the other nodes",
     }
 }
 
@@ -59,7 +59,7 @@ fn disk_text(status: &ReplicaStatus) -> &'static str {
 #[must_use]
 pub fn render_ready(verbose: bool, reply: &Reply, view: &NodeView<'_>) -> Response {
     // Who replaces or restarts nodes in turn waits until this one counts. One voter alone is joined by two at once.
-    let is_to_vote = view.status.standing == Standing::Copy && view.voters().count() > 1;
+    let is_to_vote = view.status.standing == MemberStatus::Learner && view.voters().count() > 1;
     let text = match (&reply.outcome, view.leader()) {
         // A node that has caught up for a read may have done so in memory alone.
         (Outcome::Reached, _) if is_to_vote || view.is_disk_stalled => {

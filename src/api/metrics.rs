@@ -14,7 +14,7 @@ use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::metrics::process::ProcessUse;
 use crate::metrics::{Histogram, TurnTimes};
-use crate::replica::io::{RoleName, Standing};
+use crate::replica::io::{MemberStatus, RoleName};
 
 /// The format, as HTTP names it.
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -58,7 +58,7 @@ fn describe_node(page: &mut Page, view: &NodeView<'_>) {
         page.gauge("keva_failures_tolerated", help, spare);
     }
     let help = "1 if the node has a vote, 0 while it waits for the cluster or its data.";
-    page.gauge("keva_is_voter", help, u8::from(status.standing == Standing::Voter));
+    page.gauge("keva_is_voter", help, u8::from(status.standing == MemberStatus::Voter));
     if let Some(certificate) = view.certificate {
         let help = "When the certificate in certificate_file expires, in seconds since 1970.";
         page.gauge("keva_certificate_expiry_timestamp_seconds", help, certificate.ends);

@@ -28,8 +28,8 @@ pub mod transaction_json;
 mod view;
 
 pub use access::{Access, Grant};
-pub use action::{Action, Goal, ListingForm, Render, StatusPage};
-pub use cluster::{no_such_node, render_hand_over, render_remove};
+pub use action::{Action, ListingForm, Render, StatusPage, WaitTarget};
+pub use cluster::{no_such_node, render_remove, render_transfer};
 pub use health::{health_text, render_ready};
 pub use hosts::HostNames;
 pub use render::{describe, render};

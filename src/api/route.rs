@@ -124,7 +124,7 @@ fn find(head: &RequestHead<'_, '_>, length: BodyLength, hosts: &HostNames) -> Re
         "/v1/storage/keys" => listing::route(head, query),
         "/v1/storage/txn" => transaction::route(head, query, length),
         "/v1/snapshot" => backup::route(head, query),
-        "/v1/cluster/leader" if head.method == "POST" => hand_over(query),
+        "/v1/cluster/leader" if head.method == "POST" => transfer_leader(query),
         "/v1/cluster/leader" => read("GET, HEAD, POST", Action::Describe(StatusPage::Leader)),
         "/v1/cluster" => read(ALLOW_READ, Action::Describe(StatusPage::Cluster)),
         "/v1/version" => read(ALLOW_READ, Action::Answer(answer(JSON, VERSION))),
@@ -159,10 +159,10 @@ fn ready(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     Ok(Action::Submit { request: Request::Barrier, timeout_ms, render })
 }
 
-fn hand_over(query: &str) -> Result<Action, Problem> {
+fn transfer_leader(query: &str) -> Result<Action, Problem> {
     let query = Query::parse(query, "timeout, to")?;
     let to = query.get("to").filter(|to| !to.is_empty()).map(String::from);
-    Ok(Action::HandOver { to, timeout_ms: query.timeout_ms()? })
+    Ok(Action::TransferLeader { to, timeout_ms: query.timeout_ms()? })
 }
 
 /// Like for keys, `POST ...?delete` does the same for clients that know no `DELETE`.

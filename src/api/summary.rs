@@ -6,8 +6,8 @@ use crate::http::problem::Problem;
 use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::peer::two_clusters;
-use crate::replica::arrival::describe;
-use crate::replica::io::{RoleName, Standing};
+use crate::replica::bootstrap::describe;
+use crate::replica::io::{MemberStatus, RoleName};
 
 /// See the module's text. It is what one node knows; the leader knows best.
 pub(super) struct Summary {
@@ -64,7 +64,7 @@ impl Summary {
                     "reads and writes do not work yet: the first start waits up to 30 seconds for {missing}"
                 )
             }
-            None if status.standing == Standing::New && status.configuration_index.0 == 0 => {
+            None if status.standing == MemberStatus::New && status.configuration_index.0 == 0 => {
                 let advice = "; where all are new and started with --join, restart one, and only one, with no option but \
                               --working-directory, and then again as before";
                 // Where somebody has a cluster, this node would found one of its own.
@@ -101,7 +101,8 @@ impl Summary {
         }
         let copies = members.iter().filter(|member| member.state == MemberState::Joining);
         let copies = copies.map(|member| member.identity);
-        let new = Some(own).filter(|_| status.standing == Standing::New && status.configuration_index.0 > 0);
+        let new =
+            Some(own).filter(|_| status.standing == MemberStatus::New && status.configuration_index.0 > 0);
         problems.extend(copies.chain(new).map(|name| match count {
             1 => format!("{name} has a copy and no vote: start a third node, and both get theirs"),
             _ => format!("{name} does not vote yet, and so does not count when another node fails"),

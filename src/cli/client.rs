@@ -105,7 +105,7 @@ impl Client {
     }
 
     /// Never gives up. What was the time for that is now the one after which everybody is told.
-    pub(super) fn go_on_for_ever(&mut self) {
+    pub(super) fn retry_forever(&mut self) {
         self.notice.patience = Some(self.patience);
         self.patience = FOR_EVER;
     }
@@ -194,7 +194,7 @@ impl Client {
                 return Ok((answer, used));
             }
             waiting.fail(&tries.reason);
-            self.go_on(&mut tries, request)?;
+            self.advance(&mut tries, request)?;
         }
     }
 
@@ -226,7 +226,7 @@ impl Client {
     }
 
     /// Turns to the next node, after a pause when all were asked.
-    fn go_on(&mut self, tries: &mut Tries, request: &Request) -> Result<(), Failure> {
+    fn advance(&mut self, tries: &mut Tries, request: &Request) -> Result<(), Failure> {
         self.next = (self.next + 1) % self.endpoints.len();
         self.connection = None;
         tries.count += 1;

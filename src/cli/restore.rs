@@ -89,7 +89,7 @@ impl Restore {
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let refusal = |reason: String| refusal(&self.file, &reason);
         let revision = self.check()?;
-        self.go_on_after(revision, &mut client)?;
+        self.continue_revisions_after(revision, &mut client)?;
         let mut line = Vec::new();
         let mut snapshot = open(&self.file)?;
         let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -155,7 +155,7 @@ impl Restore {
     }
 
     /// Makes sure that the cluster takes these keys, and that its next revisions are after this one.
-    fn go_on_after(&self, revision: u64, client: &mut Client) -> Result<(), Failure> {
+    fn continue_revisions_after(&self, revision: u64, client: &mut Client) -> Result<(), Failure> {
         let request = Request::get("/v1/storage/keys").parameter("limit", 1);
         let answer = client
             .carry_out(&request)

@@ -51,7 +51,7 @@ pub(super) struct Tries {
     pub(super) unknown_since: Option<Moment>,
     /// How many nodes in a row cannot do it themselves, or are not there behind such a one, and what the one with the
     /// highest status says: a full disk goes before a wrong port.
-    refusals: usize,
+    backoff: usize,
     refusal: Option<Answer>,
     /// Why the last one was in vain. What a node says tells more than that another one cannot be reached, and that more than
     /// that nothing listens.
@@ -66,7 +66,7 @@ impl Tries {
             count: 0,
             begun,
             unknown_since: None,
-            refusals: 0,
+            backoff: 0,
             refusal: None,
             reason: String::new(),
         }
@@ -86,7 +86,7 @@ impl Tries {
         nodes: usize,
         result: Result<Answer, Trouble>,
     ) -> Option<Answer> {
-        let refusals = std::mem::take(&mut self.refusals);
+        let backoff = std::mem::take(&mut self.backoff);
         let is_told = !self.reason.is_empty() && !self.reason.contains(REFUSED);
         let reason = match result {
             Ok(answer) => {
@@ -94,7 +94,7 @@ impl Tries {
                 match answer.meaning() {
                     Meaning::Final => return Some(answer),
                     Meaning::NotHere => {
-                        self.refusals = refusals + 1;
+                        self.backoff = backoff + 1;
                         let status = self.refusal.as_ref().map_or(0, |refusal| refusal.head.status);
                         if answer.head.status >= status {
                             self.refusal = Some(answer);
@@ -106,15 +106,15 @@ impl Tries {
                     }
                 }
                 // It may say that there was no effect, which is true of this try alone.
-                let is_doubtful = is_leaderless && self.unknown_since.is_some();
-                Some(if is_doubtful { "no majority of the nodes answers".into() } else { reason })
+                let needs_read_barrier = is_leaderless && self.unknown_since.is_some();
+                Some(if needs_read_barrier { "no majority of the nodes answers".into() } else { reason })
             }
             Err(Trouble::NotSent(error)) => {
                 // Who is not there changes nothing about what the others refuse, unless it comes back with room on its
                 // disk.
                 let is_full = self.refusal.as_ref().is_some_and(|refusal| refusal.head.status == FULL);
-                if refusals > 0 && !is_full {
-                    self.refusals = refusals + 1;
+                if backoff > 0 && !is_full {
+                    self.backoff = backoff + 1;
                 }
                 Some(error.to_string()).filter(|_| !is_told)
             }
@@ -131,7 +131,7 @@ impl Tries {
             self.reason = format!("{endpoint}: {reason}");
         }
         // What was tried before may have been done: it would not be true that nothing was.
-        let is_final = self.refusals >= nodes && self.unknown_since.is_none();
+        let is_final = self.backoff >= nodes && self.unknown_since.is_none();
         if is_final { self.refusal.take() } else { None }
     }
 

@@ -81,7 +81,7 @@ impl Watch {
         let has_command = !self.command.is_empty();
         let mut progress = Progress::new(self.since.or(has_command.then_some(0)));
         if has_command {
-            client.go_on_for_ever();
+            client.retry_forever();
         } else {
             end_with_reader();
         }

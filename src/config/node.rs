@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::limits::{ELECTION_TIMEOUT_MS_DEFAULT, KEVA_PORT_DEFAULT, USER_PORT_DEFAULT};
 use crate::raft::members::{ADDRESS_UNKNOWN, LEVEL, Member};
-use crate::raft::types::{Life, NodeId};
+use crate::raft::types::{NodeId, ProcessId};
 use crate::util::loopback::is_loopback;
 
 /// A member of the cluster: a checked `[[node]]` table.
@@ -68,7 +68,7 @@ impl NodeConfig {
 
     /// The node under this number, and its process; the default for one that nobody has met.
     #[must_use]
-    pub fn member(&self, id: NodeId, life: Life) -> Member {
+    pub fn member(&self, id: NodeId, process_id: ProcessId) -> Member {
         Member {
             id,
             name: self.identity.clone(),
@@ -78,7 +78,7 @@ impl NodeConfig {
             wait_time_ms: self.wait_time_ms,
             votes: self.votes,
             may_vote: self.votes,
-            life,
+            process_id,
             level_max: LEVEL,
             is_separate: false,
         }

@@ -25,7 +25,7 @@ impl Count {
     }
 
     /// Counts up to `left` further keys, and takes them off that. The whole number, when there are no more.
-    pub(super) fn go_on(&mut self, items: &Items, left: &mut usize) -> Option<u64> {
+    pub(super) fn advance(&mut self, items: &Items, left: &mut usize) -> Option<u64> {
         if self.range.is_whole() {
             return Some(items.count());
         }

@@ -86,7 +86,7 @@ impl Store {
     pub fn restore(bytes: &[u8]) -> Result<Store, RestoreError> {
         let mut restore = Restore::new(bytes.len() as u64);
         restore.push(bytes);
-        restore.go_on(&Store::default(), usize::MAX)?;
+        restore.advance(&Store::default(), usize::MAX)?;
         restore.finish()
     }
 }
@@ -111,7 +111,7 @@ impl Restore {
     ///
     /// # Errors
     /// With what is wrong. Never panics, whatever the bytes.
-    pub fn go_on(&mut self, before: &Store, parts_max: usize) -> Result<usize, RestoreError> {
+    pub fn advance(&mut self, before: &Store, parts_max: usize) -> Result<usize, RestoreError> {
         for parts in 0..parts_max {
             let read = self.read;
             let result = if self.is_whole { return Ok(parts) } else { self.read_next(before) };

@@ -151,12 +151,12 @@ impl Store {
     /// Goes on to find out how many keys a range has, or begins to if the last call was for another `number`. Counts at
     /// most `left` keys, and takes them off that. `None`: that was not all. Otherwise it is the number in the present
     /// state.
-    pub fn go_on_counting(&mut self, number: u64, range: &KeyRange, left: &mut usize) -> Option<u64> {
+    pub fn advance_count(&mut self, number: u64, range: &KeyRange, left: &mut usize) -> Option<u64> {
         let count = match &mut self.views.count {
             Some(count) if count.number == number => count,
             other => other.insert(Count::new(number, range.clone())),
         };
-        count.go_on(&self.items, left)
+        count.advance(&self.items, left)
     }
 
     /// Nobody wants to know any more how many keys there are.
@@ -292,11 +292,7 @@ impl Store {
     /// Hands out the next keys in their order: `give` says how many bytes of the budget each takes. Says whether there
     /// are no more. `None`: the state that was begun with is not known any more, because too much of it has changed
     /// meanwhile, or a snapshot of the leader has taken its place.
-    pub fn go_on_with_backup(
-        &mut self,
-        budget: usize,
-        give: impl FnMut(&str, &Item) -> usize,
-    ) -> Option<bool> {
+    pub fn advance_backup(&mut self, budget: usize, give: impl FnMut(&str, &Item) -> usize) -> Option<bool> {
         Some(self.views.backup.as_mut()?.hand_out(&self.items, budget, give))
     }
 

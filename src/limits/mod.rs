@@ -220,15 +220,15 @@ pub const SECRETS_MAX: usize = 3;
 pub const SECRET_FILE_BYTES_MAX: u64 = 4 << 10;
 /// Sealed messages on a peer link, in one direction, before their key is replaced.
 pub const SEALED_MESSAGES_PER_KEY: u64 = 1 << 16;
-/// A node of another cluster that was not heard for so long is gone. It is looked for every [`ADDRESS_PATIENCE_MS`].
-pub const RELATIVES_PATIENCE_MS: u64 = 3 * ADDRESS_PATIENCE_MS;
+/// A node of another cluster that was not heard for so long is gone. It is looked for every [`ADDRESS_TIMEOUT_MS`].
+pub const RELATIVES_TIMEOUT_MS: u64 = 3 * ADDRESS_TIMEOUT_MS;
 /// A broken peer link is dialled again at once, then after this time, which doubles up to [`PEER_REDIAL_MS_MAX`].
 pub const PEER_REDIAL_MS_MIN: u64 = 5;
 /// A node that could not be reached for so long, in milliseconds, is tried where it was seen last, and whoever may know it is
 /// asked.
-pub const ADDRESS_PATIENCE_MS: u64 = 10_000;
+pub const ADDRESS_TIMEOUT_MS: u64 = 10_000;
 /// The same for one that calls this node, and so is there.
-pub const CALLER_PATIENCE_MS: u64 = 500;
+pub const CALLER_TIMEOUT_MS: u64 = 500;
 /// Longest pause between two attempts to reach a peer.
 pub const PEER_REDIAL_MS_MAX: u64 = 1_000;
 /// A link that ended before it stood this long is dialled again like one that did not come about, with growing pauses.
@@ -263,7 +263,7 @@ pub const ACCEPTS_PER_TURN_MAX: usize = 64;
 /// How long accepting rests when there is no room for another connection.
 pub const ACCEPT_PAUSE_MS: u64 = 25;
 /// While others wait to be accepted, a connection that is too many has only so long for its handshake and its request.
-pub const SURPLUS_PATIENCE_MS: u64 = 200;
+pub const SURPLUS_TIMEOUT_MS: u64 = 200;
 /// Bytes read from one client in one turn.
 pub const CLIENT_READ_BYTES_PER_TURN_MAX: usize = 256 << 10;
 /// Bytes read from all clients in one turn. Peers come first, so this bounds how long they wait.
@@ -312,7 +312,7 @@ pub const WATCH_COMMENT_MS: u64 = 10_000;
 pub const WATCH_COMMENT_GRID_MS: u64 = 250;
 /// A node that reaches no leader for this many election timeouts ends its streams when a comment is due. An ordinary
 /// fail-over takes up to two.
-pub const WATCH_DOUBT_ELECTIONS: u64 = 3;
+pub const WATCH_READ_BARRIER_ELECTIONS: u64 = 3;
 /// Bytes of a backup that are written for its client at once. One long value makes them more.
 pub const BACKUP_PIECE_BYTES: usize = 64 << 10;
 /// Bytes of keys and values that were changed since a backup began and that its client has not got yet. Beyond it the
@@ -332,10 +332,10 @@ pub const BUSY_REQUESTS_MIN: usize = 5;
 /// Events that one poll reports. More are reported by the next one.
 pub const POLL_EVENTS_MAX: usize = 1024;
 /// Between two rounds of housekeeping, in milliseconds.
-pub const HOUSEKEEPING_PAUSE_MS: u64 = 1_000;
+pub const MAINTENANCE_PAUSE_MS: u64 = 1_000;
 /// A process that has not looked at its sockets for longer than this, in milliseconds, has stood still: at rest it does so with
 /// every round of housekeeping.
-pub const STANDSTILL_MS: u64 = 2 * HOUSEKEEPING_PAUSE_MS;
+pub const STANDSTILL_MS: u64 = 2 * MAINTENANCE_PAUSE_MS;
 /// So long after a standstill, requests may still come out of the system's queues that were sent before it, in milliseconds.
 pub const STANDSTILL_ECHO_MS: u64 = 1_000;
 /// A clean stop takes at most this long; then the process ends whatever still waits.
@@ -427,13 +427,13 @@ pub const FOUNDING_PAUSE_MS: u64 = 30_000;
 pub const LONE_PAUSE_MS: u64 = 2_000;
 /// A member that was silent for so long, in milliseconds, gives its place up to a new node of its name. One at the same
 /// address gets it at once.
-pub const PLACE_SILENCE_MS: u64 = 30_000;
+pub const ADDRESS_SILENCE_MS: u64 = 30_000;
 /// A member without a vote stands for election after this many election timeouts.
 pub const COPY_PATIENCE: u64 = 4;
 /// Bytes of files that are read in one second to see whether they are still right.
 pub const SCRUB_BYTES_PER_SECOND: usize = 1 << 20;
 /// Once all files are read, reading them again begins after this many rounds of housekeeping, which are
-/// [`HOUSEKEEPING_PAUSE_MS`] apart.
+/// [`MAINTENANCE_PAUSE_MS`] apart.
 pub const SCRUB_PAUSE_CALLS: u32 = 600;
 /// While the disk is full, one of this many calls that need space asks for it again.
 pub const RESERVE_TRIES_APART: u32 = 100;

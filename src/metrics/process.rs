@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
-use crate::util::uptime::host_age;
+use crate::util::uptime::uptime;
 
 /// The numbers that programs show to Prometheus under the same names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,7 +56,7 @@ fn descriptors() -> Option<u64> {
 /// has to be the same number each time.
 fn started(after_host: Duration) -> Option<Duration> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
-    let start = (now + after_host).checked_sub(host_age())?;
+    let start = (now + after_host).checked_sub(uptime())?;
     Some(Duration::from_secs((start + Duration::from_millis(500)).as_secs()))
 }
 

@@ -107,7 +107,7 @@ impl PeerAddress {
     }
 
     /// It is tried for a while again. How often that failed still counts for the name's next look-up.
-    pub fn try_anew(&mut self) {
+    pub fn try_again(&mut self) {
         self.trying_since = None;
     }
 
@@ -236,7 +236,7 @@ mod tests {
         for _ in 0..FAILURES_BEFORE_LOOKUP {
             address.handle_failure(Millis(0));
             // After another place of the peer, which did not work, either.
-            address.try_anew();
+            address.try_again();
         }
         assert!(address.wants_lookup(Millis(1 << 40)));
         address.handle_success();

@@ -157,12 +157,12 @@ impl Peers {
             self.note_refusal(&told, &error.to_string());
         } else if told != name {
             // The other node is gone.
-            self.refusals.remove(&told);
+            self.backoff.remove(&told);
         }
         if !has_cluster && matches!(error, LinkError::Greeting(GreetingError::Protocol(_))) {
             self.events.push_back(PeerEvent::OtherVersion { name: name.clone() });
         }
-        let reason = reason(&error, self.refusals.get(&name).map(String::as_str));
+        let reason = reason(&error, self.backoff.get(&name).map(String::as_str));
         let peer = self.peer_mut(id);
         peer.refused_secrets = 0;
         let is_lost = peer.handle_failure(now);
@@ -196,7 +196,7 @@ impl Peers {
             redial_pause(peer.failures, self.redial_pause_max, &mut self.rng)
         };
         // The port is closed: on a host that is up, the process is not running. Unless it listened elsewhere.
-        let is_refused = !peer.is_place_unlikely()
+        let is_refused = !peer.is_address_unlikely()
             && matches!(error, LinkError::Io(error) if error.kind() == ErrorKind::ConnectionRefused);
         peer.outgoing = Outgoing::Waiting { until: now.after(pause), is_refused };
         self.after_link(id);

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::{COUNTER_MAX, GREETING_BYTES_MAX, GREETING_TEXT_BYTES_MAX};
 use crate::raft::members::{Member, Membership};
 use crate::raft::types::NodeId;
-use crate::replica::arrival::Introduction;
+use crate::replica::bootstrap::PeerInfo;
 use crate::secrets::Keyring;
 use crate::util::bytes::{u16_at, u32_at};
 
@@ -60,8 +60,8 @@ pub struct Hello {
 impl Hello {
     /// What a node that looks for a cluster needs to know.
     #[must_use]
-    pub fn introduction(&self) -> Introduction {
-        Introduction {
+    pub fn peer_info(&self) -> PeerInfo {
+        PeerInfo {
             member: self.member.clone(),
             seen_at: self.seen_at.to_canonical().to_string(),
             membership: self.membership,
@@ -167,7 +167,7 @@ impl Identity {
                 own.name
             ));
         }
-        let is_start = (1..=COUNTER_MAX).contains(&other.life.incarnation.0);
+        let is_start = (1..=COUNTER_MAX).contains(&other.process_id.incarnation.0);
         if !is_start || !other.is_sound() || hello.version.len() > GREETING_TEXT_BYTES_MAX {
             return Err("the greeting has impossible values".into());
         }
@@ -308,7 +308,7 @@ fn decode_hello(body: &[u8]) -> Result<Hello, GreetingError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::{ClusterId, Incarnation, Index, Life};
+    use crate::raft::types::{ClusterId, Incarnation, Index, ProcessId};
 
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
     const CLUSTER: Membership = Membership {
@@ -329,7 +329,7 @@ mod tests {
             wait_time_ms: 1000,
             votes: true,
             may_vote: true,
-            life: Life { incarnation: Incarnation(5), process: 17 },
+            process_id: ProcessId { incarnation: Incarnation(5), process: 17 },
             level_max: 1,
             is_separate: false,
         };
@@ -441,8 +441,8 @@ mod tests {
         assert_eq!(me.check(&Hello { membership: None, to: None, ..good.clone() }), Ok(()), "it may be new");
         refused(|hello| hello.member.wait_time_ms = 0, "impossible");
         refused(|hello| hello.member.name = String::new(), "impossible");
-        refused(|hello| hello.member.life.incarnation = Incarnation(0), "impossible");
-        refused(|hello| hello.member.life.incarnation = Incarnation(COUNTER_MAX + 1), "impossible");
+        refused(|hello| hello.member.process_id.incarnation = Incarnation(0), "impossible");
+        refused(|hello| hello.member.process_id.incarnation = Incarnation(COUNTER_MAX + 1), "impossible");
     }
 
     #[test]

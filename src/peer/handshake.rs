@@ -8,7 +8,7 @@ use crate::peer::link::{Direction, Link, LinkError, Stage};
 use crate::peer::peer::{Outgoing, Peer};
 use crate::peer::peers::{PeerEvent, Peers};
 use crate::peer::seal::SealError;
-use crate::raft::types::{Life, NodeId};
+use crate::raft::types::{NodeId, ProcessId};
 use crate::secrets::SecretId;
 use crate::util::time::Millis;
 
@@ -106,14 +106,15 @@ impl Peers {
 
     /// Somebody dialled this node.
     fn handle_hello(&mut self, now: Millis, key: Key, hello: &Hello) -> Result<(), LinkError> {
-        let (id, life) = (hello.member.id, hello.member.life);
+        let (id, process_id) = (hello.member.id, hello.member.process_id);
         let link = self.links.get_mut(key).expect("its bytes were just read");
         let remote = link.remote.ip();
         // This process itself, at an address that it was told to try. Its other end of the link takes it from there.
-        let is_own = (id, life) == (self.identity.own.id, self.identity.own.life);
+        let is_own = (id, process_id) == (self.identity.own.id, self.identity.own.process_id);
         // A member tries addresses because somebody is lost, and has found this node, which it knows. The link that stands
         // is the one that counts.
-        let has_link = |peer: &Peer| peer.id == id && peer.life == Some(life) && peer.incoming.is_some();
+        let has_link =
+            |peer: &Peer| peer.id == id && peer.process_id == Some(process_id) && peer.incoming.is_some();
         let is_search = hello.to.is_none() && hello.membership.is_some() && self.peers.iter().any(has_link);
         if is_own || is_search {
             Greeting::Welcome(self.identity.hello(None, remote)).encode(link.output.tail());
@@ -137,7 +138,7 @@ impl Peers {
             // Its own file may have the earlier address, too.
             peer.see_at(&remote.to_canonical().to_string(), hello.member.keva_port);
         }
-        self.refuse_earlier(now, id, life)?;
+        self.refuse_earlier(now, id, process_id)?;
         self.peer_mut(id).call_from(remote, hello.member.keva_port);
         if let Some(older) = self.peer_mut(id).incoming {
             // The newer link takes its place first: that the older one ends says nothing about the peer. What the older
@@ -149,16 +150,20 @@ impl Peers {
         let welcome = Greeting::Welcome(self.hello(id, remote));
         let link = self.links.get_mut(key).expect("its bytes were just read");
         welcome.encode(link.output.tail());
-        link.handle_greeted(now, id, life);
+        link.handle_greeted(now, id, process_id);
         let peer = self.peer_mut(id);
         peer.incoming = Some(key);
         peer.version = Some(hello.version.clone());
         peer.membership = hello.membership;
         peer.last_contact = Some(now);
-        log::debug!("{} is connected to this node (start {})", peer.name, hello.member.life.incarnation);
+        log::debug!(
+            "{} is connected to this node (start {})",
+            peer.name,
+            hello.member.process_id.incarnation
+        );
         self.look_at_own_address(hello.seen_at.to_canonical());
-        self.meet(now, id, life);
-        self.events.push_back(PeerEvent::Met(Box::new(hello.introduction())));
+        self.meet(now, id, process_id);
+        self.events.push_back(PeerEvent::Met(Box::new(hello.peer_info())));
         self.flush_link(now, key);
         Ok(())
     }
@@ -189,9 +194,9 @@ impl Peers {
     /// process that has ended, or an older copy of its disk was put in place. Dialling it tells: only a process that
     /// lives answers. Until then it is not heard, so that what it says never comes before the news of what became of
     /// its disk.
-    fn refuse_earlier(&mut self, now: Millis, id: NodeId, life: Life) -> Result<(), LinkError> {
+    fn refuse_earlier(&mut self, now: Millis, id: NodeId, process_id: ProcessId) -> Result<(), LinkError> {
         let peer = self.peer_mut(id);
-        if peer.life.is_none_or(|known| known == life || is_later(life, known)) {
+        if peer.process_id.is_none_or(|known| known == process_id || is_later(process_id, known)) {
             return Ok(());
         }
         if let Outgoing::Waiting { .. } = peer.outgoing {
@@ -204,19 +209,19 @@ impl Peers {
 
     /// A peer that dials is there: no reason to wait any longer before dialling it, nor to trust a link to an earlier
     /// process of it. A link to another address may work: address translation can give each connection its own.
-    fn meet(&mut self, now: Millis, id: NodeId, life: Life) {
+    fn meet(&mut self, now: Millis, id: NodeId, process_id: ProcessId) {
         let peer = self.peer_mut(id);
-        let is_news = peer.life.is_some_and(|known| is_later(life, known));
+        let is_news = peer.process_id.is_some_and(|known| is_later(process_id, known));
         let outgoing = peer.outgoing;
         if is_news {
-            self.events.push_back(PeerEvent::Connected { peer: id, life });
+            self.events.push_back(PeerEvent::Connected { peer: id, process_id });
         }
         let peer = self.peer_mut(id);
-        peer.life = Some(life);
+        peer.process_id = Some(process_id);
         if let Outgoing::Link(key) = outgoing {
             // A link that is still to be greeted may have been dialled before that process was there, and the first packet of
             // one that does not stand may have been lost before the network was back.
-            let is_to_it = self.life_of(key).map_or(!is_news, |known| !is_later(life, known));
+            let is_to_it = self.process_id_of(key).map_or(!is_news, |known| !is_later(process_id, known));
             let stands = self.links.get(key).is_some_and(|link| link.stage != Stage::Connecting);
             if is_to_it && stands {
                 return;
@@ -225,7 +230,7 @@ impl Peers {
         }
         let peer = self.peer_mut(id);
         peer.failures = 0;
-        peer.place().try_anew();
+        peer.place().try_again();
         peer.dial_at(now);
     }
 
@@ -237,8 +242,8 @@ impl Peers {
         dialled: NodeId,
         hello: Hello,
     ) -> Result<(), LinkError> {
-        let (id, life) = (hello.member.id, hello.member.life);
-        let is_self = (id, life) == (self.identity.own.id, self.identity.own.life);
+        let (id, process_id) = (hello.member.id, hello.member.process_id);
+        let is_self = (id, process_id) == (self.identity.own.id, self.identity.own.process_id);
         let is_known = is_self || self.peers.iter().any(|peer| peer.id == id);
         let own_name = self.identity.own.name.clone();
         let remote = self.links.get(key).expect("its bytes were just read").remote;
@@ -278,9 +283,9 @@ impl Peers {
         }
         self.adopt(now, dialled, hello.member.id)?;
         let dialled = id;
-        self.drop_earlier_incoming(now, dialled, life)?;
+        self.drop_earlier_incoming(now, dialled, process_id)?;
         let link = self.links.get_mut(key).expect("its bytes were just read");
-        link.handle_greeted(now, dialled, life);
+        link.handle_greeted(now, dialled, process_id);
         let remote = link.remote;
         let peer = self.peer_mut(dialled);
         // A link that comes and goes is told of once, when it goes.
@@ -290,29 +295,34 @@ impl Peers {
             "{} is up: {remote}, Keva {}, start {}",
             peer.name,
             hello.version,
-            hello.member.life.incarnation
+            hello.member.process_id.incarnation
         );
         peer.place().handle_success();
         peer.stood_elsewhere = Some(peer.is_elsewhere);
         peer.was_up = true;
         peer.membership = hello.membership;
         peer.last_contact = Some(now);
-        peer.life = Some(life);
+        peer.process_id = Some(process_id);
         // Of those that only have an address, it may be any.
-        self.refusals.retain(|name, _| *name != hello.member.name && !name.contains(':'));
+        self.backoff.retain(|name, _| *name != hello.member.name && !name.contains(':'));
         self.relatives.remove(&hello.member.name);
-        self.events.push_back(PeerEvent::Connected { peer: dialled, life });
-        self.events.push_back(PeerEvent::Met(Box::new(hello.introduction())));
+        self.events.push_back(PeerEvent::Connected { peer: dialled, process_id });
+        self.events.push_back(PeerEvent::Met(Box::new(hello.peer_info())));
         self.peer_mut(dialled).version = Some(hello.version);
         Ok(())
     }
 
     /// A link from an earlier process of a peer ends when a later one answers, with all that it has brought.
-    fn drop_earlier_incoming(&mut self, now: Millis, id: NodeId, life: Life) -> Result<(), LinkError> {
+    fn drop_earlier_incoming(
+        &mut self,
+        now: Millis,
+        id: NodeId,
+        process_id: ProcessId,
+    ) -> Result<(), LinkError> {
         let Some(incoming) = self.peer_mut(id).incoming else { return Ok(()) };
-        match self.life_of(incoming) {
-            Some(known) if known == life => Ok(()),
-            Some(known) if !is_later(life, known) => Err(LinkError::Replaced),
+        match self.process_id_of(incoming) {
+            Some(known) if known == process_id => Ok(()),
+            Some(known) if !is_later(process_id, known) => Err(LinkError::Replaced),
             _ => {
                 self.peer_mut(id).incoming = None;
                 self.fail(now, incoming, LinkError::Replaced);
@@ -333,9 +343,9 @@ impl Peers {
     }
 
     /// Which process is at the other end of a link, once that is known.
-    fn life_of(&self, key: Key) -> Option<Life> {
+    fn process_id_of(&self, key: Key) -> Option<ProcessId> {
         match self.links.get(key)?.stage {
-            Stage::Up(_, life) => Some(life),
+            Stage::Up(_, process_id) => Some(process_id),
             Stage::Connecting | Stage::Greeting => None,
         }
     }
@@ -343,6 +353,6 @@ impl Peers {
 
 /// Whether a process came after the one that was known, as far as numbers tell. Of two processes with the same start number
 /// neither is later: one of them runs on an older copy, and which one is for others to find out.
-fn is_later(life: Life, known: Life) -> bool {
-    life.incarnation > known.incarnation
+fn is_later(process_id: ProcessId, known: ProcessId) -> bool {
+    process_id.incarnation > known.incarnation
 }

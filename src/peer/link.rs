@@ -14,7 +14,7 @@ use crate::net::source::Source;
 use crate::peer::frame::FrameError;
 use crate::peer::greeting::{Greeting, GreetingError};
 use crate::peer::seal::{Seal, SealError};
-use crate::raft::types::{Life, NodeId};
+use crate::raft::types::{NodeId, ProcessId};
 use crate::secrets::{Keyring, Secret};
 use crate::util::time::Millis;
 
@@ -35,7 +35,7 @@ pub(super) enum Stage {
     /// The other side's greeting is awaited.
     Greeting,
     /// Greeted by this peer's process.
-    Up(NodeId, Life),
+    Up(NodeId, ProcessId),
 }
 
 /// Why a link ends.
@@ -255,9 +255,9 @@ impl Link {
     }
 
     /// The greeting was accepted. Bytes behind it are the first frames.
-    pub(super) fn handle_greeted(&mut self, now: Millis, peer: NodeId, life: Life) {
+    pub(super) fn handle_greeted(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
         self.up_since = Some(now);
-        self.stage = Stage::Up(peer, life);
+        self.stage = Stage::Up(peer, process_id);
     }
 
     /// Gives the socket what it takes.

@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 
 use crate::limits::{
-    ADDRESS_PATIENCE_MS, CALLER_PATIENCE_MS, PEER_SILENCE_FACTOR_MAX, PEER_SILENCE_MS_MAX,
+    ADDRESS_TIMEOUT_MS, CALLER_TIMEOUT_MS, PEER_SILENCE_FACTOR_MAX, PEER_SILENCE_MS_MAX,
     PEER_SILENCES_APART_MS_MAX,
 };
 use crate::net::resolver::PeerAddress;
 use crate::net::slab::Key;
 use crate::net::throttle::Throttle;
 use crate::raft::members::{Member, Membership};
-use crate::raft::types::{Incarnation, Life, NodeId};
+use crate::raft::types::{Incarnation, NodeId, ProcessId};
 use crate::util::time::Millis;
 
 /// One other node.
@@ -36,7 +36,7 @@ pub(super) struct Peer {
     pub(super) seen_at: Option<IpAddr>,
     pub(super) outgoing: Outgoing,
     /// The process of it that greeted last.
-    pub(super) life: Option<Life>,
+    pub(super) process_id: Option<ProcessId>,
     /// The latest start of it that others have told of.
     pub(super) heard: Incarnation,
     /// The link from it, once greeted.
@@ -117,9 +117,9 @@ impl Peer {
 
     /// Others say this of it. What was said of a later process is newer.
     pub(super) fn hear_of(&mut self, member: &Member) {
-        let newest = self.life.map_or(self.heard, |life| life.incarnation.max(self.heard));
-        if newest <= member.life.incarnation {
-            self.heard = member.life.incarnation;
+        let newest = self.process_id.map_or(self.heard, |process_id| process_id.incarnation.max(self.heard));
+        if newest <= member.process_id.incarnation {
+            self.heard = member.process_id.incarnation;
             // Heartbeats leave the names out.
             if !member.name.is_empty() {
                 self.name.clone_from(&member.name);
@@ -139,22 +139,22 @@ impl Peer {
     /// An attempt to reach it failed. Says whether that goes on for a while: then its other address is tried for as long,
     /// or briefly if the last link did not stand there. It is more likely to come back where it was.
     pub(super) fn handle_failure(&mut self, now: Millis) -> bool {
-        let patience_ms = if self.incoming.is_some() || self.is_place_unlikely() {
-            CALLER_PATIENCE_MS
+        let patience_ms = if self.incoming.is_some() || self.is_address_unlikely() {
+            CALLER_TIMEOUT_MS
         } else {
-            ADDRESS_PATIENCE_MS
+            ADDRESS_TIMEOUT_MS
         };
         self.place().handle_failure(now);
         let is_lost = self.place().is_lost(now, patience_ms);
         if is_lost && self.elsewhere.is_some() {
             self.is_elsewhere = !self.is_elsewhere;
-            self.place().try_anew();
+            self.place().try_again();
         }
         is_lost
     }
 
     /// Whether it is dialled at the other address than the one at which the last link stood.
-    pub(super) fn is_place_unlikely(&self) -> bool {
+    pub(super) fn is_address_unlikely(&self) -> bool {
         self.stood_elsewhere == Some(!self.is_elsewhere)
     }
 

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use crate::limits::{
-    ADDRESS_PATIENCE_MS, GREETING_BYTES_MAX, GREETING_TIMEOUT_MS, NODES_MAX, PEER_GREETINGS_MAX,
+    ADDRESS_TIMEOUT_MS, GREETING_BYTES_MAX, GREETING_TIMEOUT_MS, NODES_MAX, PEER_GREETINGS_MAX,
     PEER_READ_BYTES_PER_TURN_MAX, PEER_REDIAL_MS_MAX, PEER_REDIAL_MS_MIN, PEER_SEND_BYTES_MAX,
     PEER_SILENCE_HEARTBEATS, PEER_SILENCE_MS_MAX, PEER_SILENCE_MS_MIN, READ_BYTES_MAX, REFUSALS_TOLD_MAX,
 };
@@ -23,8 +23,8 @@ use crate::peer::peer::{Outgoing, Peer, Silences};
 use crate::peer::summary::summary;
 use crate::raft::members::{Member, Membership};
 use crate::raft::message::{Envelope, Message};
-use crate::raft::types::{Incarnation, Index, Life, NodeId};
-use crate::replica::arrival::Introduction;
+use crate::raft::types::{Incarnation, Index, NodeId, ProcessId};
+use crate::replica::bootstrap::PeerInfo;
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
@@ -38,10 +38,10 @@ pub enum PeerEvent {
         /// The peer.
         peer: NodeId,
         /// Which process of the peer greeted.
-        life: Life,
+        process_id: ProcessId,
     },
     /// Another node has greeted this one: what it says of itself.
-    Met(Box<Introduction>),
+    Met(Box<PeerInfo>),
     /// A node that this one was told of answers with another version of the protocol.
     OtherVersion {
         /// What this node's file calls it.
@@ -93,7 +93,7 @@ pub struct Peers {
     pub(super) rng: Rng,
     pub(super) stranger_warnings: Throttle,
     /// Why a node, by its name, and this one do not speak with one another, since the last link that stood.
-    pub(super) refusals: BTreeMap<String, String>,
+    pub(super) backoff: BTreeMap<String, String>,
     /// Nodes of other clusters that began with the same data as this one's, by their names, and when they were heard last.
     pub(super) relatives: BTreeMap<String, Millis>,
     scratch: Vec<u8>,
@@ -130,7 +130,7 @@ impl Peers {
             seek_at: Millis(0),
             rng: Rng::new(seed),
             stranger_warnings: Throttle::default(),
-            refusals: BTreeMap::new(),
+            backoff: BTreeMap::new(),
             relatives: BTreeMap::new(),
             scratch: vec![0; READ_BYTES_MAX],
             traffic: Rc::default(),
@@ -155,8 +155,8 @@ impl Peers {
             stood_elsewhere: None,
             seen_at: None,
             outgoing: Outgoing::Waiting { until: Millis(0), is_refused: false },
-            life: None,
-            heard: member.life.incarnation,
+            process_id: None,
+            heard: member.process_id.incarnation,
             incoming: None,
             failures: 0,
             refused_secrets: 0,
@@ -343,7 +343,7 @@ impl Peers {
         let is_elsewhere = |member: &Member| self.others.iter().any(|other| other.name == member.name);
         let others = members
             .iter()
-            .filter(|member| member.id != own.id && (is_elsewhere(member) || !member.is_at_place_of(own)));
+            .filter(|member| member.id != own.id && (is_elsewhere(member) || !member.has_address_of(own)));
         // A number that only stands for a node is not looked for when the node is there under its own.
         let is_there = |name: &str| {
             members.iter().any(|member| member.is_met() && member.name == name)
@@ -433,7 +433,7 @@ impl Peers {
             self.fail(now, incoming, LinkError::Replaced);
         }
         let peer = self.peer_mut(before);
-        (peer.id, peer.is_id_known, peer.life, peer.heard) = (id, true, None, Incarnation(0));
+        (peer.id, peer.is_id_known, peer.process_id, peer.heard) = (id, true, None, Incarnation(0));
         if let Outgoing::Link(key) = peer.outgoing
             && let Some(link) = self.links.get_mut(key)
         {
@@ -448,7 +448,7 @@ impl Peers {
         if now < self.seek_at {
             return;
         }
-        self.seek_at = now.after(ADDRESS_PATIENCE_MS);
+        self.seek_at = now.after(ADDRESS_TIMEOUT_MS);
         let is_known =
             |other: &&Member| self.peers.iter().any(|peer| peer.id == other.id || peer.name == other.name);
         let contact = |other: &Member| {
@@ -512,9 +512,9 @@ impl Peers {
     /// One of the two nodes does not want the other. As long as a link stands, that is somebody else of this name.
     pub(super) fn note_refusal(&mut self, name: &str, reason: &str) {
         let is_up = self.peers.iter().any(|peer| peer.name == name && self.is_up(peer));
-        let has_room = self.refusals.len() < REFUSALS_TOLD_MAX || self.refusals.contains_key(name);
+        let has_room = self.backoff.len() < REFUSALS_TOLD_MAX || self.backoff.contains_key(name);
         if has_room && !is_up {
-            self.refusals.insert(name.to_owned(), reason.to_owned());
+            self.backoff.insert(name.to_owned(), reason.to_owned());
         }
     }
 

@@ -4,7 +4,7 @@
 //! a member's data, the others take no writes any more: see
 //! [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
 
-use crate::limits::{REFUSALS_TOLD_MAX, RELATIVES_PATIENCE_MS};
+use crate::limits::{REFUSALS_TOLD_MAX, RELATIVES_TIMEOUT_MS};
 use crate::peer::greeting::Hello;
 use crate::peer::peers::{PeerEvent, Peers};
 use crate::raft::members::{Member, Membership};
@@ -44,7 +44,7 @@ impl Peers {
 
     /// Looks for other clusters, and forgets those that are gone.
     pub(super) fn look_for_relatives(&mut self, now: Millis) {
-        self.relatives.retain(|_, heard| now - *heard < RELATIVES_PATIENCE_MS);
+        self.relatives.retain(|_, heard| now - *heard < RELATIVES_TIMEOUT_MS);
         // Not in each turn.
         if self.seek_at <= now && self.identity.membership.is_some() && self.knows_strangers() {
             self.seek(now);

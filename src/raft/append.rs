@@ -101,7 +101,7 @@ impl<S: Storage> Raft<S> {
             self.look_up_members()?;
         }
         if verified == entries.last().index || entries.is_empty() {
-            self.note_lack(None);
+            self.note_out_of_space(None);
         }
         Ok(verified)
     }
@@ -172,7 +172,7 @@ impl<S: Storage> Raft<S> {
         // what stands there may be other entries, so only what this process has compared counts.
         self.commit_index = self.commit_index.max(commit_index.min(self.verified_index));
         self.drop_overtaken_installation()?;
-        self.look_for_room(from)?;
+        self.check_space_again(from)?;
         let (is_full, moved) = (self.is_full(), self.moved());
         self.send(from, Message::HeartbeatResponse { round, is_full, moved, state_max: None });
         Ok(())

@@ -129,7 +129,7 @@ impl<S: Storage> Raft<S> {
 
     /// Whether this node hears from a leader. It then helps nobody to replace it: a node that lost its own link to
     /// the leader is no reason for an election (thesis, section 4.2.3).
-    pub(super) fn is_loyal(&self, now: Millis) -> bool {
+    pub(super) fn has_live_leader(&self, now: Millis) -> bool {
         match &self.role {
             Role::Leader(_) => true,
             Role::Follower(Follower { leader: Some(_), .. }) => {
@@ -152,7 +152,7 @@ impl<S: Storage> Raft<S> {
                 && self.vote().is_none_or(|vote| vote == from));
         // Whoever is asked votes, whatever it knows of its own membership or the candidate's: the candidate's log may be
         // the one that says more.
-        let granted = vote_is_free && self.is_up_to_date(last) && !self.is_loyal(now);
+        let granted = vote_is_free && self.is_up_to_date(last) && !self.has_live_leader(now);
         self.send(from, Message::PreVoteResponse { campaign_term, granted });
     }
 
@@ -259,6 +259,6 @@ impl<S: Storage> Raft<S> {
         peers.for_each(|progress| progress.on_heartbeat_sent(now, last_index, timeout));
         self.broadcast_heartbeat();
         self.maybe_leave_full_disk(now);
-        self.go_on_with_plan(now)
+        self.advance_plan(now)
     }
 }

@@ -17,7 +17,7 @@ use crate::limits::{
 };
 use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::storage::{Storage, StorageError};
-use crate::raft::types::{ClusterId, Incarnation, Index, Life, NodeId};
+use crate::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
 
 /// How the list is written. Fields may be added: who does not know them leaves them out.
 const VERSION: u8 = 1;
@@ -52,7 +52,8 @@ pub struct Member {
     /// Whether it gets one once it has everything.
     pub may_vote: bool,
     /// Its last process that the cluster has met. Started 0 times: nobody has met it yet, and its number only stands for it.
-    pub life: Life,
+    #[serde(rename = "life")]
+    pub process_id: ProcessId,
     /// The [`LEVEL`] of its program.
     pub level_max: u16,
     /// A new cluster was made of its data (`keva recover`), without the other members. They take no writes as long as it is
@@ -112,7 +113,7 @@ impl Member {
     /// Whether its number is that of its working directory.
     #[must_use]
     pub fn is_met(&self) -> bool {
-        self.life.incarnation > Incarnation(0)
+        self.process_id.incarnation > Incarnation(0)
     }
 
     /// Whether it can be one.
@@ -144,7 +145,7 @@ impl Member {
 
     /// Whether it is where the other one is.
     #[must_use]
-    pub fn is_at_place_of(&self, other: &Member) -> bool {
+    pub fn has_address_of(&self, other: &Member) -> bool {
         (&self.address, self.keva_port) == (&other.address, other.keva_port)
     }
 }
@@ -259,7 +260,7 @@ impl Configuration {
             Some(said) if said.name == known.name || self.members.len() == 1 => Member {
                 votes: known.votes,
                 // Only a later process of it can say that it is a member again.
-                is_separate: said.is_separate || known.is_separate && said.life == known.life,
+                is_separate: said.is_separate || known.is_separate && said.process_id == known.process_id,
                 ..said.clone()
             },
             _ => known.clone(),

@@ -20,7 +20,7 @@ use crate::limits::{JOIN_PAUSE_MS, NODES_MAX};
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entry, EntryKind};
 use crate::raft::members::{Configuration, Member, configuration_entry};
 use crate::raft::message::{JoinError, RemoveError};
-use crate::raft::plan::{Presence, check_applicant, next_configuration};
+use crate::raft::plan::{PeerHealth, check_applicant, next_configuration};
 use crate::raft::progress::Progress;
 use crate::raft::quorum::majority;
 use crate::raft::raft::Raft;
@@ -47,8 +47,9 @@ impl<S: Storage> Raft<S> {
         };
         let ids = self.members.members().iter().map(|member| member.id);
         self.peers = ids.filter(|id| *id != self.config.id).collect();
-        self.news
-            .retain(|id, said| self.members.get(*id).is_some_and(|known| said.life.can_follow(known.life)));
+        self.news.retain(|id, said| {
+            self.members.get(*id).is_some_and(|known| said.process_id.can_follow(known.process_id))
+        });
         Ok(())
     }
 
@@ -82,7 +83,7 @@ impl<S: Storage> Raft<S> {
     /// When storage fails.
     pub fn learn(&mut self, now: Millis, mut member: Member) -> Result<(), StorageError> {
         let Some(known) = self.last_met(member.id) else { return Ok(()) };
-        if !member.life.can_follow(known.life) {
+        if !member.process_id.can_follow(known.process_id) {
             return Ok(());
         }
         member.see_at(&known.address);
@@ -125,8 +126,8 @@ impl<S: Storage> Raft<S> {
     pub(super) fn moved(&self) -> Vec<Member> {
         let has_moved = |member: &&Member| {
             self.members.get(member.id).is_some_and(|written| {
-                let is_newer = written.life.incarnation < member.life.incarnation;
-                is_newer && !written.is_at_place_of(member) || member.is_separate && !written.is_separate
+                let is_newer = written.process_id.incarnation < member.process_id.incarnation;
+                is_newer && !written.has_address_of(member) || member.is_separate && !written.is_separate
             })
         };
         let nameless = |member: &Member| Member { name: String::new(), ..member.clone() };
@@ -147,7 +148,7 @@ impl<S: Storage> Raft<S> {
     /// # Errors
     /// With the reason why it cannot join.
     pub fn apply_for_membership(&mut self, now: Millis, member: Member) -> Result<(), JoinError> {
-        check_applicant(&self.members, |id| self.presence(now, id), &member)?;
+        check_applicant(&self.members, |id| self.peer_health(now, id), &member)?;
         let is_settled = self.members_index <= self.commit_index;
         let Role::Leader(leader) = &mut self.role else { return Err(JoinError::NoLeader) };
         if !leader.removed.contains(&member.id) || self.members.get(member.id).is_some() {
@@ -196,7 +197,7 @@ impl<S: Storage> Raft<S> {
         let heard = |member: &Member| {
             leader.progress.get(&member.id).filter(|progress| progress.last_contact > since)
         };
-        let is_silent = own.iter().all(|member| self.presence(now, member.id).is_silent);
+        let is_silent = own.iter().all(|member| self.peer_health(now, member.id).is_silent);
         let is_there = |member: &&&Member| {
             member.id == self.config.id && (!self.is_disk_stalled(now) || is_silent)
                 || heard(member).is_some_and(|it| it.is_full == Some(false) && (it.keeps_up() || is_silent))
@@ -205,10 +206,10 @@ impl<S: Storage> Raft<S> {
     }
 
     /// What the leader knows of a member. It hears itself, and nobody who may have forgotten something.
-    fn presence(&self, now: Millis, id: NodeId) -> Presence {
-        let Role::Leader(leader) = &self.role else { return Presence::default() };
+    fn peer_health(&self, now: Millis, id: NodeId) -> PeerHealth {
+        let Role::Leader(leader) = &self.role else { return PeerHealth::default() };
         if id == self.config.id {
-            return Presence { silent_ms: 0, is_silent: false, is_heard: true, keeps_up: true };
+            return PeerHealth { silent_ms: 0, is_silent: false, is_heard: true, keeps_up: true };
         }
         let progress = leader.progress.get(&id);
         // Nobody answers under a number that was only drawn.
@@ -219,11 +220,11 @@ impl<S: Storage> Raft<S> {
         // The time of the last contact begins with the office.
         let is_heard = !is_silent && progress.is_some_and(|progress| progress.match_index() > Index(0));
         let keeps_up = is_heard && progress.is_some_and(Progress::keeps_up);
-        Presence { silent_ms, is_silent, is_heard, keeps_up }
+        PeerHealth { silent_ms, is_silent, is_heard, keeps_up }
     }
 
     /// Writes the next list of members, if one is due and may be written.
-    pub(super) fn go_on_with_plan(&mut self, now: Millis) -> Result<(), StorageError> {
+    pub(super) fn advance_plan(&mut self, now: Millis) -> Result<(), StorageError> {
         // The disk may have been full.
         self.write_news(now)?;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
@@ -236,7 +237,7 @@ impl<S: Storage> Raft<S> {
         if !is_settled || self.is_transferring() {
             return Ok(());
         }
-        let presence = |id| self.presence(now, id);
+        let peer_health = |id| self.peer_health(now, id);
         let is_to_go = |member: &&Member| {
             let wish = removals.get(&member.name).filter(|(_, is_refused)| !is_refused);
             wish.is_some_and(|(since, _)| self.can_do_without(now, &member.name, *since))
@@ -244,7 +245,7 @@ impl<S: Storage> Raft<S> {
         let gone = self.members.members().iter().filter(|member| member.id != self.config.id).find(is_to_go);
         let next = match gone.map(|member| member.name.clone()) {
             Some(name) => Some(self.without_named(&name)),
-            None => next_configuration(&self.members, presence, applicants.into_values()),
+            None => next_configuration(&self.members, peer_health, applicants.into_values()),
         };
         match next {
             // A copy that had the newest log, and whose voter is there after all.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::raft::entry::Entries;
 use crate::raft::members::Member;
 use crate::raft::storage::SnapshotMeta;
-use crate::raft::types::{EntryId, Index, Life, NodeId, Term, counter};
+use crate::raft::types::{EntryId, Index, NodeId, ProcessId, Term, counter};
 use crate::util::time::LogicalTime;
 
 /// Names a round of heartbeats: an ack with this number answers a heartbeat sent after every read with a number up to
@@ -139,7 +139,8 @@ pub enum Message {
     /// The cluster has met this process of yours. If yours does not come after it, your working directory is an older copy.
     StartKnown {
         /// The one that was known before those that have greeted the sender's process; the default when there was none.
-        life: Life,
+        #[serde(rename = "life")]
+        process_id: ProcessId,
     },
     /// Another working directory has your place in the cluster: start over.
     Replaced,
@@ -167,16 +168,18 @@ pub enum Message {
     },
     /// A client of the sender wants the leader of the envelope's term to hand its office over. Means nothing in any
     /// other term, so that it never deposes a later leader.
-    HandOver {
+    #[serde(rename = "HandOver")]
+    TransferLeader {
         /// Who is to take over; `None`: whoever is fit.
         to: Option<NodeId>,
     },
-    /// Answers [`Message::HandOver`] when nothing comes of it. Otherwise the next leader is the answer.
-    HandOverResponse {
+    /// Answers [`Message::TransferLeader`] when nothing comes of it. Otherwise the next leader is the answer.
+    #[serde(rename = "HandOverResponse")]
+    TransferLeaderResponse {
         /// The request's.
         to: Option<NodeId>,
         /// Why not.
-        error: HandOverError,
+        error: TransferError,
     },
     /// A client of the sender wants the leader to remove the member of this name. Repeated until it is gone.
     Remove {
@@ -235,7 +238,7 @@ impl Trouble {
 
 /// Why a leader stays in office although it was asked to hand it over.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
-pub enum HandOverError {
+pub enum TransferError {
     /// It is being handed over already, to another node.
     Busy,
     /// The node that is to take over was not heard from lately, or lacks too much; or this is so of all nodes.
@@ -346,8 +349,8 @@ impl Message {
             | Message::ReadIndexResponse { .. }
             | Message::TimeoutNow
             | Message::Forward { .. }
-            | Message::HandOver { .. }
-            | Message::HandOverResponse { .. } => Class::OfTerm,
+            | Message::TransferLeader { .. }
+            | Message::TransferLeaderResponse { .. } => Class::OfTerm,
             Message::PreVote { .. }
             | Message::PreVoteResponse { .. }
             | Message::RolledBack

@@ -72,6 +72,7 @@
 //! - Witnesses.
 
 mod append;
+mod backoff;
 mod election;
 pub mod entry;
 mod health;
@@ -80,6 +81,7 @@ mod invariants;
 pub mod members;
 mod membership;
 pub mod message;
+mod out_of_space;
 mod peers;
 pub mod plan;
 pub mod progress;
@@ -88,9 +90,7 @@ pub mod quorum;
 pub mod raft;
 mod read_index;
 mod read_queue;
-mod refusals;
 mod role;
-mod room;
 mod sending;
 mod snapshot;
 pub mod storage;

@@ -22,14 +22,14 @@
 //!
 //! Nobody goes for being silent alone: small hosts are switched off for days.
 
-use crate::limits::{NODES_MAX, PLACE_SILENCE_MS};
+use crate::limits::{ADDRESS_SILENCE_MS, NODES_MAX};
 use crate::raft::members::{Configuration, Member};
 use crate::raft::message::JoinError;
 use crate::raft::types::NodeId;
 
 /// What a leader knows of a member at the moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Presence {
+pub struct PeerHealth {
     /// Milliseconds since it was heard last, or since the leader began to listen.
     pub silent_ms: u64,
     /// That is an election timeout or more.
@@ -46,7 +46,7 @@ pub struct Presence {
 /// With the reason.
 pub fn check_applicant(
     current: &Configuration,
-    presence: impl Fn(NodeId) -> Presence,
+    peer_health: impl Fn(NodeId) -> PeerHealth,
     applicant: &Member,
 ) -> Result<(), JoinError> {
     if applicant.level_max < current.level {
@@ -54,9 +54,9 @@ pub fn check_applicant(
     }
     let mut names: Vec<&str> = current.members().iter().map(|member| member.name.as_str()).collect();
     let is_in_use = |member: &Member| {
-        let Presence { silent_ms, is_silent, .. } = presence(member.id);
+        let PeerHealth { silent_ms, is_silent, .. } = peer_health(member.id);
         // A voter keeps its place until its successor has everything, a copy loses it at once: it may just be starting again.
-        let is_gone = member.votes || silent_ms >= PLACE_SILENCE_MS || applicant.is_at_place_of(member);
+        let is_gone = member.votes || silent_ms >= ADDRESS_SILENCE_MS || applicant.has_address_of(member);
         !is_silent || !is_gone
     };
     let mut namesakes =
@@ -74,33 +74,33 @@ pub fn check_applicant(
 #[must_use]
 pub fn next_configuration(
     current: &Configuration,
-    presence: impl Fn(NodeId) -> Presence,
+    peer_health: impl Fn(NodeId) -> PeerHealth,
     applicants: impl IntoIterator<Item = Member>,
 ) -> Option<Configuration> {
     let copies = || current.members().iter().filter(|member| !member.votes);
     let voter_named = |name: &str| current.members().iter().find(|it| it.votes && it.name == name);
     for copy in copies() {
         let Some(voter) = voter_named(&copy.name) else { continue };
-        let Presence { silent_ms, is_silent, is_heard, .. } = presence(voter.id);
+        let PeerHealth { silent_ms, is_silent, is_heard, .. } = peer_health(voter.id);
         if is_heard {
             return Some(current.without(copy.id));
         }
-        let is_due = is_silent && (silent_ms >= PLACE_SILENCE_MS || copy.is_at_place_of(voter));
-        if is_due && presence(copy.id).keeps_up {
+        let is_due = is_silent && (silent_ms >= ADDRESS_SILENCE_MS || copy.has_address_of(voter));
+        if is_due && peer_health(copy.id).keeps_up {
             return Some(current.without(voter.id));
         }
     }
     let is_ready =
-        |copy: &&Member| copy.may_vote && presence(copy.id).keeps_up && voter_named(&copy.name).is_none();
+        |copy: &&Member| copy.may_vote && peer_health(copy.id).keeps_up && voter_named(&copy.name).is_none();
     let is_even = current.voters().count().is_multiple_of(2);
     let may_grow =
-        || copies().filter(is_ready).count() >= 2 && current.voters().all(|it| presence(it).keeps_up);
+        || copies().filter(is_ready).count() >= 2 && current.voters().all(|it| peer_health(it).keeps_up);
     let promoted = copies().find(is_ready).filter(|_| is_even || may_grow());
     if let Some(copy) = promoted {
         return Some(current.with(Member { votes: true, ..copy.clone() }));
     }
     let is_welcome =
-        |it: &Member| current.get(it.id).is_none() && check_applicant(current, &presence, it).is_ok();
+        |it: &Member| current.get(it.id).is_none() && check_applicant(current, &peer_health, it).is_ok();
     let applicant = applicants.into_iter().find(is_welcome)?;
     // An earlier directory of the same name that never got a vote.
     let earlier = copies().find(|copy| copy.name == applicant.name).map(|copy| copy.id);
@@ -114,16 +114,16 @@ mod tests {
 
     use super::*;
     use crate::raft::quorum::majority;
-    use crate::raft::types::{ClusterId, Incarnation, Life};
+    use crate::raft::types::{ClusterId, Incarnation, ProcessId};
 
-    const STARTED_ONCE: Life = Life { incarnation: Incarnation(1), process: 1 };
-    const READY: Presence = Presence { silent_ms: 0, is_silent: false, is_heard: true, keeps_up: true };
-    const BUSY: Presence = Presence { keeps_up: false, ..READY };
-    const NEW_OFFICE: Presence =
-        Presence { silent_ms: 9, is_silent: false, is_heard: false, keeps_up: false };
-    const SILENT: Presence = Presence { silent_ms: 2_000, is_silent: true, ..NEW_OFFICE };
-    const GONE: Presence = Presence { silent_ms: PLACE_SILENCE_MS, ..SILENT };
-    const PRESENCES: [Presence; 5] = [READY, BUSY, NEW_OFFICE, SILENT, GONE];
+    const STARTED_ONCE: ProcessId = ProcessId { incarnation: Incarnation(1), process: 1 };
+    const READY: PeerHealth = PeerHealth { silent_ms: 0, is_silent: false, is_heard: true, keeps_up: true };
+    const BUSY: PeerHealth = PeerHealth { keeps_up: false, ..READY };
+    const NEW_OFFICE: PeerHealth =
+        PeerHealth { silent_ms: 9, is_silent: false, is_heard: false, keeps_up: false };
+    const SILENT: PeerHealth = PeerHealth { silent_ms: 2_000, is_silent: true, ..NEW_OFFICE };
+    const GONE: PeerHealth = PeerHealth { silent_ms: ADDRESS_SILENCE_MS, ..SILENT };
+    const PRESENCES: [PeerHealth; 5] = [READY, BUSY, NEW_OFFICE, SILENT, GONE];
 
     /// `a` is a voter called a, `+b` a copy called b, `+b!` one for good. One with an apostrophe has the same name, and is
     /// elsewhere.
@@ -138,7 +138,7 @@ mod tests {
             wait_time_ms: 1_000,
             votes: !text.starts_with('+'),
             may_vote: !text.ends_with('!'),
-            life: STARTED_ONCE,
+            process_id: STARTED_ONCE,
             level_max: 1,
             is_separate: false,
         }
@@ -159,7 +159,7 @@ mod tests {
     /// Each line of the plan, and what it waits for. Node 1 leads.
     #[test]
     fn steps() {
-        let rows: [(&str, &[Presence], &str, &str); 27] = [
+        let rows: [(&str, &[PeerHealth], &str, &str); 27] = [
             ("a b c", &[READY, GONE, GONE], "", "nothing"),
             ("a b c", &[READY, READY, READY], "d", "a1 b2 c3 +d9"),
             ("a b c +d", &[READY, READY, READY, BUSY], "", "nothing"),
@@ -194,9 +194,9 @@ mod tests {
             ("a b c +d'", &[READY, READY, READY, GONE], "d", "a1 b2 c3 +d9"),
         ];
         for (members, presences, applicant, expected) in rows {
-            let presence = |id: NodeId| presences[usize::try_from(id.0 - 1).expect("a few nodes")];
+            let peer_health = |id: NodeId| presences[usize::try_from(id.0 - 1).expect("a few nodes")];
             let applicant = Some(applicant).filter(|name| !name.is_empty()).map(|name| member(9, name));
-            let next = next_configuration(&list(members), presence, applicant);
+            let next = next_configuration(&list(members), peer_health, applicant);
             let next = next.map_or("nothing".into(), |next| text(&next));
             assert_eq!(next, expected, "{members}: {presences:?}");
         }
@@ -205,25 +205,25 @@ mod tests {
     /// What has changed is written once, and nobody's vote with it.
     #[test]
     fn news() {
-        let life = Life { incarnation: Incarnation(2), process: 2 };
-        let said = Member { address: "elsewhere".into(), votes: true, life, ..member(3, "+c") };
+        let process_id = ProcessId { incarnation: Incarnation(2), process: 2 };
+        let said = Member { address: "elsewhere".into(), votes: true, process_id, ..member(3, "+c") };
         let renamed = BTreeMap::from([(NodeId(3), Member { name: "a".into(), ..said.clone() })]);
         assert_eq!(list("a b +c").with_news(&renamed), list("a b +c"));
         let news = BTreeMap::from([(NodeId(3), said)]);
         let next = list("a b +c").with_news(&news);
         let moved = next.get(NodeId(3)).expect("it stays");
-        assert_eq!((moved.address.as_str(), moved.votes, moved.life), ("elsewhere", false, life));
+        assert_eq!((moved.address.as_str(), moved.votes, moved.process_id), ("elsewhere", false, process_id));
         assert_eq!(next.with_news(&news), next);
     }
 
     /// Newer formats are used once everybody knows them, and for good.
     #[test]
     fn levels() {
-        let unmet = Member { life: Life::default(), level_max: 9, ..member(3, "+c") };
+        let unmet = Member { process_id: ProcessId::default(), level_max: 9, ..member(3, "+c") };
         let mut current = list("a b").with(unmet);
         for (id, level_max, expected) in [(1, 3, 1), (2, 4, 1), (3, 2, 2), (3, 3, 3), (1, 2, 3)] {
             let known = current.get(NodeId(id)).expect("it stays").clone();
-            let said = Member { level_max, life: STARTED_ONCE, ..known };
+            let said = Member { level_max, process_id: STARTED_ONCE, ..known };
             let news = BTreeMap::from([(said.id, said)]);
             current = current.with_news(&news);
             assert_eq!(current.level, expected, "{current:?}");
@@ -231,9 +231,9 @@ mod tests {
     }
 
     #[test]
-    fn refusals() {
+    fn backoff() {
         let check =
-            |members, presence, name| check_applicant(&list(members), |_| presence, &member(99, name));
+            |members, peer_health, name| check_applicant(&list(members), |_| peer_health, &member(99, name));
         assert_eq!(check("a b c", READY, "c"), Err(JoinError::NameInUse));
         assert_eq!(check("a b c", NEW_OFFICE, "c"), Err(JoinError::NameInUse), "it may be alive");
         assert_eq!(check("a b c", SILENT, "c"), Ok(()));
@@ -251,14 +251,14 @@ mod tests {
             let first = list(members);
             let count = first.members().len() - 1;
             for choice in 0..PRESENCES.len().pow(count as u32) {
-                let presence = |id: NodeId| match id.0 {
+                let peer_health = |id: NodeId| match id.0 {
                     1 => READY,
                     id => PRESENCES[choice / PRESENCES.len().pow(id as u32 - 2) % PRESENCES.len()],
                 };
                 let (mut current, mut steps) = (first.clone(), 0);
-                let carriers = first.voters().filter(|voter| presence(*voter).is_heard).count();
+                let carriers = first.voters().filter(|voter| peer_health(*voter).is_heard).count();
                 let can_carry = |list: &Configuration| carriers >= majority(list.voters().count());
-                while let Some(next) = next_configuration(&current, presence, None) {
+                while let Some(next) = next_configuration(&current, peer_health, None) {
                     assert!(next.voters_apart(&current) <= 1 && next.is_voter(NodeId(1)), "{next:?}");
                     assert!(can_carry(&next) || !can_carry(&first) || carriers == 1, "{next:?}");
                     (current, steps) = (next, steps + 1);

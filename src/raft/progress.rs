@@ -12,13 +12,13 @@
 //! A rejection or a new connection leads back to Probe. A rejection that leads behind the beginning of the leader's log
 //! leads to Snapshot, and what the peer accepts from there on to Replicate. `match_index < next_index` always. A peer
 //! that has no space for what comes next says nothing to a probe and that it is full to heartbeats, and it refuses a
-//! snapshot: either way it is left alone for a while, see `refusals`. `match_index` goes back only when the peer turns
+//! snapshot: either way it is left alone for a while, see `backoff`. `match_index` goes back only when the peer turns
 //! out to have lost what it acknowledged; then it starts over.
 
 use crate::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MESSAGES_MAX};
+use crate::raft::backoff::Backoff;
 use crate::raft::in_flight::InFlight;
 use crate::raft::message::ReadRound;
-use crate::raft::refusals::Refusals;
 use crate::raft::sending::Sending;
 use crate::raft::storage::SnapshotMeta;
 use crate::raft::types::Index;
@@ -51,7 +51,7 @@ pub struct Progress {
     /// When the peer last took a part of the snapshot that it is being sent, or of what follows one that it took, until
     /// all of that is on its way.
     pub(super) snapshot_taken_at: Option<Millis>,
-    refusals: Refusals,
+    backoff: Backoff,
     /// Of a full peer: from where on it lacks entries that are no longer than this snapshot.
     pub(super) spared: Option<(Index, SnapshotMeta)>,
     /// What the log held at the beginning or at some heartbeat, and when that was: how long the peer takes for that says whether it keeps up.
@@ -95,7 +95,7 @@ impl Progress {
             nudge: false,
             is_unsure: false,
             snapshot_taken_at: None,
-            refusals: Refusals::default(),
+            backoff: Backoff::default(),
             spared: None,
             // Even where the log is empty, the peer has to acknowledge something.
             goal: (now, next_index.prev().max(Index(1))),
@@ -137,7 +137,7 @@ impl Progress {
     /// Whether the peer has lately refused what comes next.
     #[must_use]
     pub fn is_resting(&self) -> bool {
-        self.refusals.is_resting()
+        self.backoff.is_resting()
     }
 
     /// Whether nothing may be sent until the peer answers, or its rest is over.
@@ -162,7 +162,7 @@ impl Progress {
     /// A message with the entries up to `last` (the one before `next_index` when it had none) goes out.
     pub(super) fn on_sent(&mut self, last: Index, entry_bytes: usize) {
         self.moved = true;
-        self.refusals.on_sent(entry_bytes);
+        self.backoff.on_sent(entry_bytes);
         match &mut self.mode {
             // The probe's entry is sent again unless the peer says that it has it.
             Mode::Probe { sent } => *sent = true,
@@ -178,13 +178,13 @@ impl Progress {
     /// The peer has everything up to `index`; the leader's log reaches back to `floor`. Returns whether that is news.
     /// If not, it says that there is space for more.
     pub(super) fn on_accepted(&mut self, now: Millis, index: Index, floor: Index) -> bool {
-        self.refusals.try_again();
+        self.backoff.try_again();
         if index < self.match_index {
             return false;
         }
         let news = index > self.match_index;
         if news {
-            self.refusals = Refusals::default();
+            self.backoff = Backoff::default();
         }
         self.is_unsure = false;
         self.moved = true;
@@ -244,7 +244,7 @@ impl Progress {
     /// A periodic heartbeat goes out; the log ends with `last_index`. An election timeout has `timeout` milliseconds.
     pub(super) fn on_heartbeat_sent(&mut self, now: Millis, last_index: Index, timeout: u64) {
         (self.moved, self.is_asking) = (false, false);
-        self.refusals.handle_time(now);
+        self.backoff.handle_time(now);
         let (since, index) = self.goal;
         let (is_reached, is_late) = (self.match_index >= index, now - since >= timeout);
         if is_reached || is_late {
@@ -262,7 +262,7 @@ impl Progress {
             Mode::Probe { sent: true } if !self.moved => {
                 self.mode = Mode::Probe { sent: false };
                 if is_full {
-                    self.refusals.add(now);
+                    self.backoff.add(now);
                 }
             }
             Mode::Probe { .. } => {}
@@ -280,7 +280,7 @@ impl Progress {
 
     /// The peer denied having what the leader's log begins behind, or has no space for the entries: only a snapshot helps.
     pub(super) fn start_snapshot(&mut self, snapshot: SnapshotMeta) {
-        self.refusals.try_again();
+        self.backoff.try_again();
         self.mode = Mode::Snapshot(Sending::new(snapshot));
     }
 
@@ -292,12 +292,12 @@ impl Progress {
             *sending = Sending::new(newest);
             self.snapshot_taken_at = None;
         }
-        sending.next_part().filter(|_| !self.refusals.is_resting())
+        sending.next_part().filter(|_| !self.backoff.is_resting())
     }
 
     pub(super) fn on_snapshot_part_sent(&mut self, len: usize) {
         self.moved = true;
-        self.refusals.on_sent(len);
+        self.backoff.on_sent(len);
         if let Mode::Snapshot(sending) = &mut self.mode {
             sending.on_sent(len);
         }
@@ -320,7 +320,7 @@ impl Progress {
 
     pub(super) fn on_snapshot_refused(&mut self, now: Millis, snapshot: SnapshotMeta) {
         if self.sending(snapshot).is_some_and(Sending::on_refused) {
-            self.refusals.add(now);
+            self.backoff.add(now);
         }
     }
 
@@ -331,7 +331,7 @@ impl Progress {
 
     /// What was on its way to the peer may be lost, and what made it refuse may be over.
     pub(super) fn on_reconnected(&mut self) {
-        self.refusals.try_again();
+        self.backoff.try_again();
         match &mut self.mode {
             // An answerless probe keeps its position: nothing was learned about it.
             Mode::Probe { sent } => *sent = false,

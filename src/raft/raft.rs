@@ -11,8 +11,8 @@ use crate::raft::entry::{ENTRY_HEADER_BYTES, EntryKind, encode_entry};
 use crate::raft::invariants::Watermarks;
 use crate::raft::members::{Configuration, Member};
 use crate::raft::message::{Envelope, Message, ReadContext, ReadRound};
+use crate::raft::out_of_space::OutOfSpace;
 use crate::raft::role::{Follower, Role};
-use crate::raft::room::Lack;
 use crate::raft::storage::{Purpose, SnapshotMeta, Storage, StorageError, snapshot_id};
 use crate::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use crate::util::rng::Rng;
@@ -117,7 +117,7 @@ pub struct Raft<S: Storage> {
     /// What members have said of themselves since they were started.
     pub(super) news: BTreeMap<NodeId, Member>,
     /// What the leader sent last found no space.
-    pub(super) lack: Option<Lack>,
+    pub(super) lack: Option<OutOfSpace>,
     pub(super) rng: Rng,
     pub(super) outbox: Vec<Envelope>,
     pub(super) outbox_after_sync: Vec<Envelope>,
@@ -253,8 +253,8 @@ impl<S: Storage> Raft<S> {
             Message::TimeoutNow => self.handle_timeout_now(now, from)?,
             // Between the replicas of two nodes; not the protocol's.
             Message::Forward { .. }
-            | Message::HandOver { .. }
-            | Message::HandOverResponse { .. }
+            | Message::TransferLeader { .. }
+            | Message::TransferLeaderResponse { .. }
             | Message::StartKnown { .. }
             | Message::Removed
             | Message::Remove { .. }
@@ -279,7 +279,7 @@ impl<S: Storage> Raft<S> {
             return Ok(false);
         }
         if term > self.term() {
-            if matches!(message, Message::RequestVote { transfer: false, .. }) && self.is_loyal(now) {
+            if matches!(message, Message::RequestVote { transfer: false, .. }) && self.has_live_leader(now) {
                 return Ok(false);
             }
             self.become_follower(now, term, None)?;
@@ -376,7 +376,7 @@ impl<S: Storage> Raft<S> {
     /// # Errors
     /// When the disk fails.
     pub fn sync(&mut self, now: Millis) -> Result<Synced, StorageError> {
-        self.go_on_with_installation()?;
+        self.advance_installation()?;
         let mut messages = self.pass_sync_point()?;
         if self.sync_point.is_none() {
             self.sync_point = Some(SyncPoint {

@@ -4,9 +4,9 @@
 //! back and found right. Then the snapshot becomes durable in one step, and only after that the leader hears of it.
 
 use crate::raft::message::{Message, SnapshotOutcome};
+use crate::raft::out_of_space::OutOfSpace;
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
-use crate::raft::room::Lack;
 use crate::raft::storage::{SnapshotMeta, SnapshotProgress, Storage, StorageError};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
@@ -54,10 +54,10 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Goes on with the leader's snapshot when the disk has done its part.
-    pub(super) fn go_on_with_installation(&mut self) -> Result<(), StorageError> {
+    pub(super) fn advance_installation(&mut self) -> Result<(), StorageError> {
         let Some(from) = self.owes_snapshot_answer.take() else { return Ok(()) };
         let Some(snapshot) = self.receiving() else { return Ok(()) };
-        let outcome = self.go_on_receiving(from, snapshot)?;
+        let outcome = self.advance_receive(from, snapshot)?;
         self.answer_installation(from, snapshot, outcome);
         Ok(())
     }
@@ -91,12 +91,12 @@ impl<S: Storage> Raft<S> {
                 return Ok(Some(SnapshotOutcome::Receiving { next_offset: 0 }));
             }
             // This node's own one makes space, and is not given up for one that has found none.
-            if self.lack == Some(Lack::Snapshot) && self.storage.snapshot_draft().is_some() {
+            if self.lack == Some(OutOfSpace::Snapshot) && self.storage.snapshot_draft().is_some() {
                 return Ok(Some(SnapshotOutcome::Refused));
             }
             // Where there is no space, that is said before any content travels.
             let has_space = self.storage.begin_snapshot(snapshot.last, snapshot.bytes)?;
-            self.note_lack((!has_space).then_some(Lack::Snapshot));
+            self.note_out_of_space((!has_space).then_some(OutOfSpace::Snapshot));
             if !has_space {
                 return Ok(Some(SnapshotOutcome::Refused));
             }
@@ -109,12 +109,12 @@ impl<S: Storage> Raft<S> {
             }
             self.storage.append_snapshot(chunk)?;
         }
-        self.go_on_receiving(from, snapshot)
+        self.advance_receive(from, snapshot)
     }
 
     /// What to say about the draft of the leader's snapshot. `None` while the disk is at it: so the leader sends no more
     /// than the disk can take.
-    fn go_on_receiving(
+    fn advance_receive(
         &mut self,
         from: NodeId,
         snapshot: SnapshotMeta,

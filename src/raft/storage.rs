@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::raft::entry::{Entry, EntryKind};
-use crate::raft::types::{EntryId, HardState, Index, Life, Term, counter};
+use crate::raft::types::{EntryId, HardState, Index, ProcessId, Term, counter};
 use crate::util::histogram::Histogram;
 
 /// Names a snapshot, and says how to check it. Equal on all nodes that took it at the same entry.
@@ -272,7 +272,7 @@ pub trait NodeStorage: Storage {
 
     /// Whether this may have been one of the earlier processes on the working directory, or is this one: it was, or nobody
     /// remembers.
-    fn may_have_had(&self, _life: Life) -> bool {
+    fn may_have_had(&self, _life: ProcessId) -> bool {
         true
     }
 
@@ -306,12 +306,12 @@ pub trait NodeStorage: Storage {
     }
 
     /// Does what is to be done now and then: reads a part of everything, to see whether it is still right, and asks a
-    /// full disk for space. To be called [`HOUSEKEEPING_PAUSE_MS`](crate::limits::HOUSEKEEPING_PAUSE_MS) apart.
+    /// full disk for space. To be called [`MAINTENANCE_PAUSE_MS`](crate::limits::MAINTENANCE_PAUSE_MS) apart.
     /// `has_all`: the cluster has given this node everything, so that what was set aside may go.
     ///
     /// # Errors
     /// When the disk fails. Damage that is found is [`StorageError::Damaged`].
-    fn keep_house(&mut self, _has_all: bool) -> Result<(), StorageError> {
+    fn maintain(&mut self, _has_all: bool) -> Result<(), StorageError> {
         Ok(())
     }
 

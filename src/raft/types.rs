@@ -36,7 +36,7 @@ pub struct Incarnation(pub u64);
 
 /// One process of a node: what tells it from the node's earlier and later ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
-pub struct Life {
+pub struct ProcessId {
     /// How often a process was started on the node's directory, this start included.
     pub incarnation: Incarnation,
     /// A number that the process has drawn for itself: a start number that comes again on an older copy of the directory
@@ -44,11 +44,11 @@ pub struct Life {
     pub process: u64,
 }
 
-impl Life {
+impl ProcessId {
     /// Whether a process that comes after `known`, or is it, can be this one. If not, an older copy of the directory was
     /// put in its place.
     #[must_use]
-    pub fn can_follow(self, known: Life) -> bool {
+    pub fn can_follow(self, known: ProcessId) -> bool {
         self == known || self.incarnation > known.incarnation
     }
 }
@@ -184,13 +184,13 @@ mod tests {
     /// An earlier start, or the same start of another process, is an older copy of the disk.
     #[test]
     fn lives_are_told_apart() {
-        let life = |incarnation, process| Life { incarnation: Incarnation(incarnation), process };
+        let process_id = |incarnation, process| ProcessId { incarnation: Incarnation(incarnation), process };
         let steps = [(3, 1, true), (5, 2, true), (4, 3, false), (4, 3, true), (4, 4, false), (5, 5, true)];
-        let mut known = life(3, 1);
+        let mut known = process_id(3, 1);
         for (incarnation, process, can_follow) in steps {
-            let life = life(incarnation, process);
-            assert_eq!(life.can_follow(known), can_follow, "{life:?}");
-            known = life;
+            let process_id = process_id(incarnation, process);
+            assert_eq!(process_id.can_follow(known), can_follow, "{process_id:?}");
+            known = process_id;
         }
     }
 }

@@ -21,7 +21,7 @@ impl<S: NodeStorage> Replica<S> {
             let Some(read) = self.reads.take_ready(self.store.applied_index()) else { break };
             bytes += self.answer_read(read);
         }
-        self.go_on_counting();
+        self.advance_count();
     }
 
     /// Says about how many bytes the answer has.
@@ -38,8 +38,8 @@ impl<S: NodeStorage> Replica<S> {
                 let bytes = page.bytes();
                 (Outcome::Page(page), bytes)
             }
-            Request::HandOver { to } => {
-                self.await_hand_over(read.ticket, to, read.deadline);
+            Request::TransferLeader { to } => {
+                self.await_transfer(read.ticket, to, read.deadline);
                 return ANSWER_OVERHEAD_BYTES;
             }
             Request::Remove { name } => {
@@ -54,11 +54,11 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Counts keys for those who asked how many there are, one after the other.
-    fn go_on_counting(&mut self) {
+    fn advance_count(&mut self) {
         let mut left = self.keys_per_turn;
         while left > 0 {
             let Some((number, range)) = self.reads.counting() else { return self.store.stop_counting() };
-            let Some(count) = self.store.go_on_counting(number, range, &mut left) else { return };
+            let Some(count) = self.store.advance_count(number, range, &mut left) else { return };
             let ticket = self.reads.end_counting();
             self.answer(ticket, Outcome::Count(count));
         }

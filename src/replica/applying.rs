@@ -71,9 +71,9 @@ impl<S: NodeStorage> Replica<S> {
 
     /// The leader's snapshot was installed: this node's state will be what it holds. As long as that is being read, the
     /// earlier state is there, and nothing is applied.
-    pub(super) fn go_on_restoring(&mut self, now: Millis) -> Result<(), StorageError> {
+    pub(super) fn advance_restore(&mut self, now: Millis) -> Result<(), StorageError> {
         let Some(restoring) = &mut self.restoring else { return Ok(()) };
-        let is_read = restoring.go_on(self.raft.storage(), &self.store, self.keys_per_turn)?;
+        let is_read = restoring.advance(self.raft.storage(), &self.store, self.keys_per_turn)?;
         // In each turn: for a million keys it takes a second.
         restoring.build();
         if is_read {
@@ -128,7 +128,7 @@ impl<S: NodeStorage> Replica<S> {
         }
         // Peers whose links already stood do not greet again: the list tells this node instead.
         if let Some(own) = configuration.get(self.raft.id()) {
-            self.check_life(own.life)?;
+            self.check_process_id(own.process_id)?;
         }
         // Then a later start knows, too, up to where this node has heard of its membership.
         if self.raft.storage().hard_state().commit_index < index {
@@ -146,6 +146,6 @@ impl<S: NodeStorage> Replica<S> {
         self.membership = Some(Membership { cluster, before, level, listed, list_crc });
         // Who has greeted before that was certain does not greet again.
         let claims: Vec<NodeId> = self.claims.keys().copied().collect();
-        claims.into_iter().try_for_each(|id| self.tell_place(id))
+        claims.into_iter().try_for_each(|id| self.tell_address(id))
     }
 }

@@ -14,13 +14,9 @@ impl<S: NodeStorage> Replica<S> {
         self.store.begin_backup();
     }
 
-    /// See [`Store::go_on_with_backup`](crate::kv::store::Store::go_on_with_backup).
-    pub fn go_on_with_backup(
-        &mut self,
-        budget: usize,
-        give: impl FnMut(&str, &Item) -> usize,
-    ) -> Option<bool> {
-        self.store.go_on_with_backup(budget, give)
+    /// See [`Store::advance_backup`](crate::kv::store::Store::advance_backup).
+    pub fn advance_backup(&mut self, budget: usize, give: impl FnMut(&str, &Item) -> usize) -> Option<bool> {
+        self.store.advance_backup(budget, give)
     }
 
     /// Nobody wants the rest.

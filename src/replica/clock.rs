@@ -115,7 +115,7 @@ impl Clock {
     ///
     /// # Panics
     /// When the clock belongs to a later term, or to this one: one leader takes office in a term, and once.
-    pub(crate) fn take_office(&mut self, term: Term, time: LogicalTime, now: Millis) {
+    pub(crate) fn start_leading(&mut self, term: Term, time: LogicalTime, now: Millis) {
         assert!(self.term < term, "nobody's time line is that of term {term} before its leader takes office");
         *self = Clock {
             term,
@@ -224,7 +224,7 @@ mod tests {
         for (time, expected) in [(550, 600), (600, 600), (601, 601)] {
             let mut clock = at(5, 500, 0);
             clock.hear(Term(5), LogicalTime(9_000));
-            clock.take_office(Term(6), LogicalTime(time), Millis(100));
+            clock.start_leading(Term(6), LogicalTime(time), Millis(100));
             clock.set(Millis(100));
             assert_eq!((clock.term(), read(&clock, 100)), (Term(6), expected));
         }
@@ -233,6 +233,6 @@ mod tests {
     #[test]
     #[should_panic(expected = "before its leader takes office")]
     fn nobody_takes_office_twice() {
-        at(5, 500, 0).take_office(Term(5), LogicalTime(0), Millis(1));
+        at(5, 500, 0).start_leading(Term(5), LogicalTime(0), Millis(1));
     }
 }

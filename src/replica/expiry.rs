@@ -26,17 +26,17 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Whether this node is a leader that has taken office: one that may write the time down and tell the others.
-    pub(super) fn holds_office(&self) -> bool {
+    pub(super) fn is_leading(&self) -> bool {
         self.raft.is_leader() && self.clock.term() == self.raft.term()
     }
 
     /// A leader takes office once the entry that opened its term is applied.
-    pub(super) fn maybe_take_office(&mut self, now: Millis) {
+    pub(super) fn maybe_start_leading(&mut self, now: Millis) {
         let term = self.raft.term();
         let applied_term = self.raft.storage().term(self.store.applied_index());
         if self.raft.is_leader() && applied_term == Some(term) && self.clock.term() < term {
             let written = self.store.logical_time();
-            self.clock.take_office(term, written, now);
+            self.clock.start_leading(term, written, now);
             self.leadership.written = written;
         }
     }
@@ -49,7 +49,7 @@ impl<S: NodeStorage> Replica<S> {
             }
             let Message::Heartbeat { time, troubles, .. } = &mut envelope.message else { continue };
             *troubles = self.troubles(now);
-            if self.holds_office() {
+            if self.is_leading() {
                 *time = self.clock.read(now);
             }
         }
@@ -95,7 +95,7 @@ impl<S: NodeStorage> Replica<S> {
 
     /// When [`Replica::propose_upkeep`] has something to do. Never on a node that is no leader.
     pub(super) fn upkeep_deadline(&self) -> Millis {
-        if !self.holds_office() || self.raft.is_transferring() {
+        if !self.is_leading() || self.raft.is_transferring() {
             return Millis::NEVER;
         }
         self.expiry_deadline().min(self.checkpoint_deadline()).max(self.leadership.rest_until)

@@ -9,7 +9,7 @@ pub use crate::kv::page::Page;
 pub use crate::kv::range::KeyRange;
 pub use crate::kv::store::Store;
 use crate::raft::message::{Envelope, JoinError};
-pub use crate::raft::message::{HandOverError, RemoveError};
+pub use crate::raft::message::{RemoveError, TransferError};
 pub use crate::raft::raft::Config as RaftConfig;
 pub use crate::raft::storage::{
     NodeStorage, SnapshotDraft, SnapshotMeta, SnapshotProgress, StorageError, StorageUse,
@@ -48,7 +48,7 @@ pub enum Request {
     /// The same for the node itself, which always finds room for one.
     OwnBarrier,
     /// Make the leader hand its office over, and answer when that is done.
-    HandOver {
+    TransferLeader {
         /// To this node; `None`: to any other one.
         to: Option<NodeId>,
     },
@@ -122,7 +122,7 @@ pub enum Outcome {
     /// This node leads: leadership was handed over to it, or it had it already.
     HandedOver(NodeId),
     /// Leadership did not go to this node, or to any other one.
-    NotHandedOver(Option<NodeId>, HandOverError),
+    NotHandedOver(Option<NodeId>, TransferError),
     /// The member is gone.
     Removed,
     /// It stays.
@@ -169,15 +169,15 @@ pub struct TurnOutput {
 
 /// What a node is to its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Standing {
+pub enum MemberStatus {
     /// It has a vote.
     Voter,
     /// It gets everything, and then a vote.
-    Copy,
+    Learner,
     /// It gets everything, and a vote when another node loses its own, or with a second spare.
     Spare,
     /// It gets everything, and never a vote: its operator wants it so.
-    LastingCopy,
+    ReadOnly,
     /// It belongs to none yet.
     #[default]
     New,
@@ -207,7 +207,7 @@ pub struct ReplicaStatus {
     /// The snapshot that is being written, or received from the leader.
     pub snapshot_draft: Option<SnapshotDraft>,
     /// What this node is to the cluster.
-    pub standing: Standing,
+    pub standing: MemberStatus,
     /// The cluster, once this node belongs to one.
     pub cluster: Option<ClusterId>,
     /// The entry that lists the members. 0: there is none yet.

@@ -12,7 +12,7 @@
 //! Every node takes snapshots of its own state, so that its log stays short, in slices beside everything else. A node
 //! that lacks entries which no log has any more takes over the leader's snapshot.
 //!
-//! A node without a cluster finds one, or founds one with others that have none: see [`arrival`].
+//! A node without a cluster finds one, or founds one with others that have none: see [`bootstrap`].
 //!
 //! The leader also ends the keys whose life is over. What time it is for them, every node knows from the leader, so
 //! that the next one goes on where it stopped.
@@ -21,12 +21,11 @@
 
 mod answering;
 mod applying;
-pub mod arrival;
 pub mod backup;
+pub mod bootstrap;
 mod clock;
 mod expiry;
 mod growth;
-mod hand_over;
 pub mod io;
 mod leadership;
 mod memory;
@@ -39,4 +38,5 @@ pub mod replica;
 mod restore;
 mod snapshots;
 mod status;
+mod transfer_leader;
 mod writes;

@@ -52,7 +52,7 @@ impl<S: NodeStorage> Replica<S> {
     /// and the time that it writes down is not behind any in the log.
     pub(super) fn propose_waiting(&mut self, now: Millis) -> Result<(), StorageError> {
         let time = self.clock.read(now);
-        while self.holds_office() && !self.raft.is_transferring() {
+        while self.is_leading() && !self.raft.is_transferring() {
             self.overtake_refused(now, time)?;
             let forwarded = self.propose_forwarded(time)?;
             let own = self.propose_own(now, time)?;

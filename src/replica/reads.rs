@@ -143,7 +143,7 @@ impl Reads {
         for (number, read) in self.waiting.range_mut(question.first..=question.last) {
             if read.confirmed.is_none() {
                 // Who leads is not in the state.
-                let index = if let Request::HandOver { .. } = read.request { Index(0) } else { index };
+                let index = if let Request::TransferLeader { .. } = read.request { Index(0) } else { index };
                 read.confirmed = Some(index);
                 self.by_index.insert((index, *number));
             }

@@ -35,7 +35,7 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Answers who has waited long enough, and tells the leader of the others.
-    pub(super) fn go_on_with_removals(&mut self, now: Millis) {
+    pub(super) fn advance_removals(&mut self, now: Millis) {
         for mut removal in std::mem::take(&mut self.removals) {
             if self.is_without(&removal.name) {
                 self.answer(removal.ticket, Outcome::Removed);
@@ -61,13 +61,13 @@ impl<S: NodeStorage> Replica<S> {
     pub(super) fn on_removed(&mut self) {
         self.is_removed = true;
         for removal in std::mem::take(&mut self.removals) {
-            let is_own = removal.name == self.arrival.own().name;
+            let is_own = removal.name == self.bootstrap.own().name;
             let outcome = if is_own { Outcome::Removed } else { Outcome::OutcomeUnknown };
             self.answer(removal.ticket, outcome);
         }
     }
 
-    /// When [`Replica::go_on_with_removals`] has something to do.
+    /// When [`Replica::advance_removals`] has something to do.
     pub(super) fn removal_deadline(&self) -> Millis {
         let times = self.removals.iter().map(|removal| removal.deadline.min(removal.tell_at));
         times.min().unwrap_or(Millis::NEVER)

@@ -12,16 +12,16 @@ use crate::raft::members::Membership;
 use crate::raft::message::{Envelope, Message, Trouble};
 use crate::raft::raft::{Config, Raft};
 use crate::raft::storage::{NodeStorage, StorageError};
-use crate::raft::types::{Index, Life, NodeId, Term};
-use crate::replica::arrival::{Arrival, Beginning, Claim, check_cluster};
+use crate::raft::types::{Index, NodeId, ProcessId, Term};
+use crate::replica::bootstrap::{Bootstrap, BootstrapConfig, Claim, check_cluster};
 use crate::replica::clock::Clock;
-use crate::replica::hand_over::HandOvers;
 use crate::replica::io::{NotApplied, Outcome, Reply, Request, Ticket, TurnOutput};
 use crate::replica::leadership::Leadership;
 use crate::replica::reads::{Reads, before_first_context};
 use crate::replica::removal::Removal;
 use crate::replica::restore::{Restoring, restore};
 use crate::replica::snapshots::Snapshots;
+use crate::replica::transfer_leader::Transfers;
 use crate::replica::writes::Writes;
 use crate::util::time::{LogicalTime, Millis};
 
@@ -31,8 +31,8 @@ pub struct ReplicaConfig {
     /// For the protocol.
     pub raft: Config,
     /// This node, and for one that belongs to no cluster yet, the others.
-    pub beginning: Beginning,
-    /// See [`Introduction::digest`](crate::replica::arrival::Introduction::digest).
+    pub beginning: BootstrapConfig,
+    /// See [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
     pub digest: u64,
     /// Bytes of the log behind which a snapshot is taken at the earliest; with more data, a third of
     /// the data's size.
@@ -53,15 +53,15 @@ pub struct Replica<S: NodeStorage> {
     pub(super) writes: Writes,
     pub(super) reads: Reads,
     pub(super) leadership: Leadership,
-    pub(super) hand_overs: HandOvers,
+    pub(super) transfers: Transfers,
     pub(super) removals: Vec<Removal>,
     /// The others have removed this node.
     pub(super) is_removed: bool,
     /// Of a peer: the process that was known before all that have greeted this one.
-    pub(super) known_before: BTreeMap<NodeId, Life>,
+    pub(super) known_before: BTreeMap<NodeId, ProcessId>,
     /// What others have said of their place.
     pub(super) claims: BTreeMap<NodeId, Claim>,
-    pub(super) arrival: Arrival,
+    pub(super) bootstrap: Bootstrap,
     /// When the arrival was looked at last.
     pub(super) arrival_looked_at: Millis,
     /// The cluster that the working directory is known to belong to.
@@ -79,12 +79,12 @@ pub struct Replica<S: NodeStorage> {
     pub(super) state_bytes_max: Option<u64>,
     pub(super) snapshots: Snapshots,
     /// The last life of each peer that this process met.
-    lives: BTreeMap<NodeId, Life>,
+    lives: BTreeMap<NodeId, ProcessId>,
     /// Answers found since the last turn's end.
     pub(super) replies: Vec<Reply>,
     stopping: bool,
     /// The term in which this node, while stopping, began to hand its leadership over.
-    handed_over_in: Option<Term>,
+    transferred_in: Option<Term>,
 }
 
 impl<S: NodeStorage> Replica<S> {
@@ -106,7 +106,7 @@ impl<S: NodeStorage> Replica<S> {
         let is_alone = config.digest != 0 && config.beginning.others.is_empty();
         check_cluster(raft.configuration(), &config.beginning, is_alone)?;
         raft.learn(now, config.beginning.own.clone())?;
-        let incarnation = config.beginning.own.life.incarnation;
+        let incarnation = config.beginning.own.process_id.incarnation;
         let mut replica = Replica {
             // Numbered from anywhere on: after a disk was set back, the same incarnation may have been used before, and
             // the same numbers must not be.
@@ -114,12 +114,12 @@ impl<S: NodeStorage> Replica<S> {
             // After an election timeout without an answer the leader would have been given up anyway.
             reads: Reads::new(before_first, election_timeout_ms),
             leadership: Leadership::default(),
-            hand_overs: HandOvers::default(),
+            transfers: Transfers::default(),
             removals: Vec::new(),
             is_removed: raft.storage().is_removed(),
             known_before: BTreeMap::new(),
             claims: BTreeMap::new(),
-            arrival: Arrival::new(config.beginning, config.digest, now),
+            bootstrap: Bootstrap::new(config.beginning, config.digest, now),
             arrival_looked_at: now,
             membership: None,
             settled: Index(0),
@@ -133,7 +133,7 @@ impl<S: NodeStorage> Replica<S> {
             lives: BTreeMap::new(),
             replies: Vec::new(),
             stopping: false,
-            handed_over_in: None,
+            transferred_in: None,
             store,
             restoring: None,
             raft,
@@ -151,15 +151,15 @@ impl<S: NodeStorage> Replica<S> {
         let (from, term) = (envelope.from, envelope.term);
         match envelope.message {
             Message::Forward { payloads } => self.on_forward(now, from, payloads),
-            Message::StartKnown { life } => {
-                self.check_life(life)?;
+            Message::StartKnown { process_id } => {
+                self.check_process_id(process_id)?;
                 self.on_trusted(from)?;
             }
             Message::Removed => self.on_removed(),
             Message::Remove { name } => self.on_remove(now, from, name),
             Message::RemoveResponse { name, error } => self.on_remove_response(&name, error),
-            Message::HandOver { to } => self.on_hand_over(from, term, to),
-            Message::HandOverResponse { to, error } => self.on_hand_over_response(term, to, error),
+            Message::TransferLeader { to } => self.on_transfer_request(from, term, to),
+            Message::TransferLeaderResponse { to, error } => self.on_transfer_response(term, to, error),
             Message::Join { member } => self.on_join(now, from, member)?,
             Message::JoinResponse { id, error } => self.on_join_response(id, error),
             _ => self.step(now, envelope)?,
@@ -197,20 +197,20 @@ impl<S: NodeStorage> Replica<S> {
     ///
     /// A larger incarnation than before means that the process was restarted; a smaller one, or the same one of another
     /// process, that an older copy of the disk was put in its place.
-    pub fn handle_peer_connected(&mut self, now: Millis, peer: NodeId, life: Life) {
+    pub fn handle_peer_connected(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
         // Only the peer's own disk can tell whether its process comes after that one, or runs on an older copy.
-        let known = self.raft.last_met(peer).map(|member| member.life);
+        let known = self.raft.last_met(peer).map(|member| member.process_id);
         let known = self.known_before.get(&peer).copied().or(known).unwrap_or_default();
-        self.raft.send(peer, Message::StartKnown { life: known });
+        self.raft.send(peer, Message::StartKnown { process_id: known });
         if !self.raft.has_peer(peer) {
             return;
         }
-        let known = self.lives.insert(peer, life).unwrap_or(life);
-        if life != known && self.raft.leader() == Some(peer) {
+        let known = self.lives.insert(peer, process_id).unwrap_or(process_id);
+        if process_id != known && self.raft.leader() == Some(peer) {
             // The leader's process came back so fast that nobody saw it gone. It leads no more.
             self.raft.handle_peer_lost(now, peer);
         }
-        if !life.can_follow(known) {
+        if !process_id.can_follow(known) {
             self.raft.handle_peer_rolled_back(now, peer);
         }
         self.raft.handle_peer_connected(peer);
@@ -218,7 +218,7 @@ impl<S: NodeStorage> Replica<S> {
         if self.raft.leader() == Some(peer) {
             self.writes.offer_again();
             self.reads.ask_again();
-            self.hand_overs.tell_again();
+            self.transfers.tell_again();
         }
     }
 
@@ -226,8 +226,8 @@ impl<S: NodeStorage> Replica<S> {
     ///
     /// # Errors
     /// When it was a later one, or one that this working directory never had: it is an older copy.
-    pub(super) fn check_life(&mut self, known: Life) -> Result<(), StorageError> {
-        if self.arrival.own().life.can_follow(known) && self.raft.storage().may_have_had(known) {
+    pub(super) fn check_process_id(&mut self, known: ProcessId) -> Result<(), StorageError> {
+        if self.bootstrap.own().process_id.can_follow(known) && self.raft.storage().may_have_had(known) {
             return Ok(());
         }
         let error = self.raft.handle_rolled_back();
@@ -267,7 +267,7 @@ impl<S: NodeStorage> Replica<S> {
     /// already.
     pub fn submit(&mut self, now: Millis, ticket: Ticket, request: Request, deadline: Millis) {
         let waits = self.writes.has_ticket(ticket) || self.reads.has_ticket(ticket);
-        let waits = waits || self.hand_overs.waiting.iter().any(|waiting| waiting.ticket == ticket);
+        let waits = waits || self.transfers.waiting.iter().any(|waiting| waiting.ticket == ticket);
         let waits = waits || self.removals.iter().any(|removal| removal.ticket == ticket);
         assert!(!waits, "{ticket:?} is waiting already; a ticket names one request");
         if let Some(reason) = self.refusal(now, &request, deadline) {
@@ -286,10 +286,10 @@ impl<S: NodeStorage> Replica<S> {
     ///
     /// One that belongs to no cluster yet has nothing to serve.
     fn refusal(&self, now: Millis, request: &Request, deadline: Millis) -> Option<NotApplied> {
-        let is_hand_over = matches!(request, Request::HandOver { .. });
-        let is_about_members = is_hand_over || matches!(request, Request::Remove { .. });
+        let is_transfer = matches!(request, Request::TransferLeader { .. });
+        let is_about_members = is_transfer || matches!(request, Request::Remove { .. });
         match request {
-            _ if self.stopping && is_hand_over => Some(NotApplied::Stopping),
+            _ if self.stopping && is_transfer => Some(NotApplied::Stopping),
             _ if deadline <= now && !request.is_stale() => Some(NotApplied::NoLeader),
             _ if !self.raft.is_member() => Some(NotApplied::NotReady),
             _ if !request.is_stale() && !is_about_members && self.is_given_up() => Some(NotApplied::GivenUp),
@@ -304,7 +304,7 @@ impl<S: NodeStorage> Replica<S> {
         self.replies.retain(|reply| reply.ticket != ticket);
         let _ = self.writes.cancel(ticket) || self.reads.cancel(ticket);
         // What the leader was told stays said.
-        self.hand_overs.waiting.retain(|waiting| waiting.ticket != ticket);
+        self.transfers.waiting.retain(|waiting| waiting.ticket != ticket);
         self.removals.retain(|removal| removal.ticket != ticket);
     }
 
@@ -321,7 +321,7 @@ impl<S: NodeStorage> Replica<S> {
             return Err(StorageError::Removed);
         }
         self.arrival_looked_at = now;
-        self.go_on_arriving(now)?;
+        self.advance_bootstrap(now)?;
         self.raft.handle_deadline(now)?;
         self.on_view();
         self.reads.maybe_ask_again(now);
@@ -341,7 +341,7 @@ impl<S: NodeStorage> Replica<S> {
             return Millis(0);
         }
         let waiting = self.writes.next_deadline().min(self.reads.next_deadline());
-        let waiting = waiting.min(self.hand_overs.next_deadline()).min(self.arrival_deadline());
+        let waiting = waiting.min(self.transfers.next_deadline()).min(self.bootstrap_deadline());
         let waiting = waiting.min(self.removal_deadline());
         self.raft.next_deadline().min(waiting).min(self.upkeep_deadline())
     }
@@ -367,7 +367,7 @@ impl<S: NodeStorage> Replica<S> {
             Some(leader) => self.forward_waiting(now, leader)?,
             None => {}
         }
-        self.go_on_with_hand_overs(now);
+        self.advance_transfers(now);
         let first = out.len();
         self.raft.drain_immediate(now, out)?;
         self.complete_heartbeats(now, &mut out[first..]);
@@ -383,21 +383,21 @@ impl<S: NodeStorage> Replica<S> {
         if let Some(snapshot) = synced.restore {
             self.restoring = Some(Restoring::new(snapshot));
         }
-        self.go_on_restoring(now)?;
+        self.advance_restore(now)?;
         for (context, index) in synced.reads {
             self.reads.confirm(context, index);
         }
         self.on_view();
-        self.maybe_hand_over(now);
+        self.maybe_transfer(now);
         self.leadership.uncommitted.free_to(self.raft.commit_index());
         self.apply_committed(now)?;
         self.keep_cluster()?;
-        self.maybe_take_office(now);
+        self.maybe_start_leading(now);
         self.answer_ready_reads();
         self.give_up_when_behind();
         self.store.free_discarded(self.keys_per_turn);
-        self.end_hand_overs(now);
-        self.go_on_with_removals(now);
+        self.end_transfers(now);
+        self.advance_removals(now);
         // Last, so that an answer that is there after a long turn is given instead of "too late".
         let revision = self.store.applied_index();
         self.writes.expire(now, revision, &mut self.replies);
@@ -409,16 +409,16 @@ impl<S: NodeStorage> Replica<S> {
     /// way.
     pub fn start_shutdown(&mut self, now: Millis) {
         self.stopping = true;
-        self.maybe_hand_over(now);
+        self.maybe_transfer(now);
     }
 
     /// After [`Replica::start_shutdown`]: no client waits, and leadership is handed over or could not be.
     #[must_use]
     pub fn is_shut_down(&self) -> bool {
         let waits = self.writes.has_clients() || self.reads.in_flight() > 0 || !self.replies.is_empty();
-        let waits = waits || !self.hand_overs.waiting.is_empty() || !self.removals.is_empty();
+        let waits = waits || !self.transfers.waiting.is_empty() || !self.removals.is_empty();
         let keeps_office = self.raft.is_leader()
-            && (self.handed_over_in != Some(self.raft.term()) || self.raft.is_transferring());
+            && (self.transferred_in != Some(self.raft.term()) || self.raft.is_transferring());
         self.stopping && !waits && !keeps_office
     }
 
@@ -466,15 +466,15 @@ impl<S: NodeStorage> Replica<S> {
         self.writes.offer_again();
         self.reads.ask_again();
         self.leadership = Leadership::default();
-        self.hand_overs.wishes.clear();
+        self.transfers.wishes.clear();
     }
 
     /// A stopping leader hands over, once in a term, also when it was elected after the stop began. It waits until it
     /// has committed in its term: only then does it know which of the others are there to take over.
-    fn maybe_hand_over(&mut self, now: Millis) {
+    fn maybe_transfer(&mut self, now: Millis) {
         let term = self.raft.term();
-        if self.stopping && self.raft.has_committed_in_term() && self.handed_over_in != Some(term) {
-            self.handed_over_in = Some(term);
+        if self.stopping && self.raft.has_committed_in_term() && self.transferred_in != Some(term) {
+            self.transferred_in = Some(term);
             self.raft.transfer_leadership(now, None);
         }
     }

@@ -19,7 +19,7 @@ pub(crate) struct Restoring {
 pub(crate) fn restore(storage: &impl Storage) -> Result<Store, StorageError> {
     let Some(snapshot) = storage.snapshot() else { return Ok(Store::default()) };
     let mut restoring = Restoring::new(snapshot);
-    while !restoring.go_on(storage, &Store::default(), usize::MAX)? {}
+    while !restoring.advance(storage, &Store::default(), usize::MAX)? {}
     restoring.finish()
 }
 
@@ -28,8 +28,8 @@ impl Restoring {
         Restoring { snapshot, offset: 0, state: Restore::new(snapshot.bytes) }
     }
 
-    /// Reads on, at most `parts` records and items. Says whether there are no more. `before`: see [`Restore::go_on`].
-    pub(crate) fn go_on(
+    /// Reads on, at most `parts` records and items. Says whether there are no more. `before`: see [`Restore::advance`].
+    pub(crate) fn advance(
         &mut self,
         storage: &impl Storage,
         before: &Store,
@@ -37,7 +37,7 @@ impl Restoring {
     ) -> Result<bool, StorageError> {
         let end = self.snapshot.bytes.min(self.offset + RESTORE_BYTES_PER_TURN);
         loop {
-            parts -= self.state.go_on(before, parts).map_err(|error| refusal(self.snapshot, error))?;
+            parts -= self.state.advance(before, parts).map_err(|error| refusal(self.snapshot, error))?;
             if parts == 0 || self.offset == end {
                 return Ok(parts > 0 && end == self.snapshot.bytes);
             }

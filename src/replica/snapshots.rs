@@ -19,7 +19,7 @@ use crate::limits::{
 use crate::raft::members::configuration_entry;
 use crate::raft::storage::{NodeStorage, Purpose, SnapshotDraft, SnapshotProgress, StorageError};
 use crate::raft::types::EntryId;
-use crate::replica::io::Standing;
+use crate::replica::io::MemberStatus;
 use crate::replica::replica::Replica;
 
 /// The snapshots of one node.
@@ -43,7 +43,7 @@ pub(crate) struct Snapshots {
 struct Failure {
     /// The log's bytes then.
     log_bytes: u64,
-    /// Calls of [`Replica::keep_house`] since then.
+    /// Calls of [`Replica::maintain`] since then.
     pauses: u64,
     /// The next try comes after so many pauses, or when the log has grown so many times as much as it must at least.
     patience: u64,
@@ -157,7 +157,7 @@ impl<S: NodeStorage> Replica<S> {
         }
         if !self.raft.storage_mut().is_writing_snapshot()? {
             if self.snapshots.making.is_some() {
-                self.go_on_with_snapshot(budget)?;
+                self.advance_snapshot(budget)?;
             } else {
                 self.begin_snapshot()?;
             }
@@ -172,21 +172,21 @@ impl<S: NodeStorage> Replica<S> {
         self.snapshots.making.is_some() && !self.snapshots.is_disk_at_it
     }
 
-    /// Does what is to be done now and then: see [`NodeStorage::keep_house`].
+    /// Does what is to be done now and then: see [`NodeStorage::maintain`].
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn keep_house(&mut self) -> Result<(), StorageError> {
+    pub fn maintain(&mut self) -> Result<(), StorageError> {
         if let Some(failure) = &mut self.snapshots.failure {
             failure.pauses += 1;
         }
         let has_all = match self.standing() {
-            Standing::Voter => true,
+            MemberStatus::Voter => true,
             // It has everything as soon as it sees itself among the members.
-            Standing::Spare | Standing::LastingCopy => self.has_arrived(),
-            Standing::Copy | Standing::New => false,
+            MemberStatus::Spare | MemberStatus::ReadOnly => self.has_arrived(),
+            MemberStatus::Learner | MemberStatus::New => false,
         };
-        self.raft.storage_mut().keep_house(has_all)
+        self.raft.storage_mut().maintain(has_all)
     }
 
     /// The leader's snapshot has taken the place of this node's draft.
@@ -263,7 +263,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    fn go_on_with_snapshot(&mut self, budget: usize) -> Result<(), StorageError> {
+    fn advance_snapshot(&mut self, budget: usize) -> Result<(), StorageError> {
         let (snapshots, storage) = (&mut self.snapshots, self.raft.storage_mut());
         let making = snapshots.making.as_mut().expect("one is in the making");
         if making.stored < making.buffer.len() || self.store.snapshot_index().is_some() {

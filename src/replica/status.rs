@@ -4,7 +4,7 @@ use crate::raft::message::Trouble;
 use crate::raft::progress::Progress;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::NodeId;
-use crate::replica::io::{InFlight, PeerStatus, ReplicaStatus, Standing};
+use crate::replica::io::{InFlight, MemberStatus, PeerStatus, ReplicaStatus};
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
@@ -34,10 +34,10 @@ impl<S: NodeStorage> Replica<S> {
             configuration_index: self.raft.configuration_index(),
             is_full: storage.is_full(),
             falls_behind: self.raft.falls_behind(),
-            join_error: self.arrival.lasting_error().filter(|_| !self.has_arrived()),
+            join_error: self.bootstrap.lasting_error().filter(|_| !self.has_arrived()),
             separated: self.raft.separated().map(|member| member.id).collect(),
-            is_among_new: self.arrival.is_among_new(),
-            awaits: if self.raft.is_member() { Vec::new() } else { self.arrival.missing().to_vec() },
+            is_among_new: self.bootstrap.is_among_new(),
+            awaits: if self.raft.is_member() { Vec::new() } else { self.bootstrap.missing().to_vec() },
             leader_is_full: self.raft.leader_is_full(),
             keys: self.store.key_count(),
             data_bytes: self.store.data_bytes(),
@@ -60,14 +60,14 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// What this node is to its cluster.
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn standing(&self) -> MemberStatus {
         let members = self.raft.configuration();
         match members.get(self.raft.id()) {
-            Some(own) if own.votes => Standing::Voter,
-            Some(own) if own.is_spare(members.members()) => Standing::Spare,
-            Some(own) if own.may_vote => Standing::Copy,
-            Some(_) => Standing::LastingCopy,
-            None => Standing::New,
+            Some(own) if own.votes => MemberStatus::Voter,
+            Some(own) if own.is_spare(members.members()) => MemberStatus::Spare,
+            Some(own) if own.may_vote => MemberStatus::Learner,
+            Some(_) => MemberStatus::ReadOnly,
+            None => MemberStatus::New,
         }
     }
 

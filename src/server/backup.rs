@@ -68,14 +68,14 @@ impl Backups {
         }
     }
 
-    /// Whether [`Backups::go_on`] has something to do without anything that happens.
+    /// Whether [`Backups::advance`] has something to do without anything that happens.
     #[must_use]
     pub fn has_work(&self) -> bool {
         self.current.as_ref().is_some_and(|backup| backup.is_ready)
     }
 
     /// Gives the client the next piece, if it takes one.
-    pub fn go_on<S: NodeStorage>(
+    pub fn advance<S: NodeStorage>(
         &mut self,
         now: Millis,
         replica: &mut Replica<S>,
@@ -88,7 +88,7 @@ impl Backups {
             return;
         }
         let give = |key: &str, item: &Item| writer.item(key, item, piece);
-        let Some(is_whole) = replica.go_on_with_backup(self.piece_bytes, give) else {
+        let Some(is_whole) = replica.advance_backup(self.piece_bytes, give) else {
             log::warn!(
                 "broke off the snapshot that a client was being given: it reads too slowly for what is written \
                  meanwhile, or this node has taken over the leader's snapshot"

@@ -104,7 +104,7 @@ impl ClientSocket {
                 Ok(count) => {
                     total += count;
                     self.read_at = now;
-                    self.connection.set_overheard(!self.socket.is_private());
+                    self.connection.set_plaintext(!self.socket.is_private());
                     self.connection.receive(now, &scratch[..count]);
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_readable = false,
@@ -221,7 +221,7 @@ mod tests {
     use crate::net::socket::Tcp;
     use crate::raft::types::Index;
     use crate::replica::io::{Change, ChangeKind, Consistency, History, Item, KeyRange, Store};
-    use crate::watch::{Format, Hub, Interest, Kind, Outlets};
+    use crate::watch::{Format, Hub, Kind, Outlets, Subscription};
 
     const NOW: Millis = Millis(1_000);
     const TICKET: Ticket = Ticket(7);
@@ -323,8 +323,8 @@ mod tests {
         let mut world = World { store, history, hub };
         let mut socket = watching();
         let (range, kind) = (KeyRange::prefix(""), Kind::Stream(Format::ServerSentEvents));
-        let interest = Interest::new(range, kind, None, Consistency::Linearizable);
-        world.hub.follow(NOW, TICKET, interest, &world.history, &world.store);
+        let subscription = Subscription::new(range, kind, None, Consistency::Linearizable);
+        world.hub.follow(NOW, TICKET, subscription, &world.history, &world.store);
         world.turn(&mut socket, true);
         for _ in 0..2 {
             world.put(10_000);

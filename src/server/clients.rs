@@ -504,7 +504,7 @@ mod tests {
         let mut world = World::new();
         let _clients: Vec<_> = (0..100 + CLIENTS_REFUSED_MAX).map(|_| world.connect()).collect();
         assert!(!world.clients.has_room(NOW));
-        assert!(world.clients.has_room(NOW.after(crate::limits::SURPLUS_PATIENCE_MS)));
+        assert!(world.clients.has_room(NOW.after(crate::limits::SURPLUS_TIMEOUT_MS)));
         assert_eq!(world.clients.count(), 100);
     }
 

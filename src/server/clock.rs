@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::limits::{STANDSTILL_ECHO_MS, STANDSTILL_MS};
 use crate::util::time::Millis;
-use crate::util::uptime::host_age;
+use crate::util::uptime::uptime;
 
 /// Milliseconds since the node was started, from a clock that never goes back. Wall clock changes do not show in it, and
 /// the time that the host has slept does: to clients and to the other nodes it was as long.
@@ -18,7 +18,7 @@ impl Clock {
     /// A clock that begins at 0.
     #[must_use]
     pub fn start() -> Clock {
-        Clock::reading(host_age)
+        Clock::reading(uptime)
     }
 
     /// The same for time that comes from elsewhere.

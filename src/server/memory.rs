@@ -6,7 +6,7 @@ use std::path::Path;
 use rustix::param::page_size;
 
 use crate::limits::{
-    HOUSEKEEPING_PAUSE_MS, MEMORY_RESERVE_BYTES, MEMORY_TRIM_PAUSE_FACTOR, MEMORY_TRIM_STEP_BYTES,
+    MAINTENANCE_PAUSE_MS, MEMORY_RESERVE_BYTES, MEMORY_TRIM_PAUSE_FACTOR, MEMORY_TRIM_STEP_BYTES,
     MEMORY_TRIM_STEP_PAUSE_FACTOR,
 };
 use crate::server::clock::Clock;
@@ -48,7 +48,7 @@ impl Memory {
         let pause = took * MEMORY_TRIM_PAUSE_FACTOR;
         // `now` is from before it.
         self.step_at = now.after(took + took * MEMORY_TRIM_STEP_PAUSE_FACTOR);
-        self.due_at = now.after(pause.clamp(HOUSEKEEPING_PAUSE_MS, 10 * HOUSEKEEPING_PAUSE_MS));
+        self.due_at = now.after(pause.clamp(MAINTENANCE_PAUSE_MS, 10 * MAINTENANCE_PAUSE_MS));
         Some(own_pages(&fs::read_to_string("/proc/self/statm").ok()?)? * page_size() as u64)
     }
 }

@@ -7,8 +7,8 @@
 use std::rc::Rc;
 
 use crate::limits::{
-    BUSY_REQUESTS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT, HOUSEKEEPING_PAUSE_MS, SHUTDOWN_MS_MAX,
-    WATCH_DOUBT_ELECTIONS,
+    BUSY_REQUESTS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT, MAINTENANCE_PAUSE_MS, SHUTDOWN_MS_MAX,
+    WATCH_READ_BARRIER_ELECTIONS,
 };
 use crate::metrics::TurnTimes;
 use crate::net::socket::{Network, Readiness};
@@ -74,9 +74,9 @@ pub struct Node<S: NodeStorage> {
     /// How much of the snapshot in the making is written at once.
     snapshot_bytes: usize,
     /// When housekeeping is due.
-    house_at: Millis,
+    maintenance_at: Millis,
     /// How long the hub's questions may take.
-    pub(super) doubt_ms: u64,
+    pub(super) read_barrier_ms: u64,
     step: Step,
     /// The time that the step works with.
     pub(super) now: Millis,
@@ -101,7 +101,7 @@ impl<S: NodeStorage> Node<S> {
         let heartbeat_ms = setup.node.wait_time_ms / HEARTBEATS_PER_ELECTION_TIMEOUT;
         let seed = setup.seed.wrapping_add(1);
         let peers = Peers::new(setup.identity(), &setup.sought(), network, heartbeat_ms, seed);
-        let own = setup.node.member(setup.id, setup.life);
+        let own = setup.node.member(setup.id, setup.process_id);
         let observer = Observer::new([own].into_iter().chain(others).collect());
         let replica = Replica::new(setup.replica_config(), setup.storage, now)?;
         let status = replica.status();
@@ -116,9 +116,9 @@ impl<S: NodeStorage> Node<S> {
             hub: Hub::new(replica.history(), replica.store()),
             backups: Backups::new(setup.portions.backup_bytes),
             snapshot_bytes: setup.portions.snapshot_bytes,
-            house_at: now,
+            maintenance_at: now,
             clients: Clients::new(Rc::clone(&context), connections_max),
-            doubt_ms: setup.node.wait_time_ms * WATCH_DOUBT_ELECTIONS,
+            read_barrier_ms: setup.node.wait_time_ms * WATCH_READ_BARRIER_ELECTIONS,
             replica,
             peers,
             messages: Vec::new(),
@@ -202,9 +202,9 @@ impl<S: NodeStorage> Node<S> {
             }
             Step::Tidy => {
                 self.replica.prepare(self.snapshot_bytes)?;
-                if self.house_at <= self.now {
-                    self.house_at = self.now.after(HOUSEKEEPING_PAUSE_MS);
-                    self.replica.keep_house()?;
+                if self.maintenance_at <= self.now {
+                    self.maintenance_at = self.now.after(MAINTENANCE_PAUSE_MS);
+                    self.replica.maintain()?;
                 }
                 self.forget_cancelled();
                 Step::Read
@@ -226,10 +226,10 @@ impl<S: NodeStorage> Node<S> {
     fn take_input(&mut self) -> Result<bool, StorageError> {
         match self.peers.events.pop_front() {
             Some(PeerEvent::Message(envelope)) => self.replica.handle_envelope(self.now, envelope)?,
-            Some(PeerEvent::Connected { peer, life }) => {
-                self.replica.handle_peer_connected(self.now, peer, life);
+            Some(PeerEvent::Connected { peer, process_id }) => {
+                self.replica.handle_peer_connected(self.now, peer, process_id);
             }
-            Some(PeerEvent::Met(other)) => self.replica.handle_introduction(self.now, *other)?,
+            Some(PeerEvent::Met(other)) => self.replica.handle_peer_info(self.now, *other)?,
             Some(PeerEvent::OtherVersion { name }) => self.replica.handle_other_version(&name),
             Some(PeerEvent::Separated { peer }) => self.replica.handle_separation(self.now, peer)?,
             Some(PeerEvent::Lost { peer }) => self.replica.handle_peer_lost(self.now, peer),
@@ -321,7 +321,7 @@ impl<S: NodeStorage> Node<S> {
             self.clients.next_deadline(),
             self.hub.next_deadline(),
             self.stop_by,
-            Some(self.house_at),
+            Some(self.maintenance_at),
         ];
         others.into_iter().flatten().fold(self.replica.next_deadline(), Millis::min)
     }
@@ -354,9 +354,9 @@ impl<S: NodeStorage> Node<S> {
     pub fn is_done(&self, now: Millis) -> bool {
         let Some(stop_by) = self.stop_by else { return false };
         // With no peer to be reached, nobody is there to take leadership over.
-        let is_handed_over =
+        let is_transferred =
             self.replica.is_shut_down() || !self.peers.status().any(|peer| peer.is_connected);
-        (is_handed_over && self.clients.count() == 0) || stop_by <= now
+        (is_transferred && self.clients.count() == 0) || stop_by <= now
     }
 
     /// After the last turn: everything is durable in the storage that this gives back.

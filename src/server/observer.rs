@@ -4,7 +4,7 @@ use crate::limits::RECOVERY_PROGRESS_MS;
 use crate::logging;
 use crate::raft::members::{Configuration, Member};
 use crate::raft::types::{Index, NodeId, Term};
-use crate::replica::io::{ReplicaStatus, RoleName, Standing};
+use crate::replica::io::{MemberStatus, ReplicaStatus, RoleName};
 use crate::util::time::Millis;
 
 /// What was seen at the last look.
@@ -18,7 +18,7 @@ pub(super) struct Observer {
     role: RoleName,
     term: Term,
     leader: Option<NodeId>,
-    standing: Standing,
+    standing: MemberStatus,
     is_full: bool,
     leader_is_full: bool,
     /// When to say again how far the entries that were committed before the start are applied. `None`: they all are.
@@ -37,7 +37,7 @@ impl Observer {
             role: RoleName::Follower,
             term: Term(0),
             leader: None,
-            standing: Standing::default(),
+            standing: MemberStatus::default(),
             is_full: false,
             leader_is_full: false,
             replay_told: Some(Millis(0)),
@@ -121,15 +121,15 @@ impl Observer {
     fn look_at_health(&mut self, status: &ReplicaStatus) {
         match std::mem::replace(&mut self.standing, status.standing) {
             old if old == status.standing => {}
-            _ if status.standing == Standing::Voter => log::info!("this node votes from here on"),
-            _ if status.standing == Standing::Copy => {
+            _ if status.standing == MemberStatus::Voter => log::info!("this node votes from here on"),
+            _ if status.standing == MemberStatus::Learner => {
                 log::info!("this node is a member of the cluster, and votes as soon as it has everything");
             }
-            _ if status.standing == Standing::Spare => log::info!(
+            _ if status.standing == MemberStatus::Spare => log::info!(
                 "this node is a member of the cluster, and a spare: it gets a vote when a voter is removed, or with a second \
                  spare"
             ),
-            _ if status.standing == Standing::LastingCopy => {
+            _ if status.standing == MemberStatus::ReadOnly => {
                 log::info!("this node is a member of the cluster, without a vote");
             }
             _ => {}

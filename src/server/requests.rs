@@ -1,10 +1,10 @@
 //! What happens between a client's request and its answer: the request goes to the replica under a ticket, the reply
 //! becomes a response, or the beginning of one that follows keys.
 
-use crate::api::action::{Goal, Stream, Wait, Watch};
+use crate::api::action::{Stream, Wait, WaitTarget, Watch};
 use crate::api::{
-    Action, Member, NodeView, Render, describe, given_up, no_such_node, render, render_hand_over,
-    render_ready, render_remove,
+    Action, Member, NodeView, Render, describe, given_up, no_such_node, render, render_ready, render_remove,
+    render_transfer,
 };
 use crate::http::problem::Problem;
 use crate::http::response::Response;
@@ -15,7 +15,7 @@ use crate::raft::types::Index;
 use crate::replica::io::{ChangeKind, Consistency, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
 use crate::server::node::Node;
 use crate::util::time::Millis;
-use crate::watch::{Fired, Outlets};
+use crate::watch::{Outlets, WaitOutcome};
 
 /// The name of the hub's questions to the replica. Those of clients are higher.
 pub(super) const HUB_TICKET: Ticket = Ticket(0);
@@ -28,17 +28,19 @@ impl<S: NodeStorage> Node<S> {
                 self.submit(ticket, request, timeout_ms, render);
             }
             Action::Describe(page) => self.respond(ticket, describe(page, &self.view())),
-            Action::HandOver { to, timeout_ms } => self.hand_over(ticket, to.as_deref(), timeout_ms),
+            Action::TransferLeader { to, timeout_ms } => {
+                self.transfer_leader(ticket, to.as_deref(), timeout_ms)
+            }
             Action::Answer(response) => self.respond(ticket, response),
         }
     }
 
     fn submit(&mut self, ticket: Ticket, request: Request, timeout_ms: Option<u64>, mut render: Render) {
         if let Render::Wait(wait) = &mut render {
-            wait.interest.until = self.now.after(wait.wait_ms);
+            wait.subscription.until = self.now.after(wait.wait_ms);
         }
         let is_change =
-            matches!(request, Request::Write(_) | Request::HandOver { .. } | Request::Remove { .. });
+            matches!(request, Request::Write(_) | Request::TransferLeader { .. } | Request::Remove { .. });
         let lost_ms = if is_change { self.clients.waiting[&ticket].lost_ms } else { 0 };
         let deadline = self.deadline(timeout_ms, lost_ms);
         let revision = self.replica.store().applied_index();
@@ -48,7 +50,10 @@ impl<S: NodeStorage> Node<S> {
             _ if deadline <= self.now => Some(Outcome::NotApplied(NotApplied::TooLate)),
             Render::Ready { .. } if self.stop_by.is_some() => Some(Outcome::NotApplied(NotApplied::Stopping)),
             render
-                if serves && render.interest().is_some_and(|interest| interest.begins_at_once(revision)) =>
+                if serves
+                    && render
+                        .subscription()
+                        .is_some_and(|subscription| subscription.begins_at_once(revision)) =>
             {
                 Some(Outcome::Reached)
             }
@@ -67,18 +72,18 @@ impl<S: NodeStorage> Node<S> {
     }
 
     /// `to`: the identity of the node that is to lead.
-    fn hand_over(&mut self, ticket: Ticket, to: Option<&str>, timeout_ms: Option<u64>) {
+    fn transfer_leader(&mut self, ticket: Ticket, to: Option<&str>, timeout_ms: Option<u64>) {
         let member = to.and_then(|name| self.observer.members().iter().find(|node| node.name == name));
-        let request = Request::HandOver { to: member.map(|node| node.id) };
+        let request = Request::TransferLeader { to: member.map(|node| node.id) };
         match to.filter(|_| member.is_none()) {
-            None => self.submit(ticket, request, timeout_ms, Render::HandOver),
+            None => self.submit(ticket, request, timeout_ms, Render::TransferLeader),
             Some(name) if self.replica.membership().is_some() => {
                 self.refuse(ticket, &no_such_node(name, &self.view()));
             }
             // As long as this node waits for a cluster, it does not know who belongs to it.
             Some(_) => {
                 let outcome = Outcome::NotApplied(NotApplied::NotReady);
-                self.respond(ticket, render_hand_over(outcome, &self.view()));
+                self.respond(ticket, render_transfer(outcome, &self.view()));
             }
         }
     }
@@ -133,7 +138,7 @@ impl<S: NodeStorage> Node<S> {
             Render::Backup(stream) if has_begun => return self.begin_backup(&stream, ticket),
             Render::Ready { verbose } => render_ready(verbose, &reply, &self.view()),
             _ if reply.outcome == Outcome::NotApplied(NotApplied::GivenUp) => given_up(&self.view()),
-            Render::HandOver => render_hand_over(reply.outcome, &self.view()),
+            Render::TransferLeader => render_transfer(reply.outcome, &self.view()),
             Render::Remove { name } => render_remove(&name, reply.outcome, &self.view()),
             how => self.render(how, reply),
         };
@@ -147,7 +152,7 @@ impl<S: NodeStorage> Node<S> {
     /// Whoever is to hear that there is nothing new hears it when this node knows.
     pub(super) fn ask_for_hub(&mut self) {
         if self.hub.take_question(self.now) {
-            let deadline = self.now.after(self.doubt_ms);
+            let deadline = self.now.after(self.read_barrier_ms);
             self.replica.submit(self.now, HUB_TICKET, Request::OwnBarrier, deadline);
         }
     }
@@ -168,32 +173,32 @@ impl<S: NodeStorage> Node<S> {
             return self.refuse_surplus(ticket);
         }
         // A revision that there is not, although the leader was asked, is another cluster's, or its data was lost.
-        watch.interest.since =
-            watch.interest.since.map(|since| if since > applied { Index(0) } else { since });
-        self.hub.follow(self.now, ticket, watch.interest, history, store);
+        watch.subscription.since =
+            watch.subscription.since.map(|since| if since > applied { Index(0) } else { since });
+        self.hub.follow(self.now, ticket, watch.subscription, history, store);
         self.clients.begin_stream(self.now, ticket, response);
     }
 
     fn begin_to_wait(&mut self, wait: Box<Wait>, reply: Reply) {
         let ticket = reply.ticket;
-        let mut interest = wait.interest.clone();
+        let mut subscription = wait.subscription.clone();
         if let Outcome::Value(item) = &reply.outcome {
             if wait.is_answer(item.as_ref()) {
                 return self.respond(ticket, self.render(wait.into_render(), reply));
             }
-            interest.since = Some(reply.revision);
+            subscription.since = Some(reply.revision);
         }
         if self.stop_by.is_some() {
-            return self.end_wait(ticket, wait, Fired::Unsure);
+            return self.end_wait(ticket, wait, WaitOutcome::Unsure);
         }
         if !self.hub.has_room() {
             return self.refuse_surplus(ticket);
         }
         let (store, history) = (self.replica.store(), self.replica.history());
-        if interest.since > Some(store.applied_index()) {
-            return self.end_wait(ticket, wait, Fired::Unknown);
+        if subscription.since > Some(store.applied_index()) {
+            return self.end_wait(ticket, wait, WaitOutcome::Unknown);
         }
-        self.hub.follow(self.now, ticket, interest, history, store);
+        self.hub.follow(self.now, ticket, subscription, history, store);
         self.clients.expect_reply(ticket, Render::Wait(wait));
     }
 
@@ -212,10 +217,10 @@ impl<S: NodeStorage> Node<S> {
 
     /// Hands out what the turn has changed, answers those who waited for it, and goes on with the backup.
     pub(super) fn follow(&mut self) {
-        self.backups.go_on(self.now, &mut self.replica, &mut self.clients);
+        self.backups.advance(self.now, &mut self.replica, &mut self.clients);
         self.hub.pump(self.now, self.replica.history(), self.replica.store(), &mut self.clients);
-        for (ticket, fired) in self.hub.take_fired() {
-            if fired == Fired::Unsure {
+        for (ticket, fired) in self.hub.take_wait_outcomes() {
+            if fired == WaitOutcome::Unsure {
                 self.clients.end(self.now, ticket);
             }
             if let Some(Render::Wait(wait)) = self.clients.take_render(ticket) {
@@ -224,10 +229,10 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    fn end_wait(&mut self, ticket: Ticket, mut wait: Box<Wait>, fired: Fired) {
+    fn end_wait(&mut self, ticket: Ticket, mut wait: Box<Wait>, fired: WaitOutcome) {
         let applied = self.replica.store().applied_index();
         let (revision, outcome) = match (&wait.goal, fired) {
-            (_, Fired::Unsure) => {
+            (_, WaitOutcome::Unsure) => {
                 let reason = match self.stop_by {
                     Some(_) => NotApplied::Stopping,
                     None if self.replica.raft().falls_behind() => NotApplied::Behind,
@@ -235,29 +240,29 @@ impl<S: NodeStorage> Node<S> {
                 };
                 (applied, Outcome::NotApplied(reason))
             }
-            (Goal::Key { .. }, Fired::News(change)) => {
+            (WaitTarget::Key { .. }, WaitOutcome::News(change)) => {
                 let item = match change.kind {
                     ChangeKind::Put(item) => Some(item),
                     ChangeKind::Delete | ChangeKind::Expire => None,
                 };
                 (change.revision, Outcome::Value(item))
             }
-            (Goal::Key { key, .. }, fired) => {
+            (WaitTarget::Key { key, .. }, fired) => {
                 let outcome = Outcome::Value(self.replica.store().get(key).cloned());
-                if fired == Fired::Unknown {
+                if fired == WaitOutcome::Unknown {
                     // Perhaps it goes on.
                     return self.begin_to_wait(wait, Reply { ticket, revision: applied, outcome });
                 }
                 (applied, outcome)
             }
-            (Goal::List { .. }, Fired::TimeUp { seen: Some(seen) }) => {
+            (WaitTarget::List { .. }, WaitOutcome::TimeUp { seen: Some(seen) }) => {
                 // Whatever its revision is, it is known: what the listing has does not matter.
                 wait.condition.if_none_match = Some(Matcher::Any);
-                (wait.interest.since.map_or(seen, |since| seen.max(since)), Outcome::Count(0))
+                (wait.subscription.since.map_or(seen, |since| seen.max(since)), Outcome::Count(0))
             }
             // Something has changed, or may have.
-            (Goal::List { listing, .. }, _) => {
-                let (range, listing) = ((*wait.interest.range).clone(), *listing);
+            (WaitTarget::List { listing, .. }, _) => {
+                let (range, listing) = ((*wait.subscription.range).clone(), *listing);
                 let request = Request::List { range, listing, consistency: Consistency::Stale };
                 self.clients.expect_reply(ticket, wait.into_render());
                 let deadline = self.deadline(None, 0);

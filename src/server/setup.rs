@@ -13,8 +13,8 @@ use crate::limits::{
 };
 use crate::peer::greeting::Identity;
 use crate::raft::members::{ADDRESS_UNKNOWN, Member};
-use crate::raft::types::{ClusterId, Life, NodeId};
-use crate::replica::arrival::Beginning;
+use crate::raft::types::{ClusterId, NodeId, ProcessId};
+use crate::replica::bootstrap::BootstrapConfig;
 use crate::replica::io::{RaftConfig, StorageError};
 use crate::replica::replica::ReplicaConfig;
 use crate::secrets::Token;
@@ -34,7 +34,7 @@ pub struct NodeSetup<'a, S> {
     /// From the storage: this node's number.
     pub id: NodeId,
     /// How often it was started, from the storage, and any number that is another one at every start.
-    pub life: Life,
+    pub process_id: ProcessId,
     /// Files of an earlier life were set aside.
     pub has_lost_data: bool,
     /// Any number, another one at every start: for election timeouts and pauses.
@@ -123,10 +123,10 @@ impl<S> NodeSetup<'_, S> {
         }
     }
 
-    fn beginning(&self) -> Beginning {
+    fn beginning(&self) -> BootstrapConfig {
         let is_one_host = self.config.nodes.iter().all(NodeConfig::is_loopback);
-        Beginning {
-            own: self.node.member(self.id, self.life),
+        BootstrapConfig {
+            own: self.node.member(self.id, self.process_id),
             others: self.others().into_iter().filter(|other| other.may_vote).collect(),
             cluster_name: self.config.cluster.clone(),
             cluster: ClusterId(Rng::new(self.seed).range(1, u64::MAX)),
@@ -144,7 +144,7 @@ impl<S> NodeSetup<'_, S> {
     pub(super) fn others(&self) -> Vec<Member> {
         let mut rng = Rng::new(self.seed.wrapping_add(2));
         let others = self.config.nodes.iter().filter(|node| node.identity != self.node.identity);
-        others.map(|node| node.member(NodeId(rng.range(1, u64::MAX)), Life::default())).collect()
+        others.map(|node| node.member(NodeId(rng.range(1, u64::MAX)), ProcessId::default())).collect()
     }
 
     /// Everybody whom this node looks for, as long as no log says who the members are.
@@ -154,12 +154,12 @@ impl<S> NodeSetup<'_, S> {
             name: format!("{host}:{port}"),
             address: host.clone(),
             keva_port: *port,
-            ..self.node.member(NodeId(rng.range(1, u64::MAX)), Life::default())
+            ..self.node.member(NodeId(rng.range(1, u64::MAX)), ProcessId::default())
         };
         self.others().into_iter().chain(self.config.contacts.iter().map(contact)).collect()
     }
 
-    /// See [`Introduction::digest`](crate::replica::arrival::Introduction::digest).
+    /// See [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
     fn digest(&self) -> u64 {
         let may_found = self.config.contacts.is_empty() && self.node.votes;
         if may_found { digest(&self.config.nodes) } else { 0 }
@@ -167,7 +167,7 @@ impl<S> NodeSetup<'_, S> {
 
     pub(super) fn identity(&self) -> Identity {
         Identity {
-            own: self.node.member(self.id, self.life),
+            own: self.node.member(self.id, self.process_id),
             membership: None,
             cluster_name: self.config.cluster.clone(),
             digest: self.digest(),

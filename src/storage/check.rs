@@ -12,12 +12,12 @@ use crate::raft::storage::{NodeStorage, SnapshotMeta, Storage, StorageError, sna
 use crate::raft::types::{Index, NodeId};
 use crate::storage::data_dir::DataDir;
 use crate::storage::directory::{Directory, io_error};
+use crate::storage::dry_run::DryRun;
 use crate::storage::hard_state::{FoundSlots, HARD_STATE_NAME, Slot};
 use crate::storage::identity::{IDENTITY_NAME, read_identity};
 use crate::storage::log_storage::LogStorage;
 use crate::storage::record::Probe;
 use crate::storage::recovery::RecoveryReport;
-use crate::storage::rehearsal::Rehearsal;
 use crate::storage::segment::{Segment, SegmentHeader, parse_segment_name, segment_name};
 use crate::storage::set_aside::parse_set_aside_name;
 use crate::storage::snapshot::{SnapshotFile, parse_snapshot_name};
@@ -79,7 +79,7 @@ pub fn check(path: &Path, verbose: bool) -> Result<CheckReport, StorageError> {
 /// # Errors
 /// As [`check`].
 pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckReport, StorageError> {
-    let rehearsal = Rehearsal::new(directory.clone())?;
+    let dry_run = DryRun::new(directory.clone())?;
     let directory = WriteBehind::new(directory);
     let names = directory.list()?;
     let is_ours = |name: &String| *name == IDENTITY_NAME || *name == HARD_STATE_NAME || is_log_name(name);
@@ -109,7 +109,7 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
     for name in names.iter().filter(|name| parse_set_aside_name(name).is_some()) {
         report.facts.push(format!("{name}: set aside because of damage; removed once the node votes again"));
     }
-    rehearse(rehearsal, is_sole_voter, &mut report)?;
+    rehearse(dry_run, is_sole_voter, &mut report)?;
     Ok(report)
 }
 
@@ -276,11 +276,11 @@ fn describe_segment<D: Directory>(segment: &Segment<D>, used: usize) -> String {
 
 /// Starts, without a trace.
 fn rehearse<D: Directory>(
-    rehearsal: Rehearsal<D>,
+    dry_run: DryRun<D>,
     is_sole_voter: bool,
     report: &mut CheckReport,
 ) -> Result<(), StorageError> {
-    match LogStorage::open_as_it_is(rehearsal, Rng::new(0)) {
+    match LogStorage::open_as_it_is(dry_run, Rng::new(0)) {
         Ok((storage, recovery)) => {
             describe_log(&storage, &recovery, report);
             report.outcome = match report.is_sound() {

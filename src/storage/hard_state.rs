@@ -21,7 +21,7 @@
 
 use crate::limits::COUNTER_MAX;
 use crate::raft::storage::StorageError;
-use crate::raft::types::{HardState, Incarnation, Index, Life, NodeId, Term};
+use crate::raft::types::{HardState, Incarnation, Index, NodeId, ProcessId, Term};
 use crate::storage::cases::{HARD_STATE_CASES, find_case};
 use crate::storage::directory::{Directory, io_error};
 use crate::storage::stamp::{FORMAT_VERSION, put, read_stamp, stamp, version_of};
@@ -115,22 +115,22 @@ impl Slot {
     }
 
     /// The same with another process.
-    pub(crate) fn begun(mut self, life: Life) -> Slot {
-        self.incarnation = life.incarnation;
-        self.processes[place(life.incarnation)] = life.process;
+    pub(crate) fn begun(mut self, process_id: ProcessId) -> Slot {
+        self.incarnation = process_id.incarnation;
+        self.processes[place(process_id.incarnation)] = process_id.process;
         self
     }
 
     /// The process that was begun last.
-    pub(crate) fn life(&self) -> Life {
-        Life { incarnation: self.incarnation, process: self.processes[place(self.incarnation)] }
+    pub(crate) fn process_id(&self) -> ProcessId {
+        ProcessId { incarnation: self.incarnation, process: self.processes[place(self.incarnation)] }
     }
 
     /// Whether this process may have run on the directory: it did, or that was too long ago.
-    pub(crate) fn may_have_had(&self, life: Life) -> bool {
-        let is_old = life.incarnation.0 + (PROCESSES as u64) <= self.incarnation.0;
-        let known = self.processes[place(life.incarnation)];
-        life.incarnation <= self.incarnation && (is_old || [0, life.process].contains(&known))
+    pub(crate) fn may_have_had(&self, process_id: ProcessId) -> bool {
+        let is_old = process_id.incarnation.0 + (PROCESSES as u64) <= self.incarnation.0;
+        let known = self.processes[place(process_id.incarnation)];
+        process_id.incarnation <= self.incarnation && (is_old || [0, process_id.process].contains(&known))
     }
 
     fn encode(&self) -> [u8; SLOT_BYTES] {

@@ -8,11 +8,11 @@ use crate::raft::storage::{Purpose, SnapshotMeta, StorageError};
 use crate::raft::types::{EntryId, Incarnation, Index, NodeId, Term};
 use crate::storage::directory::Directory;
 use crate::storage::hard_state::DurableMark;
-use crate::storage::outline::Outline;
 use crate::storage::record::{Probe, Salt, record_bytes};
 use crate::storage::recovery::RecoveredLog;
 use crate::storage::segment::{Segment, SegmentHeader, segment_name};
 use crate::storage::spare::{NewFile, Spare};
+use crate::storage::term_index::TermIndex;
 use crate::util::rng::Rng;
 
 /// What every new segment needs to know.
@@ -48,7 +48,7 @@ pub(crate) struct Log<D: Directory> {
     pub(crate) maker: SegmentMaker,
     /// Oldest first. The last one takes the appends.
     pub(crate) segments: Vec<Segment<D>>,
-    outline: Outline,
+    term_index: TermIndex,
     /// Everything up to here survives a crash.
     durable_index: Index,
     pub(crate) spare: Spare<D>,
@@ -94,9 +94,9 @@ impl SegmentMaker {
 impl<D: Directory> Log<D> {
     /// The log over what recovery found, all of it durable, and over the files for segments to come.
     pub(crate) fn new(maker: SegmentMaker, recovered: RecoveredLog<D>, spare: Spare<D>) -> Log<D> {
-        let RecoveredLog { segments, outline } = recovered;
+        let RecoveredLog { segments, term_index } = recovered;
         let durable_index = Index(0);
-        let mut log = Log { maker, segments, outline, durable_index, spare };
+        let mut log = Log { maker, segments, term_index, durable_index, spare };
         log.durable_index = log.last_index();
         log
     }
@@ -142,12 +142,12 @@ impl<D: Directory> Log<D> {
         if index < start.index || index > self.last_index() {
             return None;
         }
-        self.outline.term(index)
+        self.term_index.term(index)
     }
 
     /// The last entry up to `up_to` that lists the members.
     pub(crate) fn configuration_index(&self, up_to: Index) -> Option<Index> {
-        self.outline.configurations.iter().rev().copied().find(|index| *index <= up_to)
+        self.term_index.configurations.iter().rev().copied().find(|index| *index <= up_to)
     }
 
     /// Reads an entry and checks it.
@@ -189,7 +189,7 @@ impl<D: Directory> Log<D> {
         }
         let synced_upto = self.durable_index;
         self.active_mut().push(entry, synced_upto);
-        self.outline.push(entry.id(), entry.kind());
+        self.term_index.push(entry.id(), entry.kind());
         if self.active().has_much_unwritten() { self.active_mut().write() } else { Ok(()) }
     }
 
@@ -221,7 +221,7 @@ impl<D: Directory> Log<D> {
         let chain_crc = self.chain_crc(last_kept)?;
         let last_term = self.term(last_kept).expect("kept entries have a term");
         self.begin_segment(EntryId::new(last_term, last_kept), chain_crc, 0)?;
-        self.outline.truncate(last_kept);
+        self.term_index.truncate(last_kept);
         self.durable_index = last_kept;
         Ok(())
     }
@@ -281,7 +281,7 @@ impl<D: Directory> Log<D> {
         let seq = self.active().header.seq + 1;
         let start = SegmentStart { seq, last, chain_crc: 0, valid_from: Index(0) };
         let segment = self.maker.make(&mut self.spare, start, 0)?;
-        self.outline = Outline::default();
+        self.term_index = TermIndex::default();
         self.durable_index = last.index;
         Ok(std::mem::replace(&mut self.segments, vec![segment]))
     }
@@ -302,7 +302,7 @@ impl<D: Directory> Log<D> {
             first_kept = before;
         }
         let first = self.segments[first_kept].header.base_index;
-        self.outline.forget_before(first);
+        self.term_index.forget_before(first);
         self.segments.drain(..first_kept).collect()
     }
 

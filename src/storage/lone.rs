@@ -4,17 +4,17 @@ use std::path::Path;
 
 use crate::raft::storage::StorageError;
 use crate::storage::data_dir::DataDir;
+use crate::storage::dry_run::DryRun;
 use crate::storage::hard_state::HardStateFile;
 use crate::storage::identity::create_identity;
 use crate::storage::log_storage::LogStorage;
-use crate::storage::rehearsal::Rehearsal;
 use crate::storage::write_behind::WriteBehind;
 use crate::util::rng::Rng;
 
 /// Opens the files of a stopped node to look at them, if it votes alone. `None` also when they cannot be read. Changes nothing.
 #[must_use]
-pub fn open_lone(path: &Path) -> Option<LogStorage<Rehearsal<DataDir>>> {
-    let files = Rehearsal::new(DataDir::open_to_read(path).ok()?).ok()?;
+pub fn open_lone(path: &Path) -> Option<LogStorage<DryRun<DataDir>>> {
+    let files = DryRun::new(DataDir::open_to_read(path).ok()?).ok()?;
     // Most nodes have others. Then the log need not be read.
     let (hard_state, _) = HardStateFile::open(&WriteBehind::new(files.fork())).ok()?;
     let opened = hard_state.slot.is_sole_voter.then(|| LogStorage::open_as_it_is(files, Rng::new(0)));

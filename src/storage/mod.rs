@@ -45,7 +45,7 @@
 //!   the data grow is refused while a whole segment is left; what makes it smaller, and what the protocol cannot do
 //!   without, may use that one. Hard state and snapshots have files of their own. A node starts on a full disk.
 //! - What a disk gives back is checked at every start, at every read, and now and then by
-//!   [`keep_house`](crate::raft::storage::NodeStorage::keep_house). Damage ends the process; a start that finds damage
+//!   [`maintain`](crate::raft::storage::NodeStorage::maintain). Damage ends the process; a start that finds damage
 //!   in what was durable does not cut it away. In a cluster it sets log and snapshots aside, and the directory gets a new
 //!   number: a new node, which gets everything back from the others. The only voter, and a node whose term and vote are
 //!   lost, refuse.
@@ -59,17 +59,16 @@ mod check;
 mod data_dir;
 mod directory;
 mod disk_thread;
+mod dry_run;
 mod hard_state;
 mod identity;
 mod log;
 mod log_storage;
 mod lone;
 mod open;
-mod outline;
 mod record;
 mod recovery;
 pub mod region;
-mod rehearsal;
 mod salvage;
 mod scrub;
 mod segment;
@@ -79,16 +78,17 @@ mod snapshot_draft;
 mod snapshots;
 mod spare;
 mod stamp;
+mod term_index;
 mod write_behind;
 
 pub use check::{CheckReport, check, check_files};
 pub use data_dir::DataDir;
 pub use directory::{Change, Directory, Helper};
+pub use dry_run::DryRun;
 pub use identity::owner;
 pub use log_storage::{LogStorage, StorageOptions};
 pub use lone::{open_lone, rename};
 pub use recovery::{RecoveryReport, TornTail};
 pub use region::{MappedFile, Region, Unreadable, watch_for_bus_errors};
-pub use rehearsal::Rehearsal;
 pub use salvage::{Salvage, salvage};
 pub use set_aside::SetAside;

@@ -2,7 +2,7 @@
 
 use crate::limits::{LOG_MARGIN_BYTES, SEGMENT_BYTES};
 use crate::raft::storage::StorageError;
-use crate::raft::types::{EntryId, Incarnation, Life, NodeId};
+use crate::raft::types::{EntryId, Incarnation, NodeId, ProcessId};
 use crate::storage::cases::{DIRECTORY_CASES, DirectoryDecision, find_case};
 use crate::storage::directory::{Directory, damaged};
 use crate::storage::hard_state::{HARD_STATE_NAME, HARD_STATE_TEMPORARY, HardStateFile, Slot};
@@ -108,7 +108,7 @@ impl<D: Directory> LogStorage<D> {
         let slot = opened.as_ref().map_or_else(|| Slot::new(number), |file| file.slot);
         start.report.clean = slot.clean;
         let incarnation = Incarnation(slot.incarnation.0 + 1);
-        let life = Life { incarnation, process: rng.range(1, u64::MAX) };
+        let process_id = ProcessId { incarnation, process: rng.range(1, u64::MAX) };
         let mut maker = SegmentMaker { owner: slot.owner, incarnation, segment_bytes, log_margin_bytes, rng };
         let recovered = match start.interrupted_or_lost(&slot, decision) {
             Some(damage) => Err(damage),
@@ -125,7 +125,7 @@ impl<D: Directory> LogStorage<D> {
         };
         let slot = opened.as_ref().map_or(slot, |file| file.slot);
         let (log, snapshots, report) = start.settle(maker, recovered)?;
-        Ok((LogStorage::start(log, snapshots, opened, slot, life)?, report))
+        Ok((LogStorage::start(log, snapshots, opened, slot, process_id)?, report))
     }
 }
 

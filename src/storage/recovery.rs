@@ -9,11 +9,11 @@ use crate::raft::types::{EntryId, Index, NodeId};
 use crate::storage::cases::{Decision, LOG_CASES, SNAPSHOT_CASES, TAIL_CASES, find_case};
 use crate::storage::directory::{Directory, damaged};
 use crate::storage::hard_state::DurableMark;
-use crate::storage::outline::Outline;
 use crate::storage::record::Probe;
 use crate::storage::segment::{Leftover, Segment, SegmentHeader, segment_name};
 use crate::storage::set_aside::SetAside;
 use crate::storage::snapshot::{SnapshotFile, snapshot_name};
+use crate::storage::term_index::TermIndex;
 use crate::storage::write_behind::{OpenFile, WriteBehind};
 
 /// What was found when the working directory was opened, for the log.
@@ -103,7 +103,7 @@ impl fmt::Display for RecoveryReport {
 /// The log as it is after recovery.
 pub(crate) struct RecoveredLog<D: Directory> {
     pub(crate) segments: Vec<Segment<D>>,
-    pub(crate) outline: Outline,
+    pub(crate) term_index: TermIndex,
 }
 
 /// Reads the headers of segment files, which come with the numbers in their names. Returns those that count, in order; at
@@ -165,7 +165,7 @@ pub(crate) fn recover_log<D: Directory>(
     }
     let bases: Vec<Index> = found.iter().map(|segment| segment.header.base_index).collect();
     let covered = report.snapshot.unwrap_or_default().index;
-    let mut log = RecoveredLog { segments: Vec::new(), outline: Outline::default() };
+    let mut log = RecoveredLog { segments: Vec::new(), term_index: TermIndex::default() };
     for (position, mut segment) in found.into_iter().enumerate() {
         match log.check_chain(&segment) {
             // What is before it was about to be removed, or is damaged: the snapshot has it.
@@ -194,20 +194,20 @@ pub(crate) fn recover_log<D: Directory>(
 impl<D: Directory> RecoveredLog<D> {
     /// A log of one empty segment.
     pub(crate) fn empty(first: Segment<D>) -> RecoveredLog<D> {
-        RecoveredLog { segments: vec![first], outline: Outline::default() }
+        RecoveredLog { segments: vec![first], term_index: TermIndex::default() }
     }
 
     /// Gives up what was read so far: the snapshot makes up for it.
     fn forget(&mut self, report: &mut RecoveryReport) {
         report.removed.extend(self.segments.drain(..).map(|segment| segment.file.name));
-        self.outline = Outline::default();
+        self.term_index = TermIndex::default();
     }
 
     /// Checks that a segment begins where the one before it ends.
     fn check_chain(&self, segment: &Segment<D>) -> Result<(), StorageError> {
         let Some(before) = self.segments.last() else { return Ok(()) };
         let header = &segment.header;
-        let base_term = self.outline.term(header.base_index.prev()).unwrap_or(before.header.base_term);
+        let base_term = self.term_index.term(header.base_index.prev()).unwrap_or(before.header.base_term);
         if header.chain_crc == before.last_crc && header.base_term == base_term {
             return Ok(());
         }
@@ -255,7 +255,7 @@ impl<D: Directory> RecoveredLog<D> {
                 }
             };
             last_term = record.entry.term();
-            self.outline.push(record.entry.id(), record.entry.kind());
+            self.term_index.push(record.entry.id(), record.entry.kind());
             synced_upto = synced_upto.max(record.synced_upto);
             let (crc, entry_bytes) = (record.crc, record.entry.bytes().len());
             segment.accept(crc, entry_bytes);
@@ -267,7 +267,7 @@ impl<D: Directory> RecoveredLog<D> {
     fn must_start_over(&self, snapshot: Option<EntryId>) -> Option<&'static str> {
         let last = snapshot.unwrap_or_default();
         let end = self.segments.last().map_or(last.index, |segment| segment.next_index().prev());
-        let term = self.outline.term(last.index).unwrap_or(self.segments[0].header.base_term);
+        let term = self.term_index.term(last.index).unwrap_or(self.segments[0].header.base_term);
         let case = find_case(&LOG_CASES, [snapshot.is_some(), true, end >= last.index, term == last.term]);
         (case.decision == Decision::GiveUp).then_some(case.name)
     }

@@ -16,11 +16,11 @@ use crate::raft::storage::{Storage as _, StorageError};
 use crate::raft::types::{HardState, Incarnation, Index, NodeId, Term};
 use crate::storage::check::{is_log_name, no_files};
 use crate::storage::directory::{Directory, damaged};
+use crate::storage::dry_run::DryRun;
 use crate::storage::hard_state::{DurableMark, FoundSlots, HARD_STATE_NAME, Slot};
 use crate::storage::identity::{IDENTITY_NAME, render};
 use crate::storage::log_storage::LogStorage;
 use crate::storage::record::Salt;
-use crate::storage::rehearsal::Rehearsal;
 use crate::storage::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, parse_segment_name, segment_name};
 use crate::storage::set_aside::set_aside_names;
 use crate::storage::snapshot::parse_snapshot_name;
@@ -31,7 +31,7 @@ use crate::util::rng::Rng;
 /// What there is.
 pub struct Salvage<D: Directory> {
     /// To be read. Nothing that is done to it reaches the disk.
-    pub storage: LogStorage<Rehearsal<D>>,
+    pub storage: LogStorage<DryRun<D>>,
     /// No other node voted: what is in the log was committed.
     pub votes_alone: bool,
     /// Why there may have been more.
@@ -49,7 +49,7 @@ pub struct Salvage<D: Directory> {
 /// [`StorageError::Refused`] when there is nothing of a cluster, when the node knew that writes were missing and they must not
 /// be, or when the files are a newer Keva's.
 pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>, StorageError> {
-    let trial = Rehearsal::to_save(directory)?;
+    let trial = DryRun::to_save(directory)?;
     let files = WriteBehind::new(trial.clone());
     let names = files.list()?;
     if !names.iter().any(|name| is_log_name(name)) {
@@ -126,8 +126,8 @@ pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>,
 
 /// Whether anything is left. If that is only the snapshot, an empty log is put behind it.
 fn has_log<D: Directory>(
-    trial: &Rehearsal<D>,
-    files: &WriteBehind<Rehearsal<D>>,
+    trial: &DryRun<D>,
+    files: &WriteBehind<DryRun<D>>,
     owner: NodeId,
 ) -> Result<bool, StorageError> {
     let names = files.list()?;
@@ -140,7 +140,7 @@ fn has_log<D: Directory>(
 
 /// What the hard state says, or what takes its place, and why there may be more than it says.
 fn read_hard_state<D: Directory>(
-    files: &WriteBehind<Rehearsal<D>>,
+    files: &WriteBehind<DryRun<D>>,
     names: &[String],
 ) -> Result<(Slot, Vec<String>), StorageError> {
     let found = if names.iter().any(|name| name == HARD_STATE_NAME) {
@@ -193,8 +193,8 @@ fn newest_segment(names: &[String]) -> u64 {
 
 /// Has the log end before this place of a segment.
 fn end_before<D: Directory>(
-    trial: &Rehearsal<D>,
-    files: &WriteBehind<Rehearsal<D>>,
+    trial: &DryRun<D>,
+    files: &WriteBehind<DryRun<D>>,
     name: &str,
     offset: usize,
 ) -> Result<(), StorageError> {

@@ -184,7 +184,7 @@ impl<D: Directory> Snapshots<D> {
 
     /// Begins the next stage of finishing the draft; the helper has done what it was given. `expected` is what others
     /// say of it. When it is done, the draft is the newest snapshot, durably.
-    pub(crate) fn go_on_finishing(
+    pub(crate) fn advance_finish(
         &mut self,
         owner: NodeId,
         expected: Option<SnapshotMeta>,

@@ -292,7 +292,7 @@ impl<D: Directory> Spare<D> {
     ///
     /// # Errors
     /// When the disk fails. A full disk is no error.
-    pub(crate) fn go_on_filling(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn advance_fill(&mut self) -> Result<(), StorageError> {
         if !self.is_full() {
             self.has_files(1)?;
         }

@@ -6,6 +6,6 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// How long ago the host was started.
 #[must_use]
-pub fn host_age() -> Duration {
+pub fn uptime() -> Duration {
     clock_gettime(ClockId::Boottime).try_into().expect("the clock begins with 0")
 }

@@ -11,7 +11,7 @@ use crate::replica::io::{Consistency, History, Store, Ticket};
 use crate::util::time::Millis;
 use crate::watch::event::SharedEvents;
 use crate::watch::finder::Finder;
-use crate::watch::watcher::{Dump, Fired, Interest, Kind, Watcher};
+use crate::watch::watcher::{Dump, Kind, Subscription, WaitOutcome, Watcher};
 
 /// Where events go, and other streams. What is said here about a watcher that is not there (any more) is ignored.
 pub trait Outlets {
@@ -30,7 +30,7 @@ pub trait Outlets {
 ///
 /// In a turn: [`Hub::follow`], [`Hub::remove`] and [`Hub::drained`] as things happen, and
 /// [`Hub::take_question`] with its answer; then [`Hub::pump`] once, after what was committed has been applied, then
-/// [`Hub::take_fired`]. The history and the state that are passed in must belong together.
+/// [`Hub::take_wait_outcomes`]. The history and the state that are passed in must belong together.
 #[derive(Debug)]
 pub struct Hub {
     pub(super) watchers: FxHashMap<Ticket, Watcher>,
@@ -50,7 +50,7 @@ pub struct Hub {
     /// Everything up to this revision was handed out.
     pub revision: Index,
     pub(super) shared: SharedEvents,
-    fired: Vec<(Ticket, Fired)>,
+    fired: Vec<(Ticket, WaitOutcome)>,
 }
 
 /// What [`Hub::pump`] works with.
@@ -111,25 +111,33 @@ impl Hub {
     /// whether this node is up to date.
     ///
     /// A waiting request waits for a change. One that has a higher revision than the given one counts, too, although it
-    /// is in the present state. Whatever it waits for is told by [`Hub::take_fired`], and it is no watcher any more.
+    /// is in the present state. Whatever it waits for is told by [`Hub::take_wait_outcomes`], and it is no watcher any more.
     ///
     /// # Panics
     /// When there is one with this name, no room, or the revision is not applied.
-    pub fn follow(&mut self, now: Millis, id: Ticket, interest: Interest, history: &History, store: &Store) {
+    pub fn follow(
+        &mut self,
+        now: Millis,
+        id: Ticket,
+        subscription: Subscription,
+        history: &History,
+        store: &Store,
+    ) {
         assert!(self.has_room(), "the caller has looked");
         self.notice_gap(history, store);
         assert!(
-            interest.since <= Some(store.applied_index()),
+            subscription.since <= Some(store.applied_index()),
             "a watcher begins at a revision that is there"
         );
         // `None`: some of the changes that it wants are not kept.
-        let number = interest.since.map_or(Some(history.next_number()), |since| history.number_after(since));
-        let is_stream = matches!(interest.kind, Kind::Stream(_));
-        let shows_all = is_stream && (number.is_none() || interest.since == Some(Index(0)));
+        let number =
+            subscription.since.map_or(Some(history.next_number()), |since| history.number_after(since));
+        let is_stream = matches!(subscription.kind, Kind::Stream(_));
+        let shows_all = is_stream && (number.is_none() || subscription.since == Some(Index(0)));
         // A waiting request notices that a number is not kept when it is looked at.
         let behind = if shows_all { history.next_number() } else { number.unwrap_or(0) };
         let watcher = Watcher {
-            interest,
+            subscription,
             behind: Some(behind),
             dump: shows_all.then_some(Dump::Reset),
             owes_bookmark: is_stream,
@@ -137,7 +145,7 @@ impl Hub {
             last_sent: now,
             timer: Millis::NEVER,
         };
-        self.finder.add(&watcher.interest.range, id);
+        self.finder.add(&watcher.subscription.range, id);
         let due_at = watcher.due_at();
         let before = self.watchers.insert(id, watcher);
         assert!(before.is_none(), "a watcher has a name of its own");
@@ -149,7 +157,7 @@ impl Hub {
     pub fn remove(&mut self, id: Ticket) {
         let Some(watcher) = self.watchers.remove(&id) else { return };
         self.timers.remove(&(watcher.timer, id));
-        self.finder.remove(&watcher.interest.range, id);
+        self.finder.remove(&watcher.subscription.range, id);
     }
 
     /// A watcher's stream was opened, or about half of what waited to be sent is gone.
@@ -183,7 +191,7 @@ impl Hub {
         self.notice_gap(history, store);
         let mut turn = Turn { now, history, store, outlets, budget: WATCH_BYTES_PER_TURN_MAX };
         self.pass_changes(&mut turn);
-        self.reassure(&mut turn);
+        self.confirm_idle(&mut turn);
         self.find_due(&mut turn);
         self.serve_ready(&mut turn);
         if self.ready.is_empty() {
@@ -191,7 +199,7 @@ impl Hub {
         }
     }
 
-    /// Whether [`Hub::take_question`], [`Hub::pump`] or [`Hub::take_fired`] has something to do without anything that happens.
+    /// Whether [`Hub::take_question`], [`Hub::pump`] or [`Hub::take_wait_outcomes`] has something to do without anything that happens.
     #[must_use]
     pub fn has_work(&self, history: &History) -> bool {
         let has_changes = self.next != history.next_number() && !self.watchers.is_empty();
@@ -209,9 +217,9 @@ impl Hub {
     }
 
     /// The waiting requests that wait no more, as many as may be answered in a turn: all may have waited for the same value.
-    pub fn take_fired(&mut self) -> Vec<(Ticket, Fired)> {
+    pub fn take_wait_outcomes(&mut self) -> Vec<(Ticket, WaitOutcome)> {
         let mut left = WATCH_BYTES_PER_TURN_MAX;
-        let is_too_much = |(_, fired): &(Ticket, Fired)| {
+        let is_too_much = |(_, fired): &(Ticket, WaitOutcome)| {
             let is_over = left == 0;
             left = left.saturating_sub(fired.bytes().max(WATCH_BYTES_PER_TURN_MAX / WATCHERS_PER_TURN_MAX));
             is_over
@@ -223,13 +231,13 @@ impl Hub {
     /// The node stops, and will not hear what the waiting requests wait for.
     pub fn end_waits(&mut self) {
         let waits =
-            self.watchers.iter().filter(|(_, watcher)| matches!(watcher.interest.kind, Kind::Wait(_)));
+            self.watchers.iter().filter(|(_, watcher)| matches!(watcher.subscription.kind, Kind::Wait(_)));
         let mut ids: Vec<Ticket> = waits.map(|(id, _)| *id).collect();
         ids.sort_unstable();
-        ids.into_iter().for_each(|id| self.fire(id, Fired::Unsure));
+        ids.into_iter().for_each(|id| self.fire(id, WaitOutcome::Unsure));
     }
 
-    pub(super) fn fire(&mut self, id: Ticket, fired: Fired) {
+    pub(super) fn fire(&mut self, id: Ticket, fired: WaitOutcome) {
         self.remove(id);
         self.fired.push((id, fired));
     }
@@ -253,8 +261,8 @@ impl Hub {
         ids.sort_unstable();
         for id in ids {
             let watcher = self.watchers.get_mut(&id).expect("just listed");
-            match watcher.interest.kind {
-                Kind::Wait(_) => self.fire(id, Fired::Unknown),
+            match watcher.subscription.kind {
+                Kind::Wait(_) => self.fire(id, WaitOutcome::Unknown),
                 Kind::Stream(_) => {
                     watcher.behind = None;
                     watcher.dump = Some(Dump::Reset);
@@ -273,7 +281,8 @@ impl Hub {
         {
             turn.spend(0);
             let watcher = self.watchers.get_mut(&id).expect("filed watchers exist");
-            let (due_at, is_stale) = (watcher.due_at(), watcher.interest.consistency == Consistency::Stale);
+            let (due_at, is_stale) =
+                (watcher.due_at(), watcher.subscription.consistency == Consistency::Stale);
             if due_at > turn.now {
                 self.set_timer(id, due_at);
                 continue;
@@ -288,7 +297,7 @@ impl Hub {
     }
 
     /// This node knows everything that had happened when it asked.
-    fn reassure(&mut self, turn: &mut Turn<'_>) {
+    fn confirm_idle(&mut self, turn: &mut Turn<'_>) {
         if turn.budget == 0 {
             // Not everything was handed out.
             return;
@@ -304,13 +313,13 @@ impl Hub {
     fn say_nothing_new(&mut self, at: Millis, id: Ticket) {
         // It may be gone meanwhile.
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
-        if watcher.interest.until <= at {
+        if watcher.subscription.until <= at {
             // Who is behind has not looked at everything that was handed out.
             let has_seen = watcher.behind.is_none_or(|number| number >= self.next);
-            return self.fire(id, Fired::TimeUp { seen: has_seen.then_some(self.revision) });
+            return self.fire(id, WaitOutcome::TimeUp { seen: has_seen.then_some(self.revision) });
         }
         watcher.last_sent = at;
-        let (due_at, is_stream) = (watcher.due_at(), matches!(watcher.interest.kind, Kind::Stream(_)));
+        let (due_at, is_stream) = (watcher.due_at(), matches!(watcher.subscription.kind, Kind::Stream(_)));
         watcher.owes_bookmark |= is_stream;
         self.set_timer(id, due_at);
         if is_stream {
@@ -340,7 +349,7 @@ impl Hub {
         let asked = self.question.take().map_or_else(Vec::new, |question| question.ids);
         for id in asked.into_iter().chain(std::mem::take(&mut self.doubtful)) {
             if self.watchers.contains_key(&id) {
-                self.fire(id, Fired::Unsure);
+                self.fire(id, WaitOutcome::Unsure);
             }
         }
     }

@@ -27,4 +27,4 @@ mod watcher;
 
 pub use event::Format;
 pub use hub::{Hub, Outlets};
-pub use watcher::{Fired, Interest, Kind, WaitFor};
+pub use watcher::{Kind, Subscription, WaitFor, WaitOutcome};

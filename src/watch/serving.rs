@@ -9,7 +9,7 @@ use crate::raft::types::Index;
 use crate::replica::io::{Change, KeyRange, Ticket};
 use crate::watch::event::Resume;
 use crate::watch::hub::{Hub, Turn};
-use crate::watch::watcher::{Dump, Fired, Kind, Watcher};
+use crate::watch::watcher::{Dump, Kind, WaitOutcome, Watcher};
 
 /// How a slice of work for one watcher ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,9 +74,9 @@ impl Hub {
         if !watcher.wants(change) {
             return Slice::Done;
         }
-        let Kind::Stream(format) = watcher.interest.kind else {
+        let Kind::Stream(format) = watcher.subscription.kind else {
             turn.spend(WATCH_WAKE_BYTES);
-            self.fire(id, Fired::News(change.clone()));
+            self.fire(id, WaitOutcome::News(change.clone()));
             return Slice::Stuck;
         };
         let resume = watcher.resume(number, change, turn.history);
@@ -133,8 +133,8 @@ impl Hub {
 
     /// What it wants to see is not kept any more.
     fn give_up(&mut self, turn: &mut Turn<'_>, id: Ticket) {
-        match self.watchers[&id].interest.kind {
-            Kind::Wait(_) => self.fire(id, Fired::Unknown),
+        match self.watchers[&id].subscription.kind {
+            Kind::Wait(_) => self.fire(id, WaitOutcome::Unknown),
             Kind::Stream(_) => {
                 self.remove(id);
                 turn.outlets.close(id);
@@ -149,7 +149,7 @@ impl Hub {
         let revision = self.revision;
         assert_eq!(revision, turn.store.applied_index(), "keys are shown from the state that was handed out");
         let watcher = self.watchers.get_mut(&id).expect("the caller has looked");
-        let Kind::Stream(format) = watcher.interest.kind else { return Slice::Done };
+        let Kind::Stream(format) = watcher.subscription.kind else { return Slice::Done };
         if watcher.dump == Some(Dump::Reset) {
             if !turn.send(id, watcher, &format.reset(revision)) {
                 return Slice::Stuck;
@@ -157,8 +157,8 @@ impl Hub {
             watcher.dump = Some(Dump::Keys(None));
         }
         if let Some(Dump::Keys(last)) = &watcher.dump {
-            let after = last.as_deref().or(watcher.interest.range.after.as_deref()).map(str::to_owned);
-            let (store, range) = (turn.store, KeyRange { after, ..(*watcher.interest.range).clone() });
+            let after = last.as_deref().or(watcher.subscription.range.after.as_deref()).map(str::to_owned);
+            let (store, range) = (turn.store, KeyRange { after, ..(*watcher.subscription.range).clone() });
             for (count, (key, item)) in store.range(&range).enumerate() {
                 if turn.budget == 0 || count == WATCH_CHANGES_PER_SLICE_MAX {
                     return Slice::More;

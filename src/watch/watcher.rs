@@ -14,14 +14,14 @@ pub enum WaitFor {
     /// Any change.
     Change,
     /// A key that has a value.
-    Presence,
+    PeerHealth,
     /// A key that has none.
     Absence,
 }
 
 /// Why a waiting request waits no more.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Fired {
+pub enum WaitOutcome {
     /// What it waited for has happened.
     News(Change),
     /// It may have happened: what has changed is not known any more.
@@ -35,13 +35,13 @@ pub enum Fired {
     Unsure,
 }
 
-impl Fired {
+impl WaitOutcome {
     /// About how many bytes the answer has.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Fired::News(Change { kind: ChangeKind::Put(item), .. }) => item.value.len(),
+            WaitOutcome::News(Change { kind: ChangeKind::Put(item), .. }) => item.value.len(),
             // It is looked up again.
-            Fired::Unknown => WATCH_BUFFER_BYTES_MAX,
+            WaitOutcome::Unknown => WATCH_BUFFER_BYTES_MAX,
             _ => 0,
         }
     }
@@ -58,7 +58,7 @@ pub enum Kind {
 
 /// What somebody wants to be told.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Interest {
+pub struct Subscription {
     /// Of these keys. Of the changes of one entry, which come in the order of their keys, those of a range follow one
     /// another without a gap.
     pub range: Rc<KeyRange>,
@@ -72,11 +72,11 @@ pub struct Interest {
     pub consistency: Consistency,
 }
 
-impl Interest {
+impl Subscription {
     /// One without an end.
     #[must_use]
-    pub fn new(range: KeyRange, kind: Kind, since: Option<Index>, consistency: Consistency) -> Interest {
-        Interest { range: Rc::new(range), kind, since, until: Millis::NEVER, consistency }
+    pub fn new(range: KeyRange, kind: Kind, since: Option<Index>, consistency: Consistency) -> Subscription {
+        Subscription { range: Rc::new(range), kind, since, until: Millis::NEVER, consistency }
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) enum Dump {
 /// and nothing here changes while nothing happens to its keys.
 #[derive(Debug)]
 pub(super) struct Watcher {
-    pub(super) interest: Interest,
+    pub(super) subscription: Subscription,
     /// The number of the first change that it has not looked at.
     pub(super) behind: Option<u64>,
     /// All keys are being shown.
@@ -118,16 +118,16 @@ impl Watcher {
     /// When it is to hear that there is nothing new. Many have the same time, so that few questions are asked for them.
     pub(super) fn due_at(&self) -> Millis {
         let comment_at = self.last_sent.after(WATCH_COMMENT_MS).0.next_multiple_of(WATCH_COMMENT_GRID_MS);
-        self.interest.until.min(Millis(comment_at))
+        self.subscription.until.min(Millis(comment_at))
     }
 
     /// Whether a change of a key of its own is one for it: while all keys are being shown, only if the key was shown,
     /// or passed by because it was not there.
     pub(super) fn wants(&self, change: &Change) -> bool {
         let is_put = matches!(change.kind, ChangeKind::Put(_));
-        let is_meant = match self.interest.kind {
+        let is_meant = match self.subscription.kind {
             Kind::Stream(_) | Kind::Wait(WaitFor::Change) => true,
-            Kind::Wait(WaitFor::Presence) => is_put,
+            Kind::Wait(WaitFor::PeerHealth) => is_put,
             Kind::Wait(WaitFor::Absence) => !is_put,
         };
         let is_shown = match &self.dump {
@@ -135,7 +135,7 @@ impl Watcher {
             Some(Dump::Reset | Dump::Keys(None)) => false,
             Some(Dump::Keys(Some(last))) => *change.key <= **last,
         };
-        is_meant && is_shown && self.interest.range.contains(&change.key)
+        is_meant && is_shown && self.subscription.range.contains(&change.key)
     }
 
     /// Whether the event of a change is the last one of its revision for this watcher. While all keys are being shown,
@@ -144,7 +144,7 @@ impl Watcher {
         if self.dump.is_some() {
             return Resume::Later;
         }
-        let has_more = |next: &Change| self.interest.range.contains(&next.key);
+        let has_more = |next: &Change| self.subscription.range.contains(&next.key);
         let is_last = change.is_last || !history.get(number + 1).is_some_and(has_more);
         if is_last { Resume::Here } else { Resume::Later }
     }

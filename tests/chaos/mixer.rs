@@ -89,7 +89,7 @@ impl Work {
         format!("{PREFIX}{}/{kind}{}", self.client, self.rng.u32(..count))
     }
 
-    fn put(&mut self, kind: &str, life: Option<Duration>) -> Effect {
+    fn put(&mut self, kind: &str, ttl: Option<Duration>) -> Effect {
         self.count += 1;
         let key = self.key(kind, KEYS);
         let mut value = format!("{}-{}", self.round, self.count).into_bytes();
@@ -100,7 +100,7 @@ impl Work {
         if self.rng.u32(..300) == 0 {
             value.resize(self.rng.usize(20_000..100_000), b'x');
         }
-        Effect::Put { key, value, life }
+        Effect::Put { key, value, ttl }
     }
 
     fn add(&mut self) -> Effect {
@@ -113,8 +113,8 @@ impl Work {
         match self.rng.u32(..100) {
             0..38 => vec![self.put("k", None)],
             38..48 => {
-                let life = Duration::from_millis(self.rng.u64(50..3_000));
-                vec![self.put("t", Some(life))]
+                let ttl = Duration::from_millis(self.rng.u64(50..3_000));
+                vec![self.put("t", Some(ttl))]
             }
             48..60 => vec![Effect::Delete { key: self.key("k", KEYS) }],
             60..75 => vec![self.add()],
@@ -166,9 +166,9 @@ impl Work {
 fn send(client: &mut HttpClient, effects: &[Effect]) -> Result<Answer, Failure> {
     let key = |key: &str| format!("/v1/storage/key/{key}?{NODE_TIMEOUT}");
     match effects {
-        [Effect::Put { key: name, value, life: None }] => client.request("PUT", &key(name), &[], value),
-        [Effect::Put { key: name, value, life: Some(life) }] => {
-            let target = format!("{}&ttl={}ms", key(name), life.as_millis());
+        [Effect::Put { key: name, value, ttl: None }] => client.request("PUT", &key(name), &[], value),
+        [Effect::Put { key: name, value, ttl: Some(ttl) }] => {
+            let target = format!("{}&ttl={}ms", key(name), ttl.as_millis());
             client.request("PUT", &target, &[], value)
         }
         [Effect::Add { key: name, by }] => {

@@ -160,7 +160,7 @@ impl Series<'_> {
             self.ends += 1;
             let (key, value) = (format!("end/{}", self.ends), self.ends.to_string());
             let result = write_once(&mut client, &key, &value);
-            let effects = vec![Effect::Put { key, value: value.into_bytes(), life: None }];
+            let effects = vec![Effect::Put { key, value: value.into_bytes(), ttl: None }];
             match result {
                 Ok(end) => {
                     writes.push(Write { effects, revision: Some(end), called });

@@ -34,7 +34,7 @@ pub enum Effect {
         /// The bytes.
         value: Vec<u8>,
         /// And removes it when this time is over.
-        life: Option<Duration>,
+        ttl: Option<Duration>,
     },
     /// Counts by a number that nothing else counts it by.
     Add {
@@ -59,9 +59,9 @@ pub enum Effect {
 impl fmt::Debug for Effect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Effect::Put { key, value, life } => {
+            Effect::Put { key, value, ttl } => {
                 let text = String::from_utf8_lossy(&value[..value.len().min(SHOWN_BYTES)]);
-                write!(f, "put {key} {text:?} for {life:?}")
+                write!(f, "put {key} {text:?} for {ttl:?}")
             }
             Effect::Add { key, by } => write!(f, "add {by} to {key}"),
             Effect::Delete { key } => write!(f, "delete {key}"),
@@ -117,7 +117,7 @@ impl Write {
     /// When the life of the value that it gave to this key may end.
     pub fn lives_until(&self, name: &str) -> Option<Instant> {
         self.effects.iter().rev().find_map(|effect| match effect {
-            Effect::Put { key, life, .. } if key == name => Some(life.map(|life| self.called + life)),
+            Effect::Put { key, ttl, .. } if key == name => Some(ttl.map(|ttl| self.called + ttl)),
             _ => None,
         })?
     }
@@ -143,7 +143,7 @@ pub fn of_history(name: &str, history: &History) -> Vec<Write> {
         let key = format!("{name}-{}", operation.key);
         let effect = match (operation.action, operation.action.value()) {
             (Action::Get, _) => return None,
-            (_, Some(value)) => Effect::Put { key, value: value.to_string().into_bytes(), life: None },
+            (_, Some(value)) => Effect::Put { key, value: value.to_string().into_bytes(), ttl: None },
             (_, None) => Effect::Delete { key },
         };
         Some(Write { effects: vec![effect], revision, called })
@@ -155,7 +155,7 @@ pub fn of_history(name: &str, history: &History) -> Vec<Write> {
 pub fn of_report(report: &WriterReport) -> Vec<Write> {
     let called = Instant::now();
     let write = |key: &str, value: &str, revision| Write {
-        effects: vec![Effect::Put { key: key.to_owned(), value: value.as_bytes().to_vec(), life: None }],
+        effects: vec![Effect::Put { key: key.to_owned(), value: value.as_bytes().to_vec(), ttl: None }],
         revision,
         called,
     };

@@ -5,11 +5,11 @@ use keva::net::buffer::Buffer;
 use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
 use keva::raft::entry::Entries;
 use keva::raft::message::{
-    AppendOutcome, Envelope, HandOverError, JoinError, Message, ReadContext, ReadRound, RemoveError,
-    SnapshotOutcome, Trouble,
+    AppendOutcome, Envelope, JoinError, Message, ReadContext, ReadRound, RemoveError, SnapshotOutcome,
+    TransferError, Trouble,
 };
 use keva::raft::storage::{SnapshotMeta, StorageError};
-use keva::raft::types::{EntryId, Incarnation, Index, Life, NodeId, Term};
+use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, Term};
 use keva::util::rng::Rng;
 use keva::util::time::{LogicalTime, Millis};
 
@@ -66,12 +66,14 @@ fn message(rng: &mut Rng, kind: u64) -> Message {
             chunk: vec![7; below(rng, 300)],
         },
         15 => Message::RolledBack,
-        16 => Message::HandOver { to: one_in(rng, 2).then_some(NodeId(index.0)) },
-        17 => Message::HandOverResponse { to: None, error: HandOverError::Busy },
+        16 => Message::TransferLeader { to: one_in(rng, 2).then_some(NodeId(index.0)) },
+        17 => Message::TransferLeaderResponse { to: None, error: TransferError::Busy },
         18 => Message::ReadIndex { context: ReadContext(rng.next_u64()) },
         19 => Message::Replaced,
         20 => Message::Removed,
-        21 => Message::StartKnown { life: Life { incarnation: Incarnation(1), process: rng.next_u64() } },
+        21 => Message::StartKnown {
+            process_id: ProcessId { incarnation: Incarnation(1), process: rng.next_u64() },
+        },
         22 if one_in(rng, 2) => Message::Remove { name: "host2".into() },
         22 => Message::RemoveResponse { name: "host2".into(), error: RemoveError::IsNeeded },
         _ => {

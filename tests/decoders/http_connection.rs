@@ -118,7 +118,7 @@ fn check_action(action: &Action) {
                 assert!((1..=PAGE_KEYS_MAX).contains(limit));
             }
         }
-        Request::Barrier | Request::OwnBarrier | Request::HandOver { .. } | Request::Remove { .. } => {}
+        Request::Barrier | Request::OwnBarrier | Request::TransferLeader { .. } | Request::Remove { .. } => {}
     }
 }
 

@@ -409,7 +409,7 @@ fn every_operation_names_the_common_failures() {
         }
         // A browser on another host that uses http://.
         let mut client = rights::client(&[], None);
-        client.connection.set_overheard(true);
+        client.connection.set_plaintext(true);
         operation.check(&client.tell(&operation.method, &operation.target(), "Accept: text/html\r\n", ""));
     }
 }

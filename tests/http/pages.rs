@@ -1,8 +1,8 @@
 //! Pages about a node and its cluster (first page, health, readiness, status), and requests to hand leadership over.
 
 use keva::api::{
-    Action, Member, NodeView, StatusPage, describe, health_text, no_such_node, render_hand_over,
-    render_ready, render_remove,
+    Action, Member, NodeView, StatusPage, describe, health_text, no_such_node, render_ready, render_remove,
+    render_transfer,
 };
 use keva::config::Rights;
 use keva::http::response::Response;
@@ -10,8 +10,8 @@ use keva::peer::PeerLinkStatus;
 use keva::raft::members;
 use keva::raft::types::{ClusterId, EntryId, Index, NodeId, Term};
 use keva::replica::io::{
-    HandOverError, NotApplied, Outcome, PeerStatus, RemoveError, ReplicaStatus, RoleName, SnapshotDraft,
-    SnapshotMeta, Standing,
+    MemberStatus, NotApplied, Outcome, PeerStatus, RemoveError, ReplicaStatus, RoleName, SnapshotDraft,
+    SnapshotMeta, TransferError,
 };
 use keva::util::time::Millis;
 
@@ -63,7 +63,7 @@ pub(crate) fn status() -> ReplicaStatus {
         log_start: EntryId::default(),
         snapshot: None,
         snapshot_draft: None,
-        standing: Standing::Voter,
+        standing: MemberStatus::Voter,
         cluster: Some(ClusterId(7)),
         configuration_index: Index(1),
         is_full: false,
@@ -184,7 +184,7 @@ fn cluster_status() {
         log_start: EntryId::new(Term(2), Index(9)),
         snapshot: Some(SnapshotMeta { last: EntryId::new(Term(3), Index(12)), bytes: 777, crc: 1 }),
         snapshot_draft: None,
-        standing: Standing::Voter,
+        standing: MemberStatus::Voter,
         cluster: Some(ClusterId(7)),
         configuration_index: Index(1),
         is_full: false,
@@ -228,7 +228,7 @@ fn cluster_status() {
     let leader = describe(StatusPage::Leader, &view_of(&status, &nodes, link));
     assert_eq!((leader.status.code, leader.body.as_slice()), (200, &b"a\n"[..]));
 
-    (status.standing, status.is_full, status.snapshot) = (Standing::Copy, true, None);
+    (status.standing, status.is_full, status.snapshot) = (MemberStatus::Learner, true, None);
     let json = page(&status);
     assert_eq!((&json["standing"], &json["disk_full"]), (&"copy".into(), &true.into()));
     assert!(json["snapshot"].is_null());
@@ -263,7 +263,7 @@ fn health_is_told() {
         "votes: yes\ndisk: has room\nsnapshot: up to entry 90, 4096 bytes\nlog: entries 81 to 99\n"
     );
     let ill = ReplicaStatus {
-        standing: Standing::Copy,
+        standing: MemberStatus::Learner,
         is_full: true,
         snapshot_draft: Some(SnapshotDraft { last: EntryId::default(), written: 10, bytes: 20 }),
         log_start: EntryId::new(Term(3), Index(90)),
@@ -281,10 +281,10 @@ fn health_is_told() {
     }
     let behind_a_full_leader = health_text(&ReplicaStatus { leader_is_full: true, ..healthy.clone() });
     assert!(behind_a_full_leader.contains("refused with 507"), "{behind_a_full_leader}");
-    let new = health_text(&ReplicaStatus { standing: Standing::New, ..healthy.clone() });
+    let new = health_text(&ReplicaStatus { standing: MemberStatus::New, ..healthy.clone() });
     assert!(new.contains("it is new, or lost its data"), "{new}");
 
-    let copy = health_text(&ReplicaStatus { standing: Standing::LastingCopy, ..healthy });
+    let copy = health_text(&ReplicaStatus { standing: MemberStatus::ReadOnly, ..healthy });
     assert!(copy.contains("votes: no, its configuration says"), "{copy}");
 
     let nodes = [node(1, "a")];
@@ -333,14 +333,15 @@ fn readiness() {
 #[test]
 fn requests_to_hand_over() {
     let asked = |target: &str| Client::understood("POST", target, "", "");
-    let hand_over = |to: Option<&str>, timeout_ms| Action::HandOver { to: to.map(Into::into), timeout_ms };
-    assert_eq!(asked("/v1/cluster/leader?to=host2"), hand_over(Some("host2"), None));
+    let transfer_leader =
+        |to: Option<&str>, timeout_ms| Action::TransferLeader { to: to.map(Into::into), timeout_ms };
+    assert_eq!(asked("/v1/cluster/leader?to=host2"), transfer_leader(Some("host2"), None));
     assert_eq!(
         asked("/v1/cluster/leader?to=h%C3%B6st&timeout=9s"),
-        hand_over(Some("h\u{f6}st"), Some(9_000))
+        transfer_leader(Some("h\u{f6}st"), Some(9_000))
     );
-    assert_eq!(asked("/v1/cluster/leader"), hand_over(None, None));
-    assert_eq!(asked("/v1/cluster/leader?to="), hand_over(None, None));
+    assert_eq!(asked("/v1/cluster/leader"), transfer_leader(None, None));
+    assert_eq!(asked("/v1/cluster/leader?to="), transfer_leader(None, None));
     let mut client = Client::new();
     for (method, query, status) in [
         ("POST", "?to=a&to=b", 400),
@@ -363,34 +364,34 @@ fn ends_of_a_hand_over() {
     let view = view_of(&status(), &nodes, LINK);
     let stays = |to, error| Outcome::NotHandedOver(to, error);
     let rows = [
-        (stays(None, HandOverError::Busy), 503, "hand-over-busy", "no", "to another node already"),
+        (stays(None, TransferError::Busy), 503, "hand-over-busy", "no", "to another node already"),
         (
-            stays(Some(NodeId(2)), HandOverError::NoSuccessor),
+            stays(Some(NodeId(2)), TransferError::NoSuccessor),
             503,
             "no-successor",
             "no",
             "host2 cannot take over",
         ),
-        (stays(None, HandOverError::NoSuccessor), 503, "no-successor", "no", "no other node can"),
+        (stays(None, TransferError::NoSuccessor), 503, "no-successor", "no", "no other node can"),
         (
-            stays(Some(NodeId(2)), HandOverError::GivenUp),
+            stays(Some(NodeId(2)), TransferError::GivenUp),
             504,
             "hand-over-failed",
             "unknown",
             "host2 did not take over",
         ),
-        (stays(None, HandOverError::GivenUp), 504, "hand-over-failed", "unknown", "the other node did not"),
+        (stays(None, TransferError::GivenUp), 504, "hand-over-failed", "unknown", "the other node did not"),
         (Outcome::NotApplied(NotApplied::NoLeader), 503, "no-leader", "no", "no leader could be reached"),
         (Outcome::OutcomeUnknown, 504, "outcome-unknown", "unknown", "GET /v1/cluster/leader says who leads"),
     ];
     for (end, status, code, applied, part) in rows {
-        let response = render_hand_over(end.clone(), &view);
+        let response = render_transfer(end.clone(), &view);
         let json = json(&response);
         assert_eq!((response.status.code, json["code"].as_str()), (status, Some(code)), "{end:?}");
         assert_eq!(json["applied"].as_str(), Some(applied), "{end:?}");
         assert!(json["detail"].as_str().unwrap().contains(part), "{json}");
     }
-    let done = render_hand_over(Outcome::HandedOver(NodeId(2)), &view);
+    let done = render_transfer(Outcome::HandedOver(NodeId(2)), &view);
     assert_eq!((done.status.code, done.body.as_slice()), (200, &b"host2\n"[..]));
     let nobody = no_such_node("x", &view);
     assert_eq!(nobody.detail, "no node is called \"x\"; the nodes are host1, host2");

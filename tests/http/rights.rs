@@ -350,7 +350,7 @@ fn a_token_takes_no_rights_away_and_adds_its_own() {
 fn a_client_without_rights_proposes_nothing_for_the_leader() {
     for command in [Command::Tick, Command::Expire { keys: Vec::new() }] {
         let request = Request::Write(command.into());
-        let action = Action::Submit { request, timeout_ms: None, render: Render::HandOver };
+        let action = Action::Submit { request, timeout_ms: None, render: Render::TransferLeader };
         assert!(Grant::default().check(&action).is_err(), "{action:?}");
     }
 }
@@ -386,7 +386,7 @@ fn plaintext_is_never_asked_for_a_token() {
                 let bytes = request(method, target, headers, body).replace("HTTP/1.1", version);
                 let [private, plaintext] = [false, true].map(|is_plaintext| {
                     let mut client = client(&[(&token, Rights::all())], anonymous.clone());
-                    client.connection.set_overheard(is_plaintext);
+                    client.connection.set_plaintext(is_plaintext);
                     client.feed(&bytes);
                     String::from_utf8(client.sent).unwrap()
                 });
@@ -406,7 +406,7 @@ fn plaintext_is_never_asked_for_a_token() {
     }
     for credentials in [bearer(&token), bearer(&Token::random()), "Authorization: Basic !\r\n".into()] {
         let mut client = client(&[(&token, Rights::all())], None);
-        client.connection.set_overheard(true);
+        client.connection.set_plaintext(true);
         let answer = client.tell("GET", "/", &format!("{page}{credentials}"), "");
         assert_eq!(
             (answer.problem(), answer.header("www-authenticate")),
@@ -437,7 +437,7 @@ fn browsers_are_led_to_the_same_place() {
         ("/help", "Host: evil.example:8380\r\n", None),
     ] {
         let mut client = client(&[], None);
-        client.connection.set_overheard(true);
+        client.connection.set_plaintext(true);
         let answer = client.ask(format!("GET {target} HTTP/1.0\r\nAccept: text/html\r\n{host}\r\n"));
         let expected = place.map(|place| format!("https://{place}/v1/storage/keys?prefix=a%2F&limit=2"));
         assert_eq!(answer.header("location"), expected.as_deref(), "{target} {host}");

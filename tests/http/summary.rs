@@ -5,7 +5,7 @@ use keva::peer::PeerLinkStatus;
 use keva::raft::members;
 use keva::raft::message::{JoinError, Trouble};
 use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{Outcome, ReplicaStatus, Reply, RoleName, Standing, Ticket};
+use keva::replica::io::{MemberStatus, Outcome, ReplicaStatus, Reply, RoleName, Ticket};
 use keva::secrets::Validity;
 use keva::util::time::Millis;
 
@@ -31,7 +31,7 @@ fn what_is_wrong_is_in_the_summary() {
         (
             ReplicaStatus {
                 leader: None,
-                standing: Standing::New,
+                standing: MemberStatus::New,
                 configuration_index: Index(0),
                 join_error: Some(JoinError::NameInUse),
                 ..healthy.clone()
@@ -43,7 +43,7 @@ fn what_is_wrong_is_in_the_summary() {
         (
             ReplicaStatus {
                 leader: None,
-                standing: Standing::New,
+                standing: MemberStatus::New,
                 configuration_index: Index(0),
                 is_among_new: true,
                 ..healthy

@@ -21,11 +21,11 @@ fn timed<T>(what: &str, action: impl FnOnce() -> T) -> T {
     result
 }
 
-fn filled(with_life: bool) -> State {
+fn filled(with_ttl: bool) -> State {
     let mut state = State::default();
     for n in 0..KEYS {
         let key = format!("some/application/{n:07}");
-        let command = if with_life { put_for(&key, "a value", 1 + n % 1000) } else { put(&key, "a value") };
+        let command = if with_ttl { put_for(&key, "a value", 1 + n % 1000) } else { put(&key, "a value") };
         let _ = state.run(command);
     }
     state
@@ -38,11 +38,11 @@ fn large_states() {
     let all = KeyRange::default();
     let prefix = KeyRange::prefix("some/");
     assert_eq!(
-        timed("count of all", || state.store.go_on_counting(1, &all, &mut usize::MAX.clone())),
+        timed("count of all", || state.store.advance_count(1, &all, &mut usize::MAX.clone())),
         Some(KEYS)
     );
     assert_eq!(
-        timed("count of a million by prefix", || state.store.go_on_counting(
+        timed("count of a million by prefix", || state.store.advance_count(
             2,
             &prefix,
             &mut usize::MAX.clone()

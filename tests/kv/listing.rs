@@ -11,7 +11,7 @@ use crate::writes::{applied, put, typed};
 /// A few keys at a time.
 fn counted(store: &mut Store, range: &KeyRange) -> u64 {
     loop {
-        if let Some(count) = store.go_on_counting(1, range, &mut 2) {
+        if let Some(count) = store.advance_count(1, range, &mut 2) {
             return count;
         }
     }

@@ -62,7 +62,7 @@ fn a_life_begins_with_its_entry() {
 /// Every write says anew how long the key lives; without a word it lives for ever.
 #[test]
 fn a_write_without_a_life_ends_the_limit() {
-    let with_life = |command: Command, ttl: u64| match command {
+    let with_ttl = |command: Command, ttl: u64| match command {
         Command::Append { key, value, content_type, condition, bytes_max, .. } => {
             Command::Append { key, value, content_type, condition, bytes_max, ttl_ms: Some(ttl) }
         }
@@ -74,8 +74,8 @@ fn a_write_without_a_life_ends_the_limit() {
     let adding = |ttl_ms| Operation::Add { key: "k".into(), by: 1, ttl_ms };
     let pairs = [
         (put("k", "1"), put_for("k", "1", 7)),
-        (append("k", b"1", 9), with_life(append("k", b"1", 9), 7)),
-        (add("k", 1), with_life(add("k", 1), 7)),
+        (append("k", b"1", 9), with_ttl(append("k", b"1", 9), 7)),
+        (add("k", 1), with_ttl(add("k", 1), 7)),
         (when(vec![], vec![operation(None)]), when(vec![], vec![operation(Some(7))])),
         (when(vec![], vec![adding(None)]), when(vec![], vec![adding(Some(7))])),
     ];

@@ -476,7 +476,7 @@ fn check_whole(frozen: &Store, bytes: &[u8]) {
     let mut restore = Restore::new(bytes.len() as u64);
     for piece in bytes.chunks(7) {
         restore.push(piece);
-        while restore.go_on(frozen, 1).expect("just written") > 0 {}
+        while restore.advance(frozen, 1).expect("just written") > 0 {}
         restore.build();
     }
     assert_eq!(restore.finish().as_ref(), Ok(frozen));

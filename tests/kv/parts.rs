@@ -53,14 +53,14 @@ fn too_many_changes_are_not_kept() {
 fn counts_are_told_apart() {
     let mut state = State { store: applied(["a", "b", "c"].map(|key| put(key, "1")).into()) };
     let all = KeyRange { start: Some("a".into()), ..KeyRange::default() };
-    assert_eq!(state.store.go_on_counting(1, &all, &mut 2), None);
+    assert_eq!(state.store.advance_count(1, &all, &mut 2), None);
     let mut left = 9;
-    assert_eq!(state.store.go_on_counting(2, &all, &mut left), Some(3));
+    assert_eq!(state.store.advance_count(2, &all, &mut left), Some(3));
     assert_eq!(left, 6, "what is counted is taken off");
-    assert_eq!(state.store.go_on_counting(3, &all, &mut 2), None);
+    assert_eq!(state.store.advance_count(3, &all, &mut 2), None);
     state.store.stop_counting();
     let _ = state.run(delete("a"));
-    assert_eq!(state.store.go_on_counting(3, &all, &mut 9), Some(2));
+    assert_eq!(state.store.advance_count(3, &all, &mut 9), Some(2));
 }
 
 proptest! {
@@ -123,7 +123,7 @@ proptest! {
         let range = KeyRange { end: Some("cb".into()), ..KeyRange::prefix(&prefix) };
         let mut changes = changes.into_iter();
         let count = loop {
-            if let Some(count) = state.store.go_on_counting(1, &range, &mut left.clone()) {
+            if let Some(count) = state.store.advance_count(1, &range, &mut left.clone()) {
                 break count;
             }
             if let Some((key, what)) = changes.next() {

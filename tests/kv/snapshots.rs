@@ -146,7 +146,7 @@ fn a_restored_state_knows_how_far_it_is() {
 
 /// What a backup hands out next, as keys and items.
 fn handed_out(store: &mut Store, budget: usize, items: &mut Vec<(String, Item)>) -> Option<bool> {
-    store.go_on_with_backup(budget, |key, item| {
+    store.advance_backup(budget, |key, item| {
         items.push((key.to_owned(), item.clone()));
         key.len() + item.value.len()
     })

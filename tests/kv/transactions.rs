@@ -134,11 +134,11 @@ fn operations_see_one_another() {
 /// One refused operation, and none takes effect.
 #[test]
 fn all_or_nothing() {
-    let refusals = [
+    let backoff = [
         (op_add("text", 1), Refusal::NotANumber { key: "text".into() }),
         (op_add("a", i64::MAX), Refusal::Overflow { key: "a".into() }),
     ];
-    for (operation, refusal) in refusals {
+    for (operation, refusal) in backoff {
         let mut state = State { store: applied(vec![put("text", "x"), put_for("life", "1", 9)]) };
         let before = (state.store.get("text").cloned(), state.store.get("life").cloned());
         let operations = vec![

@@ -139,7 +139,7 @@ impl Cluster {
             state = reached;
             let mut arrivals =
                 state.wire.messages().cloned().map(|message| Action::Deliver(message, Ending::Whole));
-            next = arrivals.find_map(|arrival| self.act(&state, &arrival));
+            next = arrivals.find_map(|bootstrap| self.act(&state, &bootstrap));
         }
         state.wire.retain(|_| false);
         state

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use keva::config::Config;
 use keva::raft::storage::NodeStorage;
-use keva::raft::types::{HardState, Incarnation, Index, Life, NodeId};
+use keva::raft::types::{HardState, Incarnation, Index, NodeId, ProcessId};
 use keva::server::clock::Clock;
 use keva::server::signals::Signals;
 use keva::server::{Listeners, NodeSetup, Portions, RunError, run};
-use keva::util::uptime::host_age;
+use keva::util::uptime::uptime;
 
 use crate::support::cluster::{PATIENCE, wait_for};
 use crate::support::loopback::LoopbackAddress;
@@ -64,7 +64,7 @@ fn run_with_clock<S: NodeStorage>(
         node,
         storage,
         id: NodeId(1 + position as u64),
-        life: Life { incarnation: Incarnation(1), process: 7 },
+        process_id: ProcessId { incarnation: Incarnation(1), process: 7 },
         has_lost_data: false,
         seed: position as u64,
         portions: Portions::default(),
@@ -252,7 +252,7 @@ fn interrupted_time() -> Duration {
         STANDS_STILL_AFTER.store(u64::MAX, Ordering::SeqCst);
         STOOD_STILL_S.fetch_add(STANDSTILL_S, Ordering::SeqCst);
     }
-    host_age() + Duration::from_secs(STOOD_STILL_S.load(Ordering::SeqCst))
+    uptime() + Duration::from_secs(STOOD_STILL_S.load(Ordering::SeqCst))
 }
 
 /// A life does not begin before its request, also when the process stands still between the look at the clock and

@@ -6,14 +6,14 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::rc::Rc;
 use std::time::Instant;
 
-use keva::limits::{ADDRESS_PATIENCE_MS, CALLER_PATIENCE_MS, CONNECT_TIMEOUT_MS, PEER_GREETINGS_MAX};
+use keva::limits::{ADDRESS_TIMEOUT_MS, CALLER_TIMEOUT_MS, CONNECT_TIMEOUT_MS, PEER_GREETINGS_MAX};
 use keva::net::listener::Listener;
 use keva::net::socket::{Network, Socket};
 use keva::net::source::Source;
 use keva::peer::greeting::{Greeting, Identity};
 use keva::peer::{PeerEvent, Peers};
 use keva::raft::members::{ADDRESS_UNKNOWN, Member, Membership};
-use keva::raft::types::{Index, Life, NodeId};
+use keva::raft::types::{Index, NodeId, ProcessId};
 use keva::util::time::Millis;
 
 use crate::links::{LOOPBACK, Node, identity, listen, others, run_for, run_until};
@@ -137,15 +137,15 @@ fn an_old_list_of_members_is_no_end() {
     let [here, there] = listeners;
     let mut nodes =
         vec![Node::start(here, new.clone(), &[]), Node::start(there, identity(other.into(), 1), &[])];
-    let in_file = Member { name: NodeId(other.into()).to_string(), life: Life::default(), ..in_file };
+    let in_file =
+        Member { name: NodeId(other.into()).to_string(), process_id: ProcessId::default(), ..in_file };
     nodes[0].peers = Peers::new(new.clone(), &[in_file], Box::new(nodes[0].tcp.clone()), 50, 1);
     run_until(&mut nodes, "both to meet", |nodes| nodes[0].is_connected_to(other.into()));
     nodes[0].peers.set_members(Millis(0), &[Member { id: NodeId(2), ..new.own }]);
     drop(nodes.pop());
     nodes.push(Node::start(listen(other), identity(other.into(), 2), &[]));
     run_until(&mut nodes, "the other one to be found again", |nodes| {
-        let is_found =
-            |event: &PeerEvent| matches!(event, PeerEvent::Connected { life, .. } if life.incarnation.0 == 2);
+        let is_found = |event: &PeerEvent| matches!(event, PeerEvent::Connected { process_id, .. } if process_id.incarnation.0 == 2);
         nodes[0].seen.iter().any(is_found)
     });
 }
@@ -188,7 +188,7 @@ fn who_calls_is_called_back_where_it_is() {
             Member { name: known.name.clone(), address: "127.0.0.1".into(), keva_port: caller, ..new.own };
         let membership = new.membership.filter(|_| has_moved);
         let new = Identity { own: there, membership, ..identity(caller.into(), 1) };
-        let known = Member { life: identity(1, 1).own.life, ..known };
+        let known = Member { process_id: identity(1, 1).own.process_id, ..known };
         let [here, there] = listeners;
         let mut nodes =
             vec![Node::start(here, member.clone(), &[]), Node::start(there, new, &[(own.into(), own)])];
@@ -197,7 +197,7 @@ fn who_calls_is_called_back_where_it_is() {
         run_until(&mut nodes, "the caller to be called back", |nodes| {
             nodes[0].is_connected_to(caller.into())
         });
-        assert!(nodes[0].now - since < ADDRESS_PATIENCE_MS, "moved: {has_moved}");
+        assert!(nodes[0].now - since < ADDRESS_TIMEOUT_MS, "moved: {has_moved}");
     }
 }
 
@@ -226,7 +226,7 @@ fn a_peer_that_moves_is_dialled_there() {
     // It is away for so long that its earlier address is tried again. When it calls, no more time is spent on that.
     drop((old, new, dialled, earlier, later));
     run_until(&mut nodes, "the link to end", |nodes| !nodes[0].is_connected_to(port.into()));
-    for _ in 0..ADDRESS_PATIENCE_MS / 100 + 1 {
+    for _ in 0..ADDRESS_TIMEOUT_MS / 100 + 1 {
         nodes[0].now = nodes[0].now.after(100);
         nodes[0].turn();
     }
@@ -234,7 +234,7 @@ fn a_peer_that_moves_is_dialled_there() {
     later.set_nonblocking(true).unwrap();
     let (back_at, _back) = (nodes[0].now, Puppet::greet_from(IpAddr::from([127, 0, 0, 2]), &nodes[0], &peer));
     let _dialled = Puppet::welcome(&mut nodes[0], &later, &peer);
-    assert!(nodes[0].now - back_at < CALLER_PATIENCE_MS / 2, "{back_at} to {}", nodes[0].now);
+    assert!(nodes[0].now - back_at < CALLER_TIMEOUT_MS / 2, "{back_at} to {}", nodes[0].now);
 }
 
 /// A node that ran alone gets a name of its own with the first others. A new member reads the earlier lists first.
@@ -346,7 +346,7 @@ fn the_way_in_the_file_is_never_forgotten() {
     run_until(&mut nodes, "both to meet", is_met);
     drop(nodes.pop());
     // Long enough for both places to be tried and given up.
-    for _ in 0..3 * ADDRESS_PATIENCE_MS / 100 {
+    for _ in 0..3 * ADDRESS_TIMEOUT_MS / 100 {
         nodes[0].now = nodes[0].now.after(100);
         nodes[0].turn();
     }

@@ -8,11 +8,11 @@ use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_fra
 use keva::raft::entry::{Entries, Entry, EntryError, EntryKind, encode_entry};
 use keva::raft::members::Member;
 use keva::raft::message::{
-    AppendOutcome, Envelope, HandOverError, JoinError, Message, ReadContext, ReadRound, RemoveError,
-    SnapshotOutcome,
+    AppendOutcome, Envelope, JoinError, Message, ReadContext, ReadRound, RemoveError, SnapshotOutcome,
+    TransferError,
 };
 use keva::raft::storage::SnapshotMeta;
-use keva::raft::types::{EntryId, Incarnation, Index, Life, NodeId, Term};
+use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, Term};
 use keva::util::time::LogicalTime;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -72,8 +72,8 @@ fn node() -> impl Strategy<Value = Option<NodeId>> {
     proptest::option::of(any::<u64>().prop_map(NodeId))
 }
 
-fn hand_over_error() -> impl Strategy<Value = HandOverError> {
-    prop_oneof![Just(HandOverError::Busy), Just(HandOverError::NoSuccessor), Just(HandOverError::GivenUp)]
+fn transfer_error() -> impl Strategy<Value = TransferError> {
+    prop_oneof![Just(TransferError::Busy), Just(TransferError::NoSuccessor), Just(TransferError::GivenUp)]
 }
 
 fn message() -> impl Strategy<Value = Message> {
@@ -114,11 +114,11 @@ fn message() -> impl Strategy<Value = Message> {
             index: Index(index)
         }),
         Just(Message::TimeoutNow),
-        node().prop_map(|to| Message::HandOver { to }),
-        (node(), hand_over_error()).prop_map(|(to, error)| Message::HandOverResponse { to, error }),
+        node().prop_map(|to| Message::TransferLeader { to }),
+        (node(), transfer_error()).prop_map(|(to, error)| Message::TransferLeaderResponse { to, error }),
         Just(Message::RolledBack),
         (1..=COUNTER_MAX).prop_map(|start| Message::StartKnown {
-            life: Life { incarnation: Incarnation(start), process: 7 }
+            process_id: ProcessId { incarnation: Incarnation(start), process: 7 }
         }),
         Just(Message::Replaced),
         Just(Message::Removed),
@@ -244,9 +244,13 @@ fn the_largest_entry_fits() {
 /// However many members have moved, and whatever their addresses are.
 #[test]
 fn the_longest_list_of_members_fits() {
-    let life = Life { incarnation: Incarnation(COUNTER_MAX), process: u64::MAX };
-    let far =
-        |id| Member { name: String::new(), address: "a".repeat(255), life, ..member(NodeId(id), 60_000) };
+    let process_id = ProcessId { incarnation: Incarnation(COUNTER_MAX), process: u64::MAX };
+    let far = |id| Member {
+        name: String::new(),
+        address: "a".repeat(255),
+        process_id,
+        ..member(NodeId(id), 60_000)
+    };
     let moved = (0..NODES_MAX as u64).map(|id| far(u64::MAX - id)).collect();
     let (campaign_term, last) = (Term(COUNTER_MAX), EntryId::new(Term(COUNTER_MAX - 1), Index(COUNTER_MAX)));
     let message = Message::PreVote { campaign_term, last, moved };

@@ -14,7 +14,7 @@ use keva::peer::greeting::Identity;
 use keva::peer::{PeerEvent, Peers};
 use keva::raft::members::Member;
 use keva::raft::message::{Envelope, Message, ReadContext};
-use keva::raft::types::{Incarnation, Life, NodeId, Term};
+use keva::raft::types::{Incarnation, NodeId, ProcessId, Term};
 use keva::secrets::Keyring;
 use keva::server::clock::Clock;
 use keva::util::time::Millis;
@@ -116,7 +116,7 @@ fn tcp(poll: &Poll) -> Tcp {
 pub(crate) fn identity(node: u64, incarnation: u64) -> Identity {
     Identity {
         own: Member {
-            life: Life { incarnation: Incarnation(incarnation), process: PROCESS },
+            process_id: ProcessId { incarnation: Incarnation(incarnation), process: PROCESS },
             ..member(NodeId(node), 1000)
         },
         membership: membership(7),
@@ -127,8 +127,8 @@ pub(crate) fn identity(node: u64, incarnation: u64) -> Identity {
     }
 }
 
-fn connected(peer: u64, life: Life) -> PeerEvent {
-    PeerEvent::Connected { peer: NodeId(peer), life }
+fn connected(peer: u64, process_id: ProcessId) -> PeerEvent {
+    PeerEvent::Connected { peer: NodeId(peer), process_id }
 }
 
 pub(crate) fn others(ports: &[(u64, u16)], own: NodeId) -> Vec<Member> {
@@ -270,7 +270,7 @@ fn a_restarted_process_is_greeted_with_its_new_incarnation() {
     drop(old);
     let listener = listen(ports[0].1);
     nodes.push(Node::start(listener, identity(id, 2), &ports));
-    let back = connected(id, Life { incarnation: Incarnation(2), process: PROCESS });
+    let back = connected(id, ProcessId { incarnation: Incarnation(2), process: PROCESS });
     // It is told as soon as it greets; messages to it leave when the link to it stands.
     let is_up = |nodes: &[Node]| nodes[0].seen.contains(&back) && nodes[0].is_connected_to(id);
     run_until(&mut nodes, "the new process", is_up);
@@ -290,10 +290,10 @@ fn an_older_copy_of_a_disk_is_told_of() {
     for (incarnation, process) in [(9, 1), (4, 2), (4, 3)] {
         nodes.truncate(1);
         nodes[0].seen.clear();
-        let life = Life { incarnation: Incarnation(incarnation), process };
+        let process_id = ProcessId { incarnation: Incarnation(incarnation), process };
         let mut identity = identity(id, incarnation);
-        identity.own.life = life;
-        let back = connected(id, life);
+        identity.own.process_id = process_id;
+        let back = connected(id, process_id);
         nodes.push(Node::start(listen(ports[1].1), identity, &ports));
         let is_up = |nodes: &[Node]| nodes[0].seen.contains(&back) && nodes[1].is_connected_to(members[0]);
         run_until(&mut nodes, "the links to stand", is_up);
@@ -319,8 +319,8 @@ fn a_later_process_silences_the_earlier_one() {
         // Nobody knows a cluster yet: whoever has the name is that node.
         let new_node = |id, start| Identity { membership: None, ..identity(id, start) };
         nodes[0].peers = Peers::new(new_node(target, 1), &others(&ports, NodeId(target)), tcp, 50, 1);
-        let old_life = new_node(peer, 9);
-        let mut old = Puppet::greet(&nodes[0], &old_life);
+        let old_process = new_node(peer, 9);
+        let mut old = Puppet::greet(&nodes[0], &old_process);
         let count =
             |node: &Node| node.seen.iter().filter(|event| matches!(event, PeerEvent::Message(_))).count();
         let mut hello = Vec::new();
@@ -332,13 +332,13 @@ fn a_later_process_silences_the_earlier_one() {
         let sent = old.send(peer, target, 1..u64::MAX);
         assert!(sent * hello.len() as u64 > PEER_READ_BYTES_PER_TURN_MAX as u64, "{sent} messages");
         let new_id = if is_same { peer } else { peer + 1 };
-        let mut new_life = new_node(peer, incarnation);
-        new_life.own.id = NodeId(new_id);
-        let mut new = Puppet::greet(&nodes[0], &new_life);
+        let mut new_process = new_node(peer, incarnation);
+        new_process.own.id = NodeId(new_id);
+        let mut new = Puppet::greet(&nodes[0], &new_process);
         run_until(&mut nodes, "the old link to end", |_| old.is_closed());
         let seen = count(&nodes[0]);
         assert!((seen as u64) < sent, "all {sent} messages were read before the new link came");
-        let met = PeerEvent::Met(Box::new(new_life.hello(None, LOOPBACK).introduction()));
+        let met = PeerEvent::Met(Box::new(new_process.hello(None, LOOPBACK).peer_info()));
         let at = nodes[0].seen.iter().rposition(|event| *event == met);
         let rest = &nodes[0].seen[at.expect("the new process is told of")..];
         assert!(
@@ -354,7 +354,7 @@ fn a_later_process_silences_the_earlier_one() {
 
         // A greeting of the earlier process that comes late changes nothing. Of another directory, nobody can tell.
         if is_same {
-            let mut late = Puppet::greet(&nodes[0], &old_life);
+            let mut late = Puppet::greet(&nodes[0], &old_process);
             run_until(&mut nodes, "the late greeting to be refused", |_| late.is_closed());
             assert!(!new.is_closed());
         }
@@ -374,10 +374,10 @@ fn whoever_greets_is_there() {
     let own = identity(target, 1);
     nodes[0].peers = Peers::new(own, &others(&ports, NodeId(target)), tcp, 50, 1);
     let mut earlier = Puppet::welcome(&mut nodes[0], &listener, &identity(peer, 1));
-    let life = identity(peer, 2);
-    let link = Puppet::greet(&nodes[0], &life);
+    let process_id = identity(peer, 2);
+    let link = Puppet::greet(&nodes[0], &process_id);
     run_until(&mut nodes, "the link to the earlier process to end", |_| earlier.is_closed());
-    drop(Puppet::welcome(&mut nodes[0], &listener, &life));
+    drop(Puppet::welcome(&mut nodes[0], &listener, &process_id));
     drop(listener);
     let lost = PeerEvent::Lost { peer: NodeId(peer) };
     run_for(&mut nodes, 100);
@@ -407,7 +407,7 @@ fn two_processes_with_one_identity_do_not_spin() {
     let mut nodes = cluster(2);
     let (ports, id) = (ports_of(&nodes), nodes[1].id());
     let mut copy = identity(id, 1);
-    copy.own.life.process += 1;
+    copy.own.process_id.process += 1;
     nodes.push(Node::start(listen(0), copy, &ports));
     run_for(&mut nodes, 1_000);
     let ups =

@@ -35,7 +35,7 @@ fn check(directory: &Path, promises: &Promises, segment_bytes: usize) -> Result<
     let (mut node, _) = open(1)?;
     let found = Found::read(&node).map_err(failed)?;
     promises.check(&found)?;
-    let expected = go_on(&mut node, found, segment_bytes).map_err(failed)?;
+    let expected = advance(&mut node, found, segment_bytes).map_err(failed)?;
     // The process dies; what is in the cache stays.
     drop(node);
     let (mut node, report) = open(2)?;
@@ -51,7 +51,7 @@ fn check(directory: &Path, promises: &Promises, segment_bytes: usize) -> Result<
 }
 
 /// Begins a term and appends so much that there is a new segment.
-fn go_on(node: &mut Node, mut expected: Found, segment_bytes: usize) -> Result<Found, StorageError> {
+fn advance(node: &mut Node, mut expected: Found, segment_bytes: usize) -> Result<Found, StorageError> {
     let hard_state =
         HardState { term: Term(expected.hard_state.term.0 + 1), vote: None, ..expected.hard_state };
     node.set_hard_state(hard_state)?;

@@ -36,7 +36,7 @@ impl Found {
         let base = node.log_start().index.0;
         let digests = (base + 1..=node.last_index().0).map(|index| Ok(digest(node.entry(Index(index))?)));
         Ok(Found {
-            incarnation: node.life().incarnation.0,
+            incarnation: node.process_id().incarnation.0,
             number: node.number().0,
             base,
             hard_state: node.hard_state(),

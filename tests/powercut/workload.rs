@@ -27,7 +27,7 @@ enum Step {
     RemoveSuffix,
     /// A snapshot is begun, or goes on.
     Snapshot,
-    KeepHouse,
+    Maintain,
     /// The process dies and is started again; the kernel keeps what is in its cache. What the storage then shows is
     /// promised, although no sync came after its writing.
     Crash,
@@ -44,7 +44,7 @@ const STEPS: [(Step, u64); 9] = [
     (Step::ChangeHardState, 3),
     (Step::RemoveSuffix, 3),
     (Step::Snapshot, 6),
-    (Step::KeepHouse, 3),
+    (Step::Maintain, 3),
     (Step::Crash, 2),
     (Step::Restart, 1),
     (Step::WriteBack, 3),
@@ -141,9 +141,9 @@ impl Workload {
                 self.node().truncate_suffix(Index(last_kept))
             }
             Step::Snapshot => self.snapshot(),
-            Step::KeepHouse => {
+            Step::Maintain => {
                 self.node().prepare()?;
-                self.node().keep_house(true)
+                self.node().maintain(true)
             }
             Step::Crash => {
                 if self.rng.range(0, 2) == 0 {

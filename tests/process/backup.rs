@@ -256,9 +256,9 @@ fn what_was_saved_comes_back() {
         let get = |cluster: &Cluster| {
             let answer = cluster.client(0).request("GET", &format!("/v1/storage/key/{key}"), &[], b"");
             let answer = answer.expect("an answer");
-            let life =
+            let ttl =
                 answer.header("keva-ttl").map(|seconds| seconds.parse::<u64>().expect("a number") / 600);
-            (answer.status, answer.header("content-type").map(str::to_owned), life, answer.body.clone())
+            (answer.status, answer.header("content-type").map(str::to_owned), ttl, answer.body.clone())
         };
         assert_eq!(get(&new), get(&old), "{key}");
     }

@@ -118,9 +118,9 @@ fn set_back(starts: usize) {
     if starts > 0 {
         copy_directory(&directory, &copy);
     }
-    for life in 0..starts {
+    for process_id in 0..starts {
         cluster.start_node(victim);
-        write_some(&mut cluster.client(victim), &format!("life{life}"), 20, &mut kept);
+        write_some(&mut cluster.client(victim), &format!("life{process_id}"), 20, &mut kept);
         stop(&mut cluster, victim);
     }
     if starts > 0 {

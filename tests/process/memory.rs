@@ -46,9 +46,9 @@ fn no_voter_goes_past_its_limit() {
     let taken = (0..700).take_while(|number| put(*number).status == 200).count();
     assert!((200..450).contains(&taken), "{taken} values were taken");
     // The bound moves a little with each measurement.
-    let refusals: Vec<_> = (1_000..1_300).map(&mut put).filter(|answer| answer.status != 200).collect();
-    assert!(refusals.len() > 100, "{} were refused", refusals.len());
-    for refusal in refusals {
+    let backoff: Vec<_> = (1_000..1_300).map(&mut put).filter(|answer| answer.status != 200).collect();
+    assert!(backoff.len() > 100, "{} were refused", backoff.len());
+    for refusal in backoff {
         assert!(refusal.status == 507 && refusal.text().contains("memory_max"), "{refusal:?}");
     }
     assert!(mebibytes(&mut cluster, small, "RssAnon:") < 64);

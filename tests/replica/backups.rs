@@ -52,7 +52,7 @@ fn many_new_keys_in_a_row() {
     while !client.is_complete {
         assert!(backups.has_work(), "nobody else would make it go on");
         let before = client.pieces.len();
-        backups.go_on(cluster.now, cluster.replica_mut(leader), &mut client);
+        backups.advance(cluster.now, cluster.replica_mut(leader), &mut client);
         if client.pieces.len() > before {
             backups.drained(Ticket(1));
         }

@@ -12,7 +12,7 @@ use keva::replica::io::{Request, Ticket};
 use keva::util::time::{LogicalTime, Millis};
 
 use crate::cluster::{
-    Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, condition_failed, put_with_life, write_of,
+    Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, condition_failed, put_with_ttl, write_of,
 };
 use crate::support::memory_storage::{MemoryStorage, Space};
 
@@ -20,9 +20,9 @@ use crate::support::memory_storage::{MemoryStorage, Space};
 const LATE_MS: u64 = 10;
 
 /// A key with a life, and when the client asked for it.
-fn write_with_life(cluster: &mut Cluster, id: NodeId, key: &str, ttl_ms: u64) -> Millis {
+fn write_with_ttl(cluster: &mut Cluster, id: NodeId, key: &str, ttl_ms: u64) -> Millis {
     let asked_at = cluster.now;
-    let write = cluster.submit(id, write_of(put_with_life(key, "v", Some(ttl_ms))), PATIENCE_MS);
+    let write = cluster.submit(id, write_of(put_with_ttl(key, "v", Some(ttl_ms))), PATIENCE_MS);
     assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
     asked_at
 }
@@ -33,7 +33,7 @@ fn exists(cluster: &Cluster, id: NodeId, key: &str) -> bool {
 
 /// Waits until no node that is up has the key, and says how long that took since `asked_at`.
 #[track_caller]
-fn life_of(cluster: &mut Cluster, key: &str, asked_at: Millis) -> u64 {
+fn ttl_of(cluster: &mut Cluster, key: &str, asked_at: Millis) -> u64 {
     for _ in 0..400_000 {
         if cluster.up().into_iter().all(|id| !exists(cluster, id, key)) {
             return cluster.now - asked_at;
@@ -86,13 +86,13 @@ fn keys_end_when_their_life_is_over() {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
     cluster.run(777);
     for id in cluster.ids() {
-        let asked_at = write_with_life(&mut cluster, id, "k", 300);
-        write_with_life(&mut cluster, id, "kept", 300);
+        let asked_at = write_with_ttl(&mut cluster, id, "k", 300);
+        write_with_ttl(&mut cluster, id, "kept", 300);
         cluster.write(id, "kept", "for ever");
-        let life = life_of(&mut cluster, "k", asked_at);
+        let ttl = ttl_of(&mut cluster, "k", asked_at);
         assert!(
-            (301..300 + LATE_MS).contains(&life),
-            "{life} ms on {id}: longer than asked for, as clocks round"
+            (301..300 + LATE_MS).contains(&ttl),
+            "{ttl} ms on {id}: longer than asked for, as clocks round"
         );
         assert_eq!(cluster.read(id, "k"), None);
         cluster.run(300);
@@ -110,7 +110,7 @@ fn many_keys_end_in_portions() {
     let keys: Vec<String> = (0..2 * EXPIRIES_MAX + 10).map(|n| format!("k{n}")).collect();
     let writes: Vec<_> = keys
         .iter()
-        .map(|key| cluster.submit(leader, write_of(put_with_life(key, "v", Some(200))), PATIENCE_MS))
+        .map(|key| cluster.submit(leader, write_of(put_with_ttl(key, "v", Some(200))), PATIENCE_MS))
         .collect();
     for write in writes {
         assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
@@ -129,7 +129,7 @@ fn many_keys_end_in_few_rounds() {
     let count = EXPIRIES_MAX * EXPIRIES_IN_FLIGHT_MAX + 1;
     let writes: Vec<_> = (0..count)
         .map(|n| {
-            cluster.submit(leader, write_of(put_with_life(&format!("k{n}"), "v", Some(400))), PATIENCE_MS)
+            cluster.submit(leader, write_of(put_with_ttl(&format!("k{n}"), "v", Some(400))), PATIENCE_MS)
         })
         .collect();
     for write in writes {
@@ -165,7 +165,7 @@ fn every_node_knows_the_time() {
 #[test]
 fn a_renewal_before_the_end_counts() {
     let (mut cluster, leader) = Cluster::with_leader(3, 4);
-    let asked_at = write_with_life(&mut cluster, leader, "k", 200);
+    let asked_at = write_with_ttl(&mut cluster, leader, "k", 200);
     let revision = cluster.replica(leader).store().get("k").expect("just written").revision;
     cluster.run(180 - (cluster.now - asked_at));
     cluster.lose(acknowledges);
@@ -183,7 +183,7 @@ fn a_renewal_before_the_end_counts() {
 #[test]
 fn a_renewal_behind_the_end_fails() {
     let (mut cluster, leader) = Cluster::with_leader(3, 5);
-    let asked_at = write_with_life(&mut cluster, leader, "k", 200);
+    let asked_at = write_with_ttl(&mut cluster, leader, "k", 200);
     let revision = cluster.replica(leader).store().get("k").expect("just written").revision;
     cluster.run(190 - (cluster.now - asked_at));
     cluster.lose(acknowledges);
@@ -204,7 +204,7 @@ fn a_renewal_behind_the_end_fails() {
 #[test]
 fn a_deposed_leader_ends_nothing() {
     let (mut cluster, old) = Cluster::with_leader(3, 16);
-    let asked_at = write_with_life(&mut cluster, old, "k", 1_000);
+    let asked_at = write_with_ttl(&mut cluster, old, "k", 1_000);
     let revision = cluster.replica(old).store().get("k").expect("just written").revision;
     cluster.settle();
     cluster.run(920 - (cluster.now - asked_at));
@@ -230,7 +230,7 @@ fn a_deposed_leader_ends_nothing() {
 #[test]
 fn nobody_else_ends_keys() {
     let (mut cluster, leader) = Cluster::with_leader(3, 7);
-    write_with_life(&mut cluster, leader, "k", 60_000);
+    write_with_ttl(&mut cluster, leader, "k", 60_000);
     let revision = cluster.replica(leader).store().get("k").expect("just written").revision;
     cluster.settle();
     let sender = cluster.others(leader)[0];
@@ -255,7 +255,7 @@ fn nobody_else_ends_keys() {
 fn a_life_is_as_long_under_ten_leaders() {
     for seed in 0..4 {
         let (mut cluster, leader) = Cluster::with_leader(3, seed);
-        let asked_at = write_with_life(&mut cluster, leader, "k", 6_000);
+        let asked_at = write_with_ttl(&mut cluster, leader, "k", 6_000);
         for change in 0..10 {
             cluster.run(300);
             let old = cluster.await_leader();
@@ -277,8 +277,8 @@ fn a_life_is_as_long_under_ten_leaders() {
             }
             cluster.heal();
         }
-        let life = life_of(&mut cluster, "k", asked_at);
-        assert!((6_001..6_000 + 10 * LATE_MS).contains(&life), "{life} ms with seed {seed}");
+        let ttl = ttl_of(&mut cluster, "k", asked_at);
+        assert!((6_001..6_000 + 10 * LATE_MS).contains(&ttl), "{ttl} ms with seed {seed}");
     }
 }
 
@@ -305,14 +305,14 @@ fn a_time_line_that_is_behind_counts() {
         let lag = logical_now(&cluster, ahead).0 - logical_now(&cluster, behind).0;
         assert!(by_heartbeat || lag > 9_000, "it is {lag} ms behind");
         cluster.run(20);
-        let asked_at = write_with_life(&mut cluster, behind, "k", 3_000);
+        let asked_at = write_with_ttl(&mut cluster, behind, "k", 3_000);
         cluster.settle();
         cluster.crash(behind);
         cluster.heal();
         cluster.start(first);
         assert_eq!(cluster.await_leader(), ahead, "only it has the key");
-        let life = life_of(&mut cluster, "k", asked_at);
-        assert!((3_001..3_000 + 5 * LATE_MS).contains(&life), "{life} ms");
+        let ttl = ttl_of(&mut cluster, "k", asked_at);
+        assert!((3_001..3_000 + 5 * LATE_MS).contains(&ttl), "{ttl} ms");
     }
 }
 
@@ -349,7 +349,7 @@ fn a_full_stop_costs_at_most_a_checkpoint() {
     let ttl_ms = 3 * TIME_CHECKPOINT_MS;
     let before = 2 * TIME_CHECKPOINT_MS + 30_000;
     let (mut cluster, leader) = Cluster::with_leader(3, 10);
-    write_with_life(&mut cluster, leader, "k", ttl_ms);
+    write_with_ttl(&mut cluster, leader, "k", ttl_ms);
     cluster.run(before);
     assert_eq!(ticks(&cluster, leader).len(), 2);
     for id in cluster.ids() {
@@ -359,7 +359,7 @@ fn a_full_stop_costs_at_most_a_checkpoint() {
     let started_at = cluster.now;
     cluster.start_all();
     cluster.await_leader();
-    let rest = life_of(&mut cluster, "k", started_at);
+    let rest = ttl_of(&mut cluster, "k", started_at);
     assert!(before + rest > ttl_ms, "{rest} ms are too few");
     assert!(before + rest < ttl_ms + TIME_CHECKPOINT_MS + 1_000, "{rest} ms are too many");
 }
@@ -368,7 +368,7 @@ fn a_full_stop_costs_at_most_a_checkpoint() {
 #[test]
 fn a_lone_node_goes_on_from_its_disk() {
     let (mut cluster, only) = Cluster::with_snapshots(1, 11, 500, 1_000);
-    let asked_at = write_with_life(&mut cluster, only, "k", 5_000);
+    let asked_at = write_with_ttl(&mut cluster, only, "k", 5_000);
     for n in 0..40 {
         cluster.write(only, "other", &"v".repeat(n));
         cluster.run(100);
@@ -378,10 +378,10 @@ fn a_lone_node_goes_on_from_its_disk() {
     cluster.start(only);
     assert!(logical_now(&cluster, only).0 > 0, "the snapshot knows the time");
     cluster.await_leader();
-    let life = life_of(&mut cluster, "k", asked_at);
+    let ttl = ttl_of(&mut cluster, "k", asked_at);
     assert!(
-        (5_001..5_300).contains(&life),
-        "{life} ms, since the last write before the stop was 100 ms before it"
+        (5_001..5_300).contains(&ttl),
+        "{ttl} ms, since the last write before the stop was 100 ms before it"
     );
 }
 
@@ -394,7 +394,7 @@ fn an_idle_cluster_writes_nothing() {
     let last_index = cluster.replica(leader).status().last_index;
     cluster.run(2 * TIME_CHECKPOINT_MS + 10);
     assert_eq!(cluster.replica(leader).status().last_index, last_index);
-    write_with_life(&mut cluster, leader, "k", 10 * TIME_CHECKPOINT_MS);
+    write_with_ttl(&mut cluster, leader, "k", 10 * TIME_CHECKPOINT_MS);
     cluster.run(3 * TIME_CHECKPOINT_MS + 10);
     let times = ticks(&cluster, leader);
     assert_eq!(times.len(), 3);
@@ -420,10 +420,10 @@ fn a_fast_clock_is_set_back() {
         let ahead = logical_now(&cluster, id).0.saturating_sub(logical_now(&cluster, leader).0);
         assert!(ahead <= 20, "{id} is {ahead} ms ahead");
     }
-    let asked_at = write_with_life(&mut cluster, leader, "k", 500);
+    let asked_at = write_with_ttl(&mut cluster, leader, "k", 500);
     cluster.run(5);
     cluster.crash(leader);
-    let lived = life_of(&mut cluster, "k", asked_at);
+    let lived = ttl_of(&mut cluster, "k", asked_at);
     assert!(lived >= 480, "k lived for {lived} ms");
 }
 
@@ -432,7 +432,7 @@ fn a_fast_clock_is_set_back() {
 fn a_snapshot_does_not_set_the_time_back() {
     let (mut cluster, leader) = Cluster::with_snapshots(3, 13, 2_000, 1_000);
     let away = cluster.others(leader)[0];
-    write_with_life(&mut cluster, leader, "k", 4_000);
+    write_with_ttl(&mut cluster, leader, "k", 4_000);
     // It hears what time it is.
     cluster.run(50);
     cluster.isolate(away);
@@ -460,12 +460,12 @@ fn a_snapshot_does_not_set_the_time_back() {
 #[test]
 fn keys_end_on_full_disks() {
     let (mut cluster, leader) = Cluster::with_leader(3, 14);
-    let asked_at = write_with_life(&mut cluster, leader, "k", 300);
+    let asked_at = write_with_ttl(&mut cluster, leader, "k", 300);
     for id in cluster.ids() {
         cluster.replica(id).raft().storage().faults.full.store(true, Ordering::SeqCst);
     }
-    let life = life_of(&mut cluster, "k", asked_at);
-    assert!((301..300 + LATE_MS).contains(&life), "{life} ms");
+    let ttl = ttl_of(&mut cluster, "k", asked_at);
+    assert!((301..300 + LATE_MS).contains(&ttl), "{ttl} ms");
 }
 
 /// A disk without any room keeps its keys, and the node does not try in every turn (the cluster's own check).
@@ -477,7 +477,7 @@ fn a_disk_without_any_room_is_tried_now_and_then() {
         let mut cluster = Cluster::of(vec![disk], 14);
         cluster.start_all();
         let only = cluster.await_leader();
-        write_with_life(&mut cluster, only, "k", 300);
+        write_with_ttl(&mut cluster, only, "k", 300);
         let used = cluster.replica(only).raft().storage().used();
         cluster.run(1_000);
         (used, exists(&cluster, only, "k"))
@@ -493,7 +493,7 @@ fn a_disk_without_any_room_is_tried_now_and_then() {
 fn a_life_begins_after_it_was_asked_for() {
     let (mut cluster, only) = Cluster::with_leader(1, 15);
     let (before, after) = (cluster.clock(only), cluster.clock(only).after(10_000));
-    let request = write_of(put_with_life("k", "v", Some(500)));
+    let request = write_of(put_with_ttl("k", "v", Some(500)));
     let replica = cluster.replica_mut(only);
     replica.submit(before, Ticket(1 << 40), request, after.after(1_000));
     replica.handle_deadline(before).expect("memory works");

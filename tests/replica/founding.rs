@@ -4,8 +4,8 @@ use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT, JOIN_ERRORS_TOLD
 use keva::raft::members::{Configuration, LEVEL, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::raft::Config;
-use keva::raft::types::{ClusterId, Incarnation, Life, NodeId, Term};
-use keva::replica::arrival::{Beginning, Introduction};
+use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
+use keva::replica::bootstrap::{BootstrapConfig, PeerInfo};
 use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
 use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::Millis;
@@ -15,7 +15,7 @@ use crate::support::members::{beginning, member, membership, voters};
 use crate::support::memory_storage::MemoryStorage;
 
 /// What the first node is started with.
-fn config(beginning: Beginning) -> ReplicaConfig {
+fn config(beginning: BootstrapConfig) -> ReplicaConfig {
     ReplicaConfig {
         raft: Config {
             id: node(1),
@@ -35,7 +35,7 @@ fn config(beginning: Beginning) -> ReplicaConfig {
 /// The first of so many nodes, which waits so long for the others.
 fn new_node(count: u64, pause_ms: u64, has_lost_data: bool) -> Replica<MemoryStorage> {
     let beginning = beginning(node(1), &voters(count, ELECTION_TIMEOUT_MS));
-    let config = config(Beginning { pause_ms, has_lost_data, ..beginning });
+    let config = config(BootstrapConfig { pause_ms, has_lost_data, ..beginning });
     Replica::new(config, MemoryStorage::default(), Millis(0)).expect("a good disk")
 }
 
@@ -52,9 +52,9 @@ fn a_member_is_not_started_alone() {
 }
 
 /// The second one, which is new, too.
-fn second(has_lost_data: bool) -> Introduction {
+fn second(has_lost_data: bool) -> PeerInfo {
     let member = member(node(2), ELECTION_TIMEOUT_MS);
-    Introduction { member, seen_at: "here".into(), membership: None, digest: 11, has_lost_data }
+    PeerInfo { member, seen_at: "here".into(), membership: None, digest: 11, has_lost_data }
 }
 
 /// As long as somebody may want the data that one of them held before, they found no empty cluster.
@@ -62,7 +62,7 @@ fn second(has_lost_data: bool) -> Introduction {
 fn nothing_is_founded_over_lost_data() {
     for (own, other) in [(false, false), (true, false), (false, true)] {
         let mut replica = new_node(2, u64::MAX, own);
-        replica.handle_introduction(Millis(1), second(other)).expect("a good disk");
+        replica.handle_peer_info(Millis(1), second(other)).expect("a good disk");
         assert_eq!(replica.raft().is_member(), !own && !other, "lost data here: {own}, there: {other}");
     }
 }
@@ -72,13 +72,13 @@ fn nothing_is_founded_over_lost_data() {
 #[test]
 fn nothing_is_founded_beside_another_version() {
     let mut replica = new_node(3, 1_000, false);
-    replica.handle_introduction(Millis(1), second(false)).expect("a good disk");
+    replica.handle_peer_info(Millis(1), second(false)).expect("a good disk");
     assert_eq!(replica.status().awaits, ["n3"]);
     replica.handle_other_version("n3");
     replica.handle_deadline(Millis(1_000_000)).expect("a good disk");
     assert!(!replica.raft().is_member());
-    let third = Introduction { member: member(node(3), ELECTION_TIMEOUT_MS), ..second(false) };
-    replica.handle_introduction(Millis(1_000_001), third).expect("a good disk");
+    let third = PeerInfo { member: member(node(3), ELECTION_TIMEOUT_MS), ..second(false) };
+    replica.handle_peer_info(Millis(1_000_001), third).expect("a good disk");
     assert!(replica.raft().is_member() && replica.status().awaits.is_empty());
 }
 
@@ -88,7 +88,7 @@ fn nothing_is_founded_beside_another_version() {
 fn who_is_missing_gets_its_time() {
     let mut replica = new_node(3, 1_000, false);
     replica.handle_deadline(Millis(5_000)).expect("a good disk");
-    replica.handle_introduction(Millis(9_000), second(false)).expect("a good disk");
+    replica.handle_peer_info(Millis(9_000), second(false)).expect("a good disk");
     for (now, is_founder) in [(9_999, false), (10_000, true)] {
         assert!(replica.next_deadline() <= Millis(10_000));
         replica.handle_deadline(Millis(now)).expect("a good disk");
@@ -100,11 +100,11 @@ fn who_is_missing_gets_its_time() {
 #[test]
 fn who_is_not_called_says_so() {
     let mut replica = new_node(3, 1_000, false);
-    let there = Introduction { membership: membership(7), ..second(false) };
+    let there = PeerInfo { membership: membership(7), ..second(false) };
     assert!(!replica.status().is_among_new, "it has met nobody");
-    replica.handle_introduction(Millis(0), second(false)).expect("a good disk");
+    replica.handle_peer_info(Millis(0), second(false)).expect("a good disk");
     assert!(replica.status().is_among_new);
-    replica.handle_introduction(Millis(0), there).expect("a good disk");
+    replica.handle_peer_info(Millis(0), there).expect("a good disk");
     assert!(!replica.status().is_among_new, "it would cut itself off with a cluster of its own");
     for count in 0..JOIN_ERRORS_TOLD.into() {
         assert_eq!(replica.status().join_error, None);
@@ -114,16 +114,16 @@ fn who_is_not_called_says_so() {
 }
 
 /// These nodes are greeted by a process of a member that began so many starts ago. It is of a later version.
-fn introduce(cluster: &mut Cluster, id: NodeId, starts: u64, to: &[NodeId]) -> Life {
-    let life = Life { incarnation: Incarnation(starts), process: starts };
-    let member = Member { life, level_max: LEVEL + 1, ..member(id, ELECTION_TIMEOUT_MS) };
+fn introduce(cluster: &mut Cluster, id: NodeId, starts: u64, to: &[NodeId]) -> ProcessId {
+    let process_id = ProcessId { incarnation: Incarnation(starts), process: starts };
+    let member = Member { process_id, level_max: LEVEL + 1, ..member(id, ELECTION_TIMEOUT_MS) };
     let other =
-        Introduction { member, seen_at: "here".into(), membership: None, digest: 0, has_lost_data: false };
+        PeerInfo { member, seen_at: "here".into(), membership: None, digest: 0, has_lost_data: false };
     for id in to {
         let now = cluster.clock(*id);
-        cluster.replica_mut(*id).handle_introduction(now, other.clone()).expect("memory works");
+        cluster.replica_mut(*id).handle_peer_info(now, other.clone()).expect("memory works");
     }
-    life
+    process_id
 }
 
 /// The first node that leads.
@@ -144,26 +144,26 @@ fn a_new_process_is_listed_at_once() {
     cluster.crash(follower);
     let listed = |cluster: &Cluster, id: NodeId| {
         let list = cluster.replica(id).raft().configuration();
-        (list.get(follower).map(|member| member.life), list.level)
+        (list.get(follower).map(|member| member.process_id), list.level)
     };
     let up = cluster.up();
     introduce(&mut cluster, follower, 6, &up);
-    let life = introduce(&mut cluster, follower, 7, &[first]);
-    assert_eq!(listed(&cluster, first), (Some(life), LEVEL));
+    let process_id = introduce(&mut cluster, follower, 7, &[first]);
+    assert_eq!(listed(&cluster, first), (Some(process_id), LEVEL));
 
     cluster.run_until("all have that list", |cluster| {
-        cluster.up().iter().all(|id| listed(cluster, *id).0 == Some(life))
+        cluster.up().iter().all(|id| listed(cluster, *id).0 == Some(process_id))
     });
     cluster.crash(first);
     let leader = next_leader(&mut cluster);
-    assert_eq!(listed(&cluster, leader), (Some(life), LEVEL));
+    assert_eq!(listed(&cluster, leader), (Some(process_id), LEVEL));
 
     let others: Vec<NodeId> = cluster.up().into_iter().filter(|id| *id != leader).collect();
-    let life = introduce(&mut cluster, follower, 8, &others);
+    let process_id = introduce(&mut cluster, follower, 8, &others);
     cluster.start(first);
     cluster.crash(leader);
     let leader = next_leader(&mut cluster);
-    assert_eq!(listed(&cluster, leader), (Some(life), LEVEL));
+    assert_eq!(listed(&cluster, leader), (Some(process_id), LEVEL));
 }
 
 /// A new node that is a member, and moves before it hears of that, is looked for where it is.
@@ -173,8 +173,8 @@ fn a_copy_may_move_before_it_is_reached() {
     let from = cluster.others(leader)[0];
     cluster.lose(|envelope| envelope.to == node(9));
     for (starts, address) in [(1, "here"), (2, "there")] {
-        let life = Life { incarnation: Incarnation(starts), process: starts };
-        let member = Member { life, address: address.into(), ..member(node(9), ELECTION_TIMEOUT_MS) };
+        let process_id = ProcessId { incarnation: Incarnation(starts), process: starts };
+        let member = Member { process_id, address: address.into(), ..member(node(9), ELECTION_TIMEOUT_MS) };
         let message = Message::Join { member: Box::new(member) };
         let now = cluster.clock(leader);
         let envelope = Envelope { from, to: leader, term: Term(0), message };
@@ -241,7 +241,7 @@ fn logs_with_other_lists_of_members_are_not_joined() {
         let follower = cluster.others(leader)[0];
         let (from, to) = if is_seen_by_leader { (follower, leader) } else { (leader, follower) };
         let known = cluster.replica(from).membership().expect("it is a member");
-        let greeting = Introduction {
+        let greeting = PeerInfo {
             member: cluster.replica(to).raft().last_met(from).expect("it is a member").clone(),
             membership: Some(Membership { list_crc: known.list_crc ^ difference, ..known }),
             ..second(false)
@@ -249,7 +249,7 @@ fn logs_with_other_lists_of_members_are_not_joined() {
         let message =
             cluster.sent.iter().rfind(|it| (it.from, it.to) == (from, to)).expect("they talk").clone();
         let (now, mut sent) = (cluster.clock(to), Vec::new());
-        cluster.replica_mut(to).handle_introduction(now, greeting).expect("memory works");
+        cluster.replica_mut(to).handle_peer_info(now, greeting).expect("memory works");
         let mut result = cluster.replica_mut(to).handle_envelope(now, message);
         if is_seen_by_leader {
             cluster.replica_mut(leader).drain_immediate(now, &mut sent).expect("memory works");

@@ -7,7 +7,7 @@ use keva::replica::io::{ChangeKind, Ticket};
 use keva::util::rng::Rng;
 use keva::util::time::Millis;
 
-use crate::cluster::{Cluster, PATIENCE_MS, put_with_life, write_of};
+use crate::cluster::{Cluster, PATIENCE_MS, put_with_ttl, write_of};
 
 /// What the clients know, and how far each node's history was looked at.
 struct Story {
@@ -39,7 +39,7 @@ impl Story {
         }
         let (key, ttl_ms) = (format!("k{}", self.asked.len()), self.rng.range(1, 2_500));
         self.asked.insert(key.clone(), (self.cluster.now, ttl_ms));
-        Some(self.cluster.submit(id, write_of(put_with_life(&key, "v", Some(ttl_ms))), PATIENCE_MS))
+        Some(self.cluster.submit(id, write_of(put_with_ttl(&key, "v", Some(ttl_ms))), PATIENCE_MS))
     }
 
     fn disturb(&mut self) {
@@ -85,8 +85,8 @@ impl Story {
                     continue;
                 }
                 let (asked_at, ttl_ms) = self.asked[change.key.as_ref()];
-                let life = self.cluster.now - asked_at;
-                assert!(life > ttl_ms, "{} lived for {life} ms instead of {ttl_ms} by {id}", change.key);
+                let ttl = self.cluster.now - asked_at;
+                assert!(ttl > ttl_ms, "{} lived for {ttl} ms instead of {ttl_ms} by {id}", change.key);
                 self.ended += 1;
             }
         }

@@ -5,7 +5,7 @@ use keva::raft::message::Message;
 use keva::replica::io::{Outcome, Request};
 
 use crate::cluster::{
-    Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, is_forward, put_with_life, write_of,
+    Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, is_forward, put_with_ttl, write_of,
 };
 
 /// A forwarded write gets into one leader's log only, and is cut off there. That leader leads again: it takes it again.
@@ -34,7 +34,7 @@ fn a_write_of_a_lost_office_is_taken_again() {
         cluster.heal();
         cluster.lose(is_forward);
         cluster.run(ELECTION_TIMEOUT_MS);
-        let ticket = cluster.submit(new, Request::HandOver { to: Some(old) }, PATIENCE_MS);
+        let ticket = cluster.submit(new, Request::TransferLeader { to: Some(old) }, PATIENCE_MS);
         assert_eq!(cluster.await_reply(ticket).outcome, Outcome::HandedOver(old));
         assert_eq!(cluster.copies_in_log(old, "k"), 0, "it was cut off");
         assert_eq!(cluster.reply(write), None);
@@ -51,14 +51,14 @@ fn a_write_of_a_lost_office_is_taken_again() {
 fn an_expiry_of_a_lost_office_holds_nothing_up() {
     let (mut cluster, old) = Cluster::with_leader(3, 400);
     let asked_at = cluster.now;
-    let write = cluster.submit(old, write_of(put_with_life("k", "v", Some(1_000))), PATIENCE_MS);
+    let write = cluster.submit(old, write_of(put_with_ttl("k", "v", Some(1_000))), PATIENCE_MS);
     assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
     cluster.settle();
     cluster.run(920 - (cluster.now - asked_at));
     cluster.isolate_as_lost(old);
     for number in 0..50 {
         // Their time is up before they could be offered again.
-        cluster.submit(old, write_of(put_with_life(&format!("lost{number}"), "v", None)), 50);
+        cluster.submit(old, write_of(put_with_ttl(&format!("lost{number}"), "v", None)), 50);
     }
     let new = cluster.await_leader();
     cluster.run(1_005 - (cluster.now - asked_at));
@@ -67,9 +67,9 @@ fn an_expiry_of_a_lost_office_holds_nothing_up() {
     cluster.run(2 * ELECTION_TIMEOUT_MS);
     cluster.heal();
     cluster.run(ELECTION_TIMEOUT_MS);
-    let ticket = cluster.submit(new, Request::HandOver { to: Some(old) }, PATIENCE_MS);
+    let ticket = cluster.submit(new, Request::TransferLeader { to: Some(old) }, PATIENCE_MS);
     assert_eq!(cluster.await_reply(ticket).outcome, Outcome::HandedOver(old));
-    let write = cluster.submit(old, write_of(put_with_life("k2", "v", Some(300))), PATIENCE_MS);
+    let write = cluster.submit(old, write_of(put_with_ttl("k2", "v", Some(300))), PATIENCE_MS);
     assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
     cluster.run(400);
     assert!(cluster.replica(old).store().get("k2").is_none(), "its life is over");

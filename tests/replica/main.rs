@@ -5,7 +5,6 @@ mod cluster;
 mod expiry;
 mod faults;
 mod founding;
-mod hand_over;
 mod health;
 mod idempotency;
 mod limits;
@@ -19,5 +18,6 @@ mod snapshots;
 mod space;
 #[path = "../support/mod.rs"]
 mod support;
+mod transfer_leader;
 mod turns;
 mod writes;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use keva::limits::READ_CONTEXTS_ASKED_MAX;
 use keva::raft::message::{Envelope, Message, ReadContext};
 use keva::raft::types::Index;
-use keva::replica::arrival::Introduction;
+use keva::replica::bootstrap::PeerInfo;
 use keva::replica::io::{Consistency, InFlight, NotApplied, Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, not_applied, read_of, value_in};
@@ -195,9 +195,8 @@ fn a_lost_answer_does_not_hold_reads_up() {
             let member = member(leader, ELECTION_TIMEOUT_MS);
             let (now, membership) = (cluster.clock(reader), cluster.replica(leader).membership());
             let digest = 0;
-            let call =
-                Introduction { member, seen_at: String::new(), membership, digest, has_lost_data: false };
-            cluster.replica_mut(reader).handle_introduction(now, call).expect("memory works");
+            let call = PeerInfo { member, seen_at: String::new(), membership, digest, has_lost_data: false };
+            cluster.replica_mut(reader).handle_peer_info(now, call).expect("memory works");
         }
         assert_eq!(value_in(&cluster.await_reply(read)), None);
         assert!(cluster.now - before <= pause_ms, "{calls_again}: {} ms", cluster.now - before);

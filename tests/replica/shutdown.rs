@@ -52,11 +52,11 @@ fn a_stopping_node_ends_what_has_begun() {
         cluster.replica_mut(id).start_shutdown(now);
         assert!(!cluster.replica(id).is_shut_down(), "a client waits");
         let (write, read) = (cluster.start_write(id, "late", "v"), cluster.start_read(id, "old"));
-        let hand_over = cluster.submit(id, Request::HandOver { to: None }, PATIENCE_MS);
+        let transfer_leader = cluster.submit(id, Request::TransferLeader { to: None }, PATIENCE_MS);
         assert_eq!(cluster.await_reply(early).outcome, WRITTEN);
         assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
         assert!(matches!(cluster.await_reply(read).outcome, Outcome::Value(Some(_))));
-        assert_eq!(cluster.await_reply(hand_over).outcome, not_applied(NotApplied::Stopping));
+        assert_eq!(cluster.await_reply(transfer_leader).outcome, not_applied(NotApplied::Stopping));
         cluster.run_until("the node is done", |cluster| cluster.replica(id).is_shut_down());
     }
 }

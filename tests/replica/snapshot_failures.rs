@@ -51,7 +51,7 @@ fn a_bad_disk_is_tried_less_and_less() {
         let mut pauses = 0;
         prepare(cluster);
         while draft(cluster).is_none() {
-            cluster.replica_mut(node(1)).keep_house().expect("memory works");
+            cluster.replica_mut(node(1)).maintain().expect("memory works");
             prepare(cluster);
             pauses += 1;
         }
@@ -94,7 +94,7 @@ fn a_snapshot_without_space_is_tried_again() {
         if by_growth {
             cluster.write(node(1), "large", &"v".repeat(SNAPSHOT_RETRY_LOG_BYTES as usize));
         } else {
-            cluster.replica_mut(node(1)).keep_house().expect("memory works");
+            cluster.replica_mut(node(1)).maintain().expect("memory works");
         }
         prepare(&mut cluster);
         assert!(draft(&cluster).is_some());

@@ -78,8 +78,8 @@ fn restarts_lose_nothing() {
         let mut rng = Rng::new(seed);
         let (mut cluster, _) = Cluster::with_snapshots(1, seed, LOG_BYTES / 4, 500);
         let mut applied = Index(0);
-        for life in 0..12 {
-            write_many(&mut cluster, node(1), 20 * life..20 * life + rng.range(1, 20));
+        for process_id in 0..12 {
+            write_many(&mut cluster, node(1), 20 * process_id..20 * process_id + rng.range(1, 20));
             cluster.run(rng.range(0, 20));
             let before = cluster.replica(node(1)).store().clone();
             assert!(before.applied_index() > applied);
@@ -91,10 +91,10 @@ fn restarts_lose_nothing() {
             cluster.await_leader();
             cluster.settle();
             let after = cluster.replica(node(1)).store();
-            assert!(after.applied_index() >= applied, "life {life}");
+            assert!(after.applied_index() >= applied, "life {process_id}");
             for n in 0..40 {
                 let key = format!("k{n}");
-                assert_eq!(after.get(&key), before.get(&key), "life {life}, {key}");
+                assert_eq!(after.get(&key), before.get(&key), "life {process_id}, {key}");
             }
             assert_eq!(after.key_count(), before.key_count());
         }

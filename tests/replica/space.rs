@@ -183,7 +183,7 @@ fn a_node_that_cannot_follow_says_so_at_once() {
         cluster.start(node);
         cluster.run_until("it follows", |cluster| cluster.replica(node).status().leader.is_some());
     }
-    let handed_over = ask(&mut cluster, Request::HandOver { to: Some(other) });
+    let handed_over = ask(&mut cluster, Request::TransferLeader { to: Some(other) });
     assert_eq!(handed_over, Outcome::HandedOver(other), "that needs no space here");
 
     set_stuffed(&cluster, node, false);
@@ -215,7 +215,7 @@ fn who_refuses_is_left_alone() {
         assert_eq!(has_snapshot, needs_snapshot);
         for next in [None, Some(other)] {
             if let Some(next) = next {
-                let ticket = cluster.submit(node, Request::HandOver { to: Some(next) }, PATIENCE_MS);
+                let ticket = cluster.submit(node, Request::TransferLeader { to: Some(next) }, PATIENCE_MS);
                 assert_eq!(cluster.await_reply(ticket).outcome, Outcome::HandedOver(next));
             }
             let (mut bytes, mut messages) = (0, 0);

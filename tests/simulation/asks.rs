@@ -87,7 +87,7 @@ impl Chooser<'_> {
     }
 
     fn ttl_ms(&mut self) -> Option<u64> {
-        if !self.plan.classes.has(Class::Lives) || self.rng.u32(..3) == 0 {
+        if !self.plan.classes.has(Class::Ttls) || self.rng.u32(..3) == 0 {
             return None;
         }
         Some(match self.rng.u32(..8) {
@@ -301,12 +301,12 @@ pub(crate) fn check_read(content: Option<&Content>, answer: &Answer) -> Result<(
     let is_type_right =
         content.content_type.is_none() || head.content_type.as_deref() == content.content_type.as_deref();
     let most = content.ttl_ms.map(|ttl_ms| ttl_ms.div_ceil(1000));
-    let is_life_right = match (head.ttl, most) {
+    let is_ttl_right = match (head.ttl, most) {
         (None, None) => true,
         (Some(left), Some(most)) => left <= most,
         _ => false,
     };
-    if is_same && is_type_right && is_life_right { Ok(()) } else { Err(format!("the key holds {content:?}")) }
+    if is_same && is_type_right && is_ttl_right { Ok(()) } else { Err(format!("the key holds {content:?}")) }
 }
 
 fn check_write(record: &Record, write: &Write, revision: u64, answer: &Answer) -> Result<(), String> {

@@ -28,7 +28,7 @@ pub(crate) struct Deed {
     /// The first definite answer: the revision, the status and the body.
     told: Option<(u64, u16, Vec<u8>)>,
     /// It was sent, and no answer said what became of it.
-    is_doubtful: bool,
+    needs_read_barrier: bool,
     attempts: u32,
 }
 
@@ -70,7 +70,7 @@ impl Deed {
         let is_known_by_number =
             !matches!(write.command, Command::Delete { .. } | Command::DeletePrefix { .. });
         match &self.told {
-            None if !self.is_doubtful => {
+            None if !self.needs_read_barrier => {
                 assert_eq!(executed, None, "said to be surely not applied, and yet it was: {self:?}");
             }
             Some((revision, ..)) if is_known_by_number => {
@@ -135,7 +135,7 @@ impl User {
             }
         }
         let call = env.checks.next_tick();
-        load.deeds.push(Deed { ask, tag, call, told: None, is_doubtful: false, attempts: 0 });
+        load.deeds.push(Deed { ask, tag, call, told: None, needs_read_barrier: false, attempts: 0 });
         load.deeds.len() - 1
     }
 
@@ -211,7 +211,7 @@ impl User {
 
     /// The user gives the request up, or was told that nobody knows.
     pub(crate) fn despair(&mut self, env: &mut Env, load: &mut Load, number: usize) {
-        load.deeds[number].is_doubtful = true;
+        load.deeds[number].needs_read_barrier = true;
         env.trace(|| {
             format!("user{} does not know what became of {:?}", self.index + 1, load.deeds[number].ask)
         });

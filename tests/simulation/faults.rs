@@ -153,7 +153,7 @@ impl Faults {
                 // Outcomes are remembered for a while, and that may not pass by leaps.
                 let may_be_long = env.checks.record.lives.leapt < IDEMPOTENCY_MS_MIN * 1000 / 2;
                 let is_long = leap.is_multiple_of(2) && may_be_long;
-                if is_long && env.plan.classes.has(Class::Lives) && nodes.len() == 1 {
+                if is_long && env.plan.classes.has(Class::Ttls) && nodes.len() == 1 {
                     // So long that the time is written down. With others, such a leader would be none any more.
                     leap += TIME_CHECKPOINT_MS * 1000;
                 }

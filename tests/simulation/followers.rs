@@ -2,7 +2,7 @@
 //! for a change. Some read slowly, some hang up in the middle of an event.
 
 use fastrand::Rng;
-use keva::limits::WATCH_DOUBT_ELECTIONS;
+use keva::limits::WATCH_READ_BARRIER_ELECTIONS;
 use serde_json::Value;
 
 use crate::answer::{Answer, Head, encode_percent, take_chunks};
@@ -20,7 +20,7 @@ const SILENCE_US: u64 = 30_000_000;
 
 /// What was asked on a connection.
 #[derive(Clone, Debug)]
-enum Wish {
+enum TransferRequest {
     Nothing,
     /// A stream, in JSON lines or not.
     Watch {
@@ -52,7 +52,7 @@ pub(crate) struct Follower {
     input: Vec<u8>,
     /// What the chunks hold.
     text: Vec<u8>,
-    wish: Wish,
+    wish: TransferRequest,
     is_streaming: bool,
     call: u64,
     stream: Stream,
@@ -84,7 +84,7 @@ impl Follower {
             output: Vec::new(),
             input: Vec::new(),
             text: Vec::new(),
-            wish: Wish::Nothing,
+            wish: TransferRequest::Nothing,
             is_streaming: false,
             call: 0,
             stream,
@@ -115,7 +115,7 @@ impl Follower {
             .is_some_and(|socket| !load.targets.contains(&env.network.borrow_mut().host_of(socket ^ 1)));
         let has_node =
             self.socket.is_some_and(|socket| env.network.borrow_mut().status(socket ^ 1) == Status::Open);
-        let is_watching = matches!(self.wish, Wish::Watch { is_stale: false, .. });
+        let is_watching = matches!(self.wish, TransferRequest::Watch { is_stale: false, .. });
         self.is_stranded = is_outside && has_node && is_watching && self.is_streaming;
         if !self.is_stranded && (is_outside || !is_watching) {
             self.leave(env);
@@ -143,7 +143,7 @@ impl Follower {
             self.leave(env);
         }
         if self.next_at <= env.now {
-            self.go_on(env, load);
+            self.advance(env, load);
         }
         if let Some(socket) = self.socket
             && !self.output.is_empty()
@@ -158,7 +158,7 @@ impl Follower {
     }
 
     /// Dials, or asks.
-    fn go_on(&mut self, env: &mut Env, load: &Load) {
+    fn advance(&mut self, env: &mut Env, load: &Load) {
         let Some(socket) = self.socket else {
             let target = load.targets[self.rng.usize(..load.targets.len())];
             self.socket = Some(env.network.borrow_mut().dial(self.host, target));
@@ -169,7 +169,7 @@ impl Follower {
         self.next_at = u64::MAX;
         let status = env.network.borrow().status(socket);
         match status {
-            Status::Open if matches!(self.wish, Wish::Nothing) => self.ask(env),
+            Status::Open if matches!(self.wish, TransferRequest::Nothing) => self.ask(env),
             Status::Open => {}
             _ => self.leave(env),
         }
@@ -185,12 +185,15 @@ impl Follower {
             (0..3, Subject::Key(key)) if !self.is_final => {
                 let known =
                     (self.known > 0 || self.rng.bool()).then_some(self.known).filter(|known| *known > 0);
-                Wish::WaitKey { key: key.clone(), known }
+                TransferRequest::WaitKey { key: key.clone(), known }
             }
             (0..3, Subject::Prefix(prefix)) if !self.is_final && self.known > 0 => {
-                Wish::WaitList { prefix: prefix.clone(), above: self.known }
+                TransferRequest::WaitList { prefix: prefix.clone(), above: self.known }
             }
-            _ => Wish::Watch { is_json: self.rng.bool(), is_stale: !self.is_final && self.rng.u32(..6) == 0 },
+            _ => TransferRequest::Watch {
+                is_json: self.rng.bool(),
+                is_stale: !self.is_final && self.rng.u32(..6) == 0,
+            },
         };
         self.call = env.checks.next_tick();
         let mut query = vec![format!("timeout={}ms", env.plan.timeout_ms)];
@@ -207,7 +210,7 @@ impl Follower {
         self.waits_until = env.now + wait_ms * 1000 * 5 / 6;
         self.leapt = env.checks.record.lives.leapt;
         match &self.wish {
-            Wish::Watch { is_json, is_stale } => {
+            TransferRequest::Watch { is_json, is_stale } => {
                 query.push("watch".to_owned());
                 query.extend(is_stale.then(|| "consistency=stale".to_owned()));
                 headers.push_str(if *is_json { "Accept: application/x-ndjson\r\n" } else { "" });
@@ -223,19 +226,19 @@ impl Follower {
                     None => {}
                 }
             }
-            Wish::WaitKey { known, .. } => {
+            TransferRequest::WaitKey { known, .. } => {
                 query.push(format!("wait={wait_ms}ms"));
-                patience += wait_ms * 1500 + env.plan.unit() * WATCH_DOUBT_ELECTIONS * 3 / 2;
+                patience += wait_ms * 1500 + env.plan.unit() * WATCH_READ_BARRIER_ELECTIONS * 3 / 2;
                 if let Some(known) = known {
                     headers.push_str(&format!("If-None-Match: \"{known}\"\r\n"));
                 }
             }
-            Wish::WaitList { above, .. } => {
+            TransferRequest::WaitList { above, .. } => {
                 query.push(format!("wait={wait_ms}ms"));
-                patience += wait_ms * 1500 + env.plan.unit() * WATCH_DOUBT_ELECTIONS * 3 / 2;
+                patience += wait_ms * 1500 + env.plan.unit() * WATCH_READ_BARRIER_ELECTIONS * 3 / 2;
                 headers.push_str(&format!("If-None-Match: \"{above}\"\r\n"));
             }
-            Wish::Nothing => unreachable!("it was just chosen"),
+            TransferRequest::Nothing => unreachable!("it was just chosen"),
         }
         env.trace(|| {
             let (wish, stream) = (&self.wish, &self.stream);
@@ -260,7 +263,7 @@ impl Follower {
         self.input.clear();
         self.output.clear();
         self.text.clear();
-        (self.wish, self.is_streaming, self.give_up_at) = (Wish::Nothing, false, u64::MAX);
+        (self.wish, self.is_streaming, self.give_up_at) = (TransferRequest::Nothing, false, u64::MAX);
         self.is_stranded = false;
         self.next_at = env.now + 1 + exponential(&mut self.rng, env.plan.unit() / 5);
     }
@@ -270,17 +273,17 @@ impl Follower {
         let end = env.network.borrow_mut().read(socket, &mut self.input);
         if self.next_at < u64::MAX
             && env.network.borrow_mut().status(socket) == Status::Open
-            && matches!(self.wish, Wish::Nothing)
+            && matches!(self.wish, TransferRequest::Nothing)
         {
             self.next_at = env.now;
         }
         match self.wish {
-            Wish::Nothing => {}
-            Wish::Watch { .. } => self.read_stream(env, load),
-            Wish::WaitKey { .. } | Wish::WaitList { .. } => {
+            TransferRequest::Nothing => {}
+            TransferRequest::Watch { .. } => self.read_stream(env, load),
+            TransferRequest::WaitKey { .. } | TransferRequest::WaitList { .. } => {
                 if let Some(answer) = Answer::take(&mut self.input) {
                     self.finish_wait(env, load, &answer);
-                    self.wish = Wish::Nothing;
+                    self.wish = TransferRequest::Nothing;
                     (self.next_at, self.give_up_at) = (env.now + 1, u64::MAX);
                     if answer.head.is_last || self.rng.u32(..3) == 0 {
                         return self.leave(env);
@@ -305,7 +308,7 @@ impl Follower {
             }
             self.begin_stream(env, load, &head);
         }
-        let Wish::Watch { is_json, .. } = self.wish else { unreachable!("it is a stream") };
+        let TransferRequest::Watch { is_json, .. } = self.wish else { unreachable!("it is a stream") };
         let before = self.text.len();
         let is_over = take_chunks(&mut self.input, &mut self.text);
         if self.text.len() > before {
@@ -347,7 +350,7 @@ impl Follower {
             env.mark(Mark::WatchElsewhere);
         }
         self.last_node = node;
-        if let Wish::Watch { is_stale: false, .. } = self.wish {
+        if let TransferRequest::Watch { is_stale: false, .. } = self.wish {
             let end = env.checks.next_tick();
             load.spans.push(Span { call: self.call, end, revision: applied, is_logged: false });
         }
@@ -396,7 +399,7 @@ impl Follower {
         let record = &env.checks.record;
         assert!(revision <= record.len(), "answered before it was committed: {answer:?}");
         match &self.wish {
-            Wish::WaitKey { key, known } => {
+            TransferRequest::WaitKey { key, known } => {
                 let content = record.model.at(key, revision);
                 let current = content.map(|content| content.revision);
                 match head.status {
@@ -415,7 +418,7 @@ impl Follower {
                 }
                 self.known = current.unwrap_or(0);
             }
-            Wish::WaitList { prefix, above } => {
+            TransferRequest::WaitList { prefix, above } => {
                 let changes = &record.model.changes[record.model.change_after(*above)..];
                 let change = changes
                     .iter()
@@ -438,10 +441,10 @@ impl Follower {
                 }
                 self.known = revision;
             }
-            Wish::Nothing | Wish::Watch { .. } => unreachable!("it waited"),
+            TransferRequest::Nothing | TransferRequest::Watch { .. } => unreachable!("it waited"),
         }
         // A listing that nothing is known of yet when the time is over is unchanged as far as the client knows.
-        if head.status != 304 || matches!(self.wish, Wish::WaitKey { .. }) {
+        if head.status != 304 || matches!(self.wish, TransferRequest::WaitKey { .. }) {
             let end = env.checks.next_tick();
             load.spans.push(Span { call: self.call, end, revision, is_logged: false });
         }

@@ -3,7 +3,7 @@
 use keva::raft::members::Configuration;
 use keva::raft::raft::Raft;
 use keva::raft::storage::{Storage, StorageError};
-use keva::replica::io::Standing;
+use keva::replica::io::MemberStatus;
 use keva::storage::RecoveryReport;
 
 use crate::checks::Harm;
@@ -18,15 +18,15 @@ use crate::world::World;
 impl Plan {
     /// Whether a node is what it is to be in the end, and none of its earlier directories is left. Who votes
     /// alone waits for two others.
-    pub(crate) fn is_in_place(&self, node: usize, standing: Standing, members: &Configuration) -> bool {
+    pub(crate) fn is_in_place(&self, node: usize, standing: MemberStatus, members: &Configuration) -> bool {
         let own = members.members().iter().filter(|member| member.name == name_of(node));
         let waiting = members.members().iter().filter(|member| !member.votes && member.may_vote);
         let is_right = match standing {
-            Standing::Voter => self.copy != Some(node),
-            Standing::LastingCopy => self.copy == Some(node),
-            Standing::Copy => members.voters().count() == 1 && waiting.count() == 1,
-            Standing::Spare => waiting.count() == 1,
-            Standing::New => false,
+            MemberStatus::Voter => self.copy != Some(node),
+            MemberStatus::ReadOnly => self.copy == Some(node),
+            MemberStatus::Learner => members.voters().count() == 1 && waiting.count() == 1,
+            MemberStatus::Spare => waiting.count() == 1,
+            MemberStatus::New => false,
         };
         is_right && own.count() == 1
     }
@@ -282,7 +282,7 @@ impl World {
         let copies = &mut self.copies[node];
         // Starts under another number do not compare. The start that changed it may have been cut short, without a report.
         copies.retain(|(number, ..)| *number == raft.id());
-        copies.extend(copy.map(|copy| (raft.id(), raft.storage().life().incarnation, copy)));
+        copies.extend(copy.map(|copy| (raft.id(), raft.storage().process_id().incarnation, copy)));
         if copies.len() > 4 {
             copies.remove(0);
         }
@@ -305,7 +305,7 @@ impl World {
             (report.hard_state.is_some_and(|case| case.contains("only")), Mark::SlotLost),
             (report.segments > 1, Mark::SegmentBegun),
             (is_new && node >= env.plan.founders, Mark::HostCame),
-            (is_new && env.plan.copy == Some(node), Mark::LastingCopy),
+            (is_new && env.plan.copy == Some(node), Mark::ReadOnly),
             (report.rewritten_bytes > 0, Mark::TailRewritten),
             (report.clean, Mark::RecoveryClean),
             (report.first_start && self.nodes[node].starts > 1, Mark::StartCutShort),
@@ -320,7 +320,7 @@ impl World {
             env.mark(mark);
         }
         let process = self.nodes[node].process.as_ref().expect("just started");
-        let started = (&process.node.replica, process.life);
+        let started = (&process.node.replica, process.process_id);
         env.checks.on_start(&mut env.marks, node, started, &self.disks[node]);
         env.network.borrow_mut().set_listening(node, true);
         self.nodes[node].wake(env, 0);

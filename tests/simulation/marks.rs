@@ -14,7 +14,7 @@ macro_rules! marks {
 
 marks! {
     LeaderElected: "leader elected",
-    LeaderLostOffice: "leader lost office",
+    LeadershipLost: "leader lost office",
     SecondLeaderInOldTerm: "deposed leader did not know it yet",
     ElectionRepeated: "election without a winner",
     SuffixTruncated: "suffix truncated",
@@ -136,11 +136,11 @@ marks! {
     BackupCut: "backup ended before it was whole",
     BackupBrokenOff: "backup broken off by its node",
     BackupRefused: "backup refused while another one is taken",
-    HandOverDone: "leadership handed over for a client",
-    HandOverImpossible: "no node to hand leadership over to",
-    HandOverBusy: "hand-over refused during another one",
-    HandOverGivenUp: "hand-over given up",
-    LateHandOverIgnored: "request to hand over came too late",
+    TransferDone: "leadership handed over for a client",
+    TransferImpossible: "no node to hand leadership over to",
+    TransferBusy: "hand-over refused during another one",
+    TransferGivenUp: "hand-over given up",
+    LateTransferIgnored: "request to hand over came too late",
     DirectoryOfAnotherCluster: "node started with another cluster's directory",
     MemberRemoved: "member removed",
     MemberNeeded: "member not removed because it was needed",
@@ -150,7 +150,7 @@ marks! {
     HostCame: "host came to a cluster that was there",
     Recovered: "new cluster made of one node's data",
     NamesakeCame: "host started with another one's name",
-    LastingCopy: "node with all data and no vote",
+    ReadOnly: "node with all data and no vote",
     HostSlept: "host slept for seconds",
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use fastrand::Rng;
 use keva::config::{Config, LimitSettings, NodeConfig, StorageSettings};
 use keva::raft::members::ADDRESS_UNKNOWN;
-use keva::raft::types::{Life, NodeId, Term};
+use keva::raft::types::{NodeId, ProcessId, Term};
 use keva::replica::io::{NodeStorage, StorageError, Ticket};
 use keva::server::{NodeSetup, Portions};
 use keva::storage::{LogStorage, RecoveryReport, StorageOptions};
@@ -92,7 +92,7 @@ impl Clock {
 /// What runs on a host: everything that is lost when it ends.
 pub(crate) struct Process {
     pub(crate) node: keva::server::node::Node<SimStorage>,
-    pub(crate) life: Life,
+    pub(crate) process_id: ProcessId,
     /// The time that the second half of the turn works with.
     pub(crate) now: Millis,
     /// Of each request: the term in which it was asked, and when it has to be answered if it waits.
@@ -190,12 +190,12 @@ impl Node {
         };
         let (mut storage, report) = LogStorage::open(disk.directory(), options)?;
         storage.start_helper(Arc::new(|| {}))?;
-        let life = storage.life();
+        let process_id = storage.process_id();
         let setup = NodeSetup {
             config: &config,
             node: config.nodes.last().expect("its own table"),
             id: storage.number(),
-            life,
+            process_id,
             has_lost_data: storage.has_set_aside(),
             storage,
             seed: self.rng.u64(..),
@@ -211,7 +211,7 @@ impl Node {
         let connections_max = setup.config.limits.client_connections_max;
         let node = keva::server::node::Node::new(now, setup, Box::new(network), connections_max)?;
         self.process =
-            Some(Process { node, life, now, asked: BTreeMap::new(), has_promised: false, spins: 0 });
+            Some(Process { node, process_id, now, asked: BTreeMap::new(), has_promised: false, spins: 0 });
         (self.pause, self.die_at_send, self.busy_until) = (None, None, env.now);
         Ok(report)
     }

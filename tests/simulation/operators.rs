@@ -15,12 +15,12 @@ use crate::users::Load;
 
 /// What was asked on a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Wish {
+enum TransferRequest {
     Backup {
         is_stale: bool,
     },
     /// To this node, or to any other one.
-    HandOver {
+    TransferLeader {
         to: Option<usize>,
     },
     /// This node is to go.
@@ -49,7 +49,7 @@ pub(crate) struct Operator {
     /// It sends nothing behind that, and says so.
     closes_one_side: bool,
     input: Vec<u8>,
-    wish: Option<Wish>,
+    wish: Option<TransferRequest>,
     download: Option<Download>,
     call: u64,
     next_at: u64,
@@ -102,7 +102,7 @@ impl Operator {
         self.duties.retain(|duty| *duty != Class::Removals);
         if load.targets.len() == 1 || env.plan.may_have_one_voter() {
             // There is nobody to hand over to.
-            self.duties.retain(|duty| *duty != Class::HandOvers);
+            self.duties.retain(|duty| *duty != Class::Transfers);
         }
         self.leave(env);
         self.wake(env, env.now);
@@ -123,7 +123,7 @@ impl Operator {
             self.leave(env);
         }
         if self.next_at <= env.now && !self.duties.is_empty() {
-            self.go_on(env, load);
+            self.advance(env, load);
         }
         if let Some(socket) = self.socket
             && !self.output.is_empty()
@@ -141,7 +141,7 @@ impl Operator {
     }
 
     /// Dials, or asks.
-    fn go_on(&mut self, env: &mut Env, load: &Load) {
+    fn advance(&mut self, env: &mut Env, load: &Load) {
         let Some(socket) = self.socket else {
             let target = load.targets[self.rng.usize(..load.targets.len())];
             self.socket = Some(env.network.borrow_mut().dial(self.host, target));
@@ -158,14 +158,14 @@ impl Operator {
 
     fn ask(&mut self, env: &mut Env, load: &Load) {
         let wish = match self.duties[self.rng.usize(..self.duties.len())] {
-            Class::Backups => Wish::Backup { is_stale: self.rng.u32(..3) == 0 },
-            Class::Removals => Wish::Removal { of: self.rng.usize(..env.plan.nodes) },
+            Class::Backups => TransferRequest::Backup { is_stale: self.rng.u32(..3) == 0 },
+            Class::Removals => TransferRequest::Removal { of: self.rng.usize(..env.plan.nodes) },
             _ => {
                 let any = load.targets[self.rng.usize(..load.targets.len())];
-                Wish::HandOver { to: self.rng.bool().then_some(any) }
+                TransferRequest::TransferLeader { to: self.rng.bool().then_some(any) }
             }
         };
-        if let Wish::Removal { of } = wish {
+        if let TransferRequest::Removal { of } = wish {
             if env.checks.atlas.is_deceived() {
                 return self.leave(env);
             }
@@ -173,11 +173,13 @@ impl Operator {
             env.checks.members.moving_until = env.now + env.plan.timeout_ms * 1500 + env.plan.unit() * 10;
         }
         let line = match wish {
-            Wish::Backup { is_stale: true } => "GET /v1/snapshot?consistency=stale&".to_owned(),
-            Wish::Backup { is_stale: false } => "GET /v1/snapshot?".to_owned(),
-            Wish::HandOver { to: Some(to) } => format!("POST /v1/cluster/leader?to={}&", name_of(to)),
-            Wish::HandOver { to: None } => "POST /v1/cluster/leader?".to_owned(),
-            Wish::Removal { of } => format!("DELETE /v1/cluster/members/{}?", name_of(of)),
+            TransferRequest::Backup { is_stale: true } => "GET /v1/snapshot?consistency=stale&".to_owned(),
+            TransferRequest::Backup { is_stale: false } => "GET /v1/snapshot?".to_owned(),
+            TransferRequest::TransferLeader { to: Some(to) } => {
+                format!("POST /v1/cluster/leader?to={}&", name_of(to))
+            }
+            TransferRequest::TransferLeader { to: None } => "POST /v1/cluster/leader?".to_owned(),
+            TransferRequest::Removal { of } => format!("DELETE /v1/cluster/members/{}?", name_of(of)),
         };
         let timeout_ms = env.plan.timeout_ms;
         self.output =
@@ -215,13 +217,13 @@ impl Operator {
         match self.wish {
             None if env.network.borrow_mut().status(socket) == Status::Open => self.next_at = env.now,
             None => {}
-            Some(Wish::Backup { is_stale }) => self.read_backup(env, load, is_stale),
+            Some(TransferRequest::Backup { is_stale }) => self.read_backup(env, load, is_stale),
             Some(wish) => {
                 if let Some(answer) = Answer::take(&mut self.input) {
                     match wish {
-                        Wish::Removal { of } => self.finish_removal(env, of, &answer),
-                        Wish::HandOver { to } => self.finish_hand_over(env, to, &answer),
-                        Wish::Backup { .. } => unreachable!("it is no stream"),
+                        TransferRequest::Removal { of } => self.finish_removal(env, of, &answer),
+                        TransferRequest::TransferLeader { to } => self.finish_transfer(env, to, &answer),
+                        TransferRequest::Backup { .. } => unreachable!("it is no stream"),
                     }
                     return self.leave(env);
                 }
@@ -316,7 +318,7 @@ impl Operator {
 
     // ---- leadership -----------------------------------------------------------------------------
 
-    fn finish_hand_over(&mut self, env: &mut Env, to: Option<usize>, answer: &Answer) {
+    fn finish_transfer(&mut self, env: &mut Env, to: Option<usize>, answer: &Answer) {
         env.trace(|| format!("operator{} is told {answer:?} for a hand-over to {to:?}", self.index));
         match answer.head.status {
             200 => {}
@@ -338,6 +340,6 @@ impl Operator {
         // A host may have had that name by mistake.
         let is_so = is_so || env.plan.classes.has(Class::Namesake);
         assert!(is_so, "leadership was said to be handed over to {name:?}, which did not lead");
-        self.succeed(Class::HandOvers);
+        self.succeed(Class::Transfers);
     }
 }

@@ -85,7 +85,7 @@ pub(crate) enum Class {
     /// Load, from here on: counters, appends, transactions, prefixes that are deleted.
     Rich,
     /// Keys with a life.
-    Lives,
+    Ttls,
     /// Requests with an idempotency key, that are repeated.
     Repeats,
     /// Listings.
@@ -95,7 +95,7 @@ pub(crate) enum Class {
     /// Operators that take backups, and values with content types.
     Backups,
     /// Operators that hand leadership over.
-    HandOvers,
+    Transfers,
     /// A node is started with the directory of another cluster, which was made from the same configuration.
     Foreign,
     /// Some hosts come only when there is a cluster.
@@ -121,7 +121,7 @@ pub(crate) enum Class {
 }
 
 /// What operators do.
-pub(crate) const DUTIES: [Class; 3] = [Class::Backups, Class::HandOvers, Class::Removals];
+pub(crate) const DUTIES: [Class; 3] = [Class::Backups, Class::Transfers, Class::Removals];
 
 /// All kinds, in the order of their bits.
 pub(crate) const CLASSES: [Class; 50] = [
@@ -158,12 +158,12 @@ pub(crate) const CLASSES: [Class; 50] = [
     Class::Bulk,
     Class::Lag,
     Class::Rich,
-    Class::Lives,
+    Class::Ttls,
     Class::Repeats,
     Class::Lists,
     Class::Follow,
     Class::Backups,
-    Class::HandOvers,
+    Class::Transfers,
     Class::Foreign,
     Class::Growth,
     Class::Removals,
@@ -192,8 +192,8 @@ impl Class {
             class if LONG.contains(&class) => 14,
             Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy => 20,
             Class::Torn => 70,
-            Class::Rich | Class::Lives | Class::Repeats | Class::Lists | Class::Follow => 50,
-            Class::Backups | Class::HandOvers => 50,
+            Class::Rich | Class::Ttls | Class::Repeats | Class::Lists | Class::Follow => 50,
+            Class::Backups | Class::Transfers => 50,
             _ => 35,
         }
     }
@@ -481,7 +481,7 @@ impl Plan {
 
     fn draw_load(&mut self) {
         let mut rng = stream(self.seed, 7);
-        let kinds = [Class::Rich, Class::Lives, Class::Repeats, Class::Lists];
+        let kinds = [Class::Rich, Class::Ttls, Class::Repeats, Class::Lists];
         let rich = rng.u32(15..=70);
         if kinds.into_iter().any(|kind| self.classes.has(kind)) {
             self.rich = rich;

@@ -7,7 +7,7 @@ use keva::peer::PeerEvent;
 use keva::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
 use keva::raft::raft::Raft;
 use keva::raft::storage::Storage;
-use keva::replica::io::{Applied, HandOverError, NotApplied, Outcome};
+use keva::replica::io::{Applied, NotApplied, Outcome, TransferError};
 use keva::server::node::Step;
 use keva::util::time::Millis;
 
@@ -91,9 +91,9 @@ impl Node {
     fn look_back(&mut self, env: &mut Env, disks: &[SimDisk], step: Step) {
         match step {
             Step::Input => self.note_requests(env),
-            Step::Gather => self.check_hand_over(env),
+            Step::Gather => self.check_transfer(env),
             Step::Answer => {
-                self.check_hand_over(env);
+                self.check_transfer(env);
                 self.check_answers(env);
             }
             Step::Tidy => self.check_work_left(env, disks),
@@ -139,10 +139,10 @@ impl Node {
             Some(PeerEvent::Message(envelope)) => {
                 env.trace(|| format!("node{} takes {}", index + 1, describe(envelope)));
                 note_message(env, envelope, raft);
-                if matches!(envelope.message, Message::HandOver { .. })
+                if matches!(envelope.message, Message::TransferLeader { .. })
                     && !env.checks.offices.on_asked(index, envelope.term, raft)
                 {
-                    env.mark(Mark::LateHandOverIgnored);
+                    env.mark(Mark::LateTransferIgnored);
                 }
                 if process.has_promised && envelope.term > raft.term() {
                     env.mark(Mark::PromiseWithdrawn);
@@ -151,12 +151,12 @@ impl Node {
                     matches!(envelope.message, Message::RequestVote { .. } | Message::AppendEntries { .. });
                 process.has_promised |= promises && envelope.term >= raft.term();
             }
-            Some(PeerEvent::Connected { peer, life }) => {
+            Some(PeerEvent::Connected { peer, process_id }) => {
                 env.trace(|| {
-                    let start = life.incarnation;
+                    let start = process_id.incarnation;
                     format!("node{} meets node{}, start {start} of {peer}", index + 1, place(*peer) + 1)
                 });
-                env.checks.atlas.on_met(index, *peer, *life);
+                env.checks.atlas.on_met(index, *peer, *process_id);
             }
             Some(PeerEvent::Met(other)) => env.trace(|| format!("node{} is greeted: {other:?}", index + 1)),
             Some(PeerEvent::OtherVersion { name }) => panic!("{name} is no older program"),
@@ -184,7 +184,7 @@ impl Node {
     }
 
     /// Nobody gives leadership away for no reason.
-    fn check_hand_over(&mut self, env: &mut Env) {
+    fn check_transfer(&mut self, env: &mut Env) {
         let index = self.index;
         let node = &self.process().node;
         let raft = node.replica.raft();
@@ -195,7 +195,7 @@ impl Node {
             || env.plan.classes.has(Class::Removals)
             // A copy that leads makes way when the voter of its name is there after all.
             || !raft.is_voter()
-            || node.clients.waiting().any(|(_, render)| *render == Render::HandOver);
+            || node.clients.waiting().any(|(_, render)| *render == Render::TransferLeader);
         env.checks.offices.on_look(index, raft.term(), raft.successor(), has_reason);
     }
 
@@ -373,10 +373,10 @@ fn note_reply(env: &mut Env, outcome: &Outcome, is_later_term: bool, is_leader: 
         Outcome::OutcomeUnknown => env.mark(Mark::WriteUnknown),
         Outcome::Applied(_) | Outcome::Page(_) | Outcome::Count(_) | Outcome::Reached => {}
         Outcome::Removed | Outcome::NotRemoved(_) => {}
-        Outcome::HandedOver(_) => env.mark(Mark::HandOverDone),
-        Outcome::NotHandedOver(_, HandOverError::NoSuccessor) => env.mark(Mark::HandOverImpossible),
-        Outcome::NotHandedOver(_, HandOverError::Busy) => env.mark(Mark::HandOverBusy),
-        Outcome::NotHandedOver(_, HandOverError::GivenUp) => env.mark(Mark::HandOverGivenUp),
+        Outcome::HandedOver(_) => env.mark(Mark::TransferDone),
+        Outcome::NotHandedOver(_, TransferError::NoSuccessor) => env.mark(Mark::TransferImpossible),
+        Outcome::NotHandedOver(_, TransferError::Busy) => env.mark(Mark::TransferBusy),
+        Outcome::NotHandedOver(_, TransferError::GivenUp) => env.mark(Mark::TransferGivenUp),
     }
 }
 

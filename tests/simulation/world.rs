@@ -1,6 +1,6 @@
 //! One run: the nodes, the users, the faults, and how it ends.
 
-use keva::limits::PLACE_SILENCE_MS;
+use keva::limits::ADDRESS_SILENCE_MS;
 use keva::raft::storage::StorageError;
 use keva::raft::types::{Incarnation, NodeId};
 use keva::server::node::Step;
@@ -26,7 +26,7 @@ const EVENTS_MAX: u64 = 150_000;
 /// sign are only given up after a while.
 const RECOVERY_US: u64 = 25_000_000;
 /// How long a place may stay taken by a host that had its name by mistake, or by the host itself where it was before.
-const NAMESAKE_US: u64 = 2 * PLACE_SILENCE_MS * 1000;
+const NAMESAKE_US: u64 = 2 * ADDRESS_SILENCE_MS * 1000;
 /// Events after which everything must be well in any case: nodes that work without end get nowhere.
 const RECOVERY_EVENTS_MAX: u64 = 1_500_000;
 

@@ -67,7 +67,7 @@ fn segment_names(disk: &SimDisk) -> Vec<String> {
 /// Housekeeping for more than one pass.
 fn pass<D: keva::storage::Directory>(storage: &mut LogStorage<D>) -> Result<(), StorageError> {
     for _ in 0..2 * SCRUB_PAUSE_CALLS {
-        storage.keep_house(true)?;
+        storage.maintain(true)?;
     }
     Ok(())
 }
@@ -141,7 +141,7 @@ fn a_pass_goes_on_beside_the_work() {
                 let kept = rng.range(storage.last_index().0 / 2, storage.last_index().0 + 1);
                 storage.truncate_suffix(Index(kept)).unwrap();
             }
-            _ => storage.keep_house(true).unwrap(),
+            _ => storage.maintain(true).unwrap(),
         }
     }
     let scratch = tempfile::tempdir().unwrap();
@@ -152,7 +152,7 @@ fn a_pass_goes_on_beside_the_work() {
     let oldest = segment_paths(scratch.path()).remove(0);
     for calls_before in 0..4 {
         for _ in 0..calls_before {
-            storage.keep_house(true).unwrap();
+            storage.maintain(true).unwrap();
         }
         flip(&oldest, 4096 + 60);
         let error = pass(&mut storage).unwrap_err().to_string();

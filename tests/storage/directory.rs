@@ -23,7 +23,7 @@ fn everything_is_there_after_a_restart() {
     let scratch = tempfile::tempdir().unwrap();
     let path = scratch.path().join("made/on/demand");
     let mut storage = open(&path, 1);
-    assert_eq!(storage.life().incarnation.0, 1);
+    assert_eq!(storage.process_id().incarnation.0, 1);
     set_term(&mut storage, 1);
     for number in 0..100_u32 {
         append(&mut storage, 1, &vec![number as u8; 10 * number as usize]).unwrap();
@@ -41,7 +41,7 @@ fn everything_is_there_after_a_restart() {
     drop(storage);
     let storage = open(&path, 2);
     assert_eq!(
-        (contents(&storage), storage.life().incarnation.0, storage.hard_state().term),
+        (contents(&storage), storage.process_id().incarnation.0, storage.hard_state().term),
         (all.clone(), 2, Term(2))
     );
     storage.close().unwrap();
@@ -141,7 +141,7 @@ fn a_file_that_is_gone_already_is_removed() {
     let mut storage = open(scratch.path(), 1);
     assert!(storage.has_set_aside());
     fs::remove_file(&damaged).unwrap();
-    storage.keep_house(true).unwrap();
+    storage.maintain(true).unwrap();
     assert!(!storage.has_set_aside());
 }
 

@@ -16,8 +16,8 @@ const ENTRY_HEADER_BYTES: usize = 32;
 const ROOM: usize = SMALL_SEGMENT_BYTES - 4096;
 
 /// What a node does beside its turns.
-fn keep_house(storage: &mut SimStorage) {
-    storage.keep_house(true).unwrap();
+fn maintain(storage: &mut SimStorage) {
+    storage.maintain(true).unwrap();
     storage.prepare().unwrap();
     storage.prepare().unwrap();
 }
@@ -73,7 +73,7 @@ fn a_disk_that_gets_full() {
         let hard_state = HardState { term: Term(9), vote: Some(NodeId(2)), commit_index: Index(1) };
         storage.set_hard_state(hard_state).unwrap();
         storage.sync().unwrap();
-        keep_house(&mut storage);
+        maintain(&mut storage);
         drop(storage);
         // The node starts again on the full disk, and refuses what it must.
         let mut storage = must_open(&disk, 2);
@@ -81,7 +81,7 @@ fn a_disk_that_gets_full() {
         assert!(!storage.reserve(100, Purpose::Growth).unwrap() && storage.is_full());
         // Space comes back.
         disk.set_faults(Faults::default());
-        keep_house(&mut storage);
+        maintain(&mut storage);
         assert!(!storage.is_full() && has_spare(&disk));
         assert!(storage.reserve(100, Purpose::Growth).unwrap());
         append(&mut storage, 9, b"there is room again").unwrap();
@@ -96,7 +96,7 @@ fn a_disk_that_gets_full() {
 fn the_reserve_outlives_a_restart() {
     for power_cut in [false, true] {
         let (disk, mut storage, all) = filled(3);
-        keep_house(&mut storage);
+        maintain(&mut storage);
         drop(storage);
         if power_cut {
             disk.crash_losing_all();
@@ -147,7 +147,7 @@ fn what_is_reserved_can_be_appended() {
                 storage.sync().unwrap();
             }
             if rng.range(0, 6) == 0 {
-                keep_house(&mut storage);
+                maintain(&mut storage);
             }
             if rng.range(0, 9) == 0 && storage.reserve(0, Purpose::Upkeep).unwrap() {
                 let kept = rng.range(0, expected + 1);
@@ -213,7 +213,7 @@ fn an_unused_large_file_is_removed() {
     assert!(storage.reserve(100_000, Purpose::Growth).unwrap());
     assert!(storage.reserve(200_000, Purpose::Growth).unwrap(), "a larger one takes its place");
     assert_eq!(disk.names().len(), usual.len() + 1);
-    keep_house(&mut storage);
+    maintain(&mut storage);
     assert_eq!(disk.names(), usual);
 }
 
@@ -229,10 +229,10 @@ fn an_idle_node_writes_nothing() {
     while storage.is_dirty() {
         storage.sync().unwrap();
     }
-    keep_house(&mut storage);
+    maintain(&mut storage);
     let (operations, bytes) = (disk.operations(), disk.bytes_written());
     for _ in 0..3000 {
-        keep_house(&mut storage);
+        maintain(&mut storage);
     }
     assert_eq!((disk.operations(), disk.bytes_written(), storage.is_dirty()), (operations, bytes, false));
 }

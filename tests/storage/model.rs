@@ -301,11 +301,11 @@ fn committed_entries_are_not_removed() {
 #[test]
 fn the_incarnation_never_repeats() {
     let disk = SimDisk::default();
-    let mut last = must_open(&disk, 1).life().incarnation;
+    let mut last = must_open(&disk, 1).process_id().incarnation;
     assert_eq!(last.0, 1);
     for start in 0..12 {
         disk.set_faults(Faults { crash_at: Some(disk.operations() + start), ..Faults::default() });
-        let opened = open(&disk, start).map(|(storage, _)| storage.life().incarnation);
+        let opened = open(&disk, start).map(|(storage, _)| storage.process_id().incarnation);
         disk.crash_losing_all();
         if let Ok(incarnation) = opened {
             assert!(incarnation > last);
@@ -322,7 +322,7 @@ fn a_full_disk() {
     let mut storage = must_open(&disk, 1);
     set_term(&mut storage, 1);
     disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
-    storage.keep_house(true).unwrap();
+    storage.maintain(true).unwrap();
     assert!(storage.is_full());
     let room = SMALL_SEGMENT_BYTES - 4096;
     append_synced(&mut storage, 1, &[&vec![1; room / 2]]);
@@ -336,7 +336,7 @@ fn a_full_disk() {
     assert_eq!(storage.last_index(), Index(1));
     // Space comes back: beginning a segment uses the spare up.
     disk.set_faults(Faults::default());
-    storage.keep_house(true).unwrap();
+    storage.maintain(true).unwrap();
     assert!(!storage.is_full());
     disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
     append_synced(&mut storage, 1, &[&vec![1; room / 2]]);

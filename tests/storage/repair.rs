@@ -132,7 +132,7 @@ fn a_damaged_log_is_set_aside() {
     // Once it has everything, nobody needs the old files.
     for (has_all, is_there) in [(false, true), (true, false)] {
         for _ in 0..20 {
-            storage.keep_house(has_all).unwrap();
+            storage.maintain(has_all).unwrap();
         }
         assert_eq!(disk.names().iter().any(|name| name.starts_with("damaged")), is_there);
     }
@@ -179,11 +179,11 @@ fn an_older_copy_is_set_aside() {
 fn a_copy_does_not_know_later_processes() {
     let disk = sample();
     let mut copy = disk.fork();
-    let later = must_open(&disk, 2).life();
+    let later = must_open(&disk, 2).process_id();
     for start in 0..40 {
         let (storage, other) = (must_open(&disk, 100 + start), must_open(&copy, 200 + start));
-        assert!(storage.may_have_had(later) && storage.may_have_had(storage.life()));
-        assert!(other.life().incarnation >= later.incarnation);
+        assert!(storage.may_have_had(later) && storage.may_have_had(storage.process_id()));
+        assert!(other.process_id().incarnation >= later.incarnation);
         // Nobody remembers for ever.
         assert_eq!(other.may_have_had(later), start >= 32, "after {start} more starts");
         drop((storage, other));

@@ -59,7 +59,7 @@ fn a_received_snapshot_without_space_is_not_waited_for() {
         assert_eq!(storage.reserve(100, Purpose::Growth).unwrap(), !wants_own);
         disk.set_faults(Faults::default());
         append_synced(&mut storage, 1, &[b"from another leader"]);
-        storage.keep_house(true).unwrap();
+        storage.maintain(true).unwrap();
         assert_eq!(storage.is_full(), wants_own);
         assert_eq!(storage.reserve(100, Purpose::Growth).unwrap(), !wants_own);
         take_snapshot(&mut storage, id(10), b"ten", false).unwrap();

@@ -3,10 +3,10 @@
 
 use std::rc::Rc;
 
-use keva::api::action::{Goal, Wait};
+use keva::api::action::{Wait, WaitTarget};
 use keva::api::{
-    Action, HostNames, Member, NodeView, Render, describe, no_such_node, render, render_hand_over,
-    render_ready, render_remove,
+    Action, HostNames, Member, NodeView, Render, describe, no_such_node, render, render_ready, render_remove,
+    render_transfer,
 };
 use keva::config::LimitSettings;
 use keva::http::response::Response;
@@ -18,7 +18,7 @@ use keva::metrics::StorageUse;
 use keva::raft::members;
 use keva::raft::types::{ClusterId, EntryId, Incarnation, Index, NodeId, Term};
 use keva::replica::io::{
-    Applied, InFlight, Listing, Outcome, ReplicaStatus, Reply, Request, RoleName, Standing, Ticket,
+    Applied, InFlight, Listing, MemberStatus, Outcome, ReplicaStatus, Reply, Request, RoleName, Ticket,
 };
 use keva::server::client::{Call, ClientConnection, ClientContext};
 use keva::util::time::{LogicalTime, Millis};
@@ -86,9 +86,9 @@ impl TestNode {
         match action {
             Action::Describe(page) => describe(page, &view),
             Action::Submit { request, render: how, .. } => self.submit(request, how, &view),
-            Action::HandOver { to, .. } => match to {
+            Action::TransferLeader { to, .. } => match to {
                 Some(name) if name != "host1" => no_such_node(&name, &view).to_response(),
-                _ => render_hand_over(Outcome::HandedOver(NodeId(1)), &view),
+                _ => render_transfer(Outcome::HandedOver(NodeId(1)), &view),
             },
             Action::Answer(response) => response,
         }
@@ -100,10 +100,11 @@ impl TestNode {
             Render::Watch(watch) => return watch.stream.response(self.store.applied_index()),
             Render::Backup(stream) => return stream.response(self.store.applied_index()),
             // As in `keva::server`.
-            Render::Wait(wait) if matches!(wait.goal, Goal::List { .. }) => {
+            Render::Wait(wait) if matches!(wait.goal, WaitTarget::List { .. }) => {
                 let condition = Condition { if_none_match: Some(Matcher::Any), ..wait.condition.clone() };
                 let how = Wait { condition, ..(**wait).clone() }.into_render();
-                let reply = Reply { revision: wait.interest.since.unwrap(), ..reply(0, Outcome::Count(0)) };
+                let reply =
+                    Reply { revision: wait.subscription.since.unwrap(), ..reply(0, Outcome::Count(0)) };
                 return render(how, reply, None, self.time);
             }
             _ => self.carry_out(request),
@@ -129,7 +130,7 @@ impl TestNode {
             log_start: EntryId::default(),
             snapshot: None,
             snapshot_draft: None,
-            standing: Standing::Voter,
+            standing: MemberStatus::Voter,
             cluster: Some(ClusterId(7)),
             configuration_index: Index(1),
             is_full: false,
@@ -149,7 +150,9 @@ impl TestNode {
         let applied = self.store.applied_index();
         match request {
             Request::Barrier | Request::OwnBarrier => (applied, Outcome::Reached),
-            Request::HandOver { .. } => unreachable!("no request's head asks for it by a node's number"),
+            Request::TransferLeader { .. } => {
+                unreachable!("no request's head asks for it by a node's number")
+            }
             Request::Remove { .. } => (applied, Outcome::Removed),
             Request::Read { key, .. } => (applied, Outcome::Value(self.store.get(&key).cloned())),
             Request::List { range, listing: Listing::Count, .. } => {

@@ -29,7 +29,7 @@ struct SnapshotMeta {
 }
 
 #[derive(Deserialize)]
-struct Life {
+struct ProcessId {
     incarnation: u64,
     process: u64,
 }
@@ -44,7 +44,7 @@ struct Member {
     wait_time_ms: u64,
     votes: bool,
     may_vote: bool,
-    life: Life,
+    process_id: ProcessId,
     level_max: u16,
 }
 
@@ -99,15 +99,15 @@ enum Message {
     InstallSnapshot { snapshot: SnapshotMeta, offset: u64 },
     InstallSnapshotResponse { snapshot: SnapshotMeta, outcome: SnapshotOutcome },
     RolledBack,
-    StartKnown { life: Life },
+    StartKnown { process_id: ProcessId },
     Replaced,
     Removed,
     ReadIndex { context: u64 },
     ReadIndexResponse { context: u64, index: u64 },
     TimeoutNow,
     Forward {},
-    HandOver { to: Option<u64> },
-    HandOverResponse { to: Option<u64>, error: HandOverError },
+    TransferLeader { to: Option<u64> },
+    TransferLeaderResponse { to: Option<u64>, error: TransferError },
     Remove { name: String },
     RemoveResponse { name: String, error: RemoveError },
     Join { member: Member },
@@ -128,7 +128,7 @@ enum SnapshotOutcome {
 }
 
 #[derive(Deserialize)]
-enum HandOverError {
+enum TransferError {
     Busy,
     NoSuccessor,
     GivenUp,

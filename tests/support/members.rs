@@ -1,8 +1,8 @@
 //! Lists of members for tests: nodes with small numbers, called n1, n2 and so on.
 
 use keva::raft::members::{Configuration, LEVEL, Member, Membership, first_entry};
-use keva::raft::types::{ClusterId, Incarnation, Index, Life, NodeId};
-use keva::replica::arrival::Beginning;
+use keva::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
+use keva::replica::bootstrap::BootstrapConfig;
 
 /// A node with a vote.
 pub fn member(id: NodeId, wait_time_ms: u64) -> Member {
@@ -15,7 +15,7 @@ pub fn member(id: NodeId, wait_time_ms: u64) -> Member {
         wait_time_ms,
         votes: true,
         may_vote: true,
-        life: Life { incarnation: Incarnation(1), process: 1 },
+        process_id: ProcessId { incarnation: Incarnation(1), process: 1 },
         level_max: LEVEL,
         is_separate: false,
     }
@@ -32,9 +32,9 @@ pub fn membership(cluster: u64) -> Option<Membership> {
 }
 
 /// What a node of this cluster is started with: it waits for the others without end.
-pub fn beginning(id: NodeId, configuration: &Configuration) -> Beginning {
+pub fn beginning(id: NodeId, configuration: &Configuration) -> BootstrapConfig {
     let (own, others) = configuration.members().iter().cloned().partition::<Vec<Member>, _>(|it| it.id == id);
-    Beginning {
+    BootstrapConfig {
         own: own.into_iter().next().expect("it is one of them"),
         others,
         cluster_name: None,

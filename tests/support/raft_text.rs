@@ -75,8 +75,8 @@ pub fn kind(message: &Message) -> &'static str {
         Message::ReadIndexResponse { .. } => "ReadIndexResponse",
         Message::TimeoutNow => "TimeoutNow",
         Message::Forward { .. } => "Forward",
-        Message::HandOver { .. } => "HandOver",
-        Message::HandOverResponse { .. } => "HandOverResponse",
+        Message::TransferLeader { .. } => "HandOver",
+        Message::TransferLeaderResponse { .. } => "HandOverResponse",
         Message::Join { .. } => "Join",
         Message::JoinResponse { .. } => "JoinResponse",
     }
@@ -113,7 +113,7 @@ pub fn envelope_text(envelope: &Envelope) -> String {
         Message::HeartbeatResponse { round, is_full, .. } => {
             format!(" round={}{}", round.0, if *is_full { " full" } else { "" })
         }
-        Message::StartKnown { life } => format!(" start={}", life.incarnation),
+        Message::StartKnown { process_id } => format!(" start={}", process_id.incarnation),
         Message::Remove { name } => format!(" name={name}"),
         Message::RemoveResponse { name, error } => format!(" name={name} {error:?}"),
         Message::ReadIndex { context } => format!(" context={}", context.0),
@@ -135,8 +135,8 @@ pub fn envelope_text(envelope: &Envelope) -> String {
         }
         Message::RolledBack | Message::Replaced | Message::Removed | Message::TimeoutNow => String::new(),
         Message::Forward { payloads } => format!(" payloads={}", payloads.len()),
-        Message::HandOver { to } => format!(" to={to:?}"),
-        Message::HandOverResponse { to, error } => format!(" to={to:?} {error:?}"),
+        Message::TransferLeader { to } => format!(" to={to:?}"),
+        Message::TransferLeaderResponse { to, error } => format!(" to={to:?} {error:?}"),
         Message::Join { member } => format!(" {}", member.name),
         Message::JoinResponse { id, error } => format!(" {id} {error:?}"),
     };

@@ -187,7 +187,7 @@ impl Driver {
             }
             11 => self.storage().prepare()?,
             12..=17 => self.operate_on_snapshot()?,
-            18 => self.storage().keep_house(true)?,
+            18 => self.storage().maintain(true)?,
             _ => {
                 self.storage().sync()?;
                 self.settle();

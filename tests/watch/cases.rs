@@ -8,7 +8,7 @@ use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMEN
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::Millis;
-use keva::watch::{Fired, Format, Interest, Kind, Outlets};
+use keva::watch::{Format, Kind, Outlets, Subscription, WaitOutcome};
 
 use crate::reader::Reader;
 use crate::world::{Pipe, World};
@@ -135,7 +135,7 @@ fn a_node_that_is_cut_off_says_nothing() {
     assert_eq!((world.text(id), world.fired.len()), (String::new(), 0));
     world.now = world.now.after(1);
     assert_eq!((world.text(id), world.text(content)), (String::new(), ": 0\n\n".to_owned()));
-    assert_eq!((world.fired.as_slice(), world.hub.count()), (&[(id, Fired::Unsure)][..], 1));
+    assert_eq!((world.fired.as_slice(), world.hub.count()), (&[(id, WaitOutcome::Unsure)][..], 1));
 }
 
 /// All who are due at about the same time share a question, and who comes while it is open shares its failure.
@@ -238,8 +238,8 @@ impl World {
 
     fn add(&mut self, range: KeyRange, format: Format) -> Ticket {
         let id = self.new_id();
-        let interest = Interest::new(range, Kind::Stream(format), None, Consistency::Stale);
-        self.hub.follow(self.now, id, interest, &self.history, &self.store);
+        let subscription = Subscription::new(range, Kind::Stream(format), None, Consistency::Stale);
+        self.hub.follow(self.now, id, subscription, &self.history, &self.store);
         id
     }
 }

@@ -253,7 +253,7 @@ fn parameters() {
         calls.into_iter().next().ok_or(text)
     };
     let watch = |target: &str, headers: &str| match ask(target, headers).map(|call| call.action) {
-        Ok(Action::Submit { render: Render::Watch(watch), .. }) => watch.interest,
+        Ok(Action::Submit { render: Render::Watch(watch), .. }) => watch.subscription,
         other => panic!("{target}: {other:?}"),
     };
     let plain = watch("a%2Fb?watch", "");

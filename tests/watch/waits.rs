@@ -5,7 +5,7 @@ use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_MS};
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::Millis;
-use keva::watch::{Fired, Interest, Kind, WaitFor};
+use keva::watch::{Kind, Subscription, WaitFor, WaitOutcome};
 
 use crate::world::World;
 
@@ -27,9 +27,9 @@ impl World {
     fn wait(&mut self, range: KeyRange, wait_for: WaitFor, since: Option<u64>, until: u64) -> Ticket {
         let id = self.new_id();
         let (kind, since) = (Kind::Wait(wait_for), since.map(Index));
-        let interest = Interest::new(range, kind, since, Consistency::Linearizable);
-        let interest = Interest { until: Millis(until), ..interest };
-        self.hub.follow(self.now, id, interest, &self.history, &self.store);
+        let subscription = Subscription::new(range, kind, since, Consistency::Linearizable);
+        let subscription = Subscription { until: Millis(until), ..subscription };
+        self.hub.follow(self.now, id, subscription, &self.history, &self.store);
         self.pump();
         id
     }
@@ -38,7 +38,7 @@ impl World {
     fn ended(&mut self) -> Vec<(Ticket, u64)> {
         self.pump();
         let news = |(id, fired)| match fired {
-            Fired::News(change) => (id, change.revision.0),
+            WaitOutcome::News(change) => (id, change.revision.0),
             other => panic!("{id:?}: {other:?}"),
         };
         std::mem::take(&mut self.fired).into_iter().map(news).collect()
@@ -50,7 +50,7 @@ fn a_change_ends_those_who_wait_for_it() {
     let mut world = World::new(100_000);
     world.apply(put("a"));
     let change = world.wait(KeyRange::key("a"), WaitFor::Change, Some(1), 99_000);
-    let presence = world.wait(KeyRange::key("b"), WaitFor::Presence, Some(1), 99_000);
+    let peer_health = world.wait(KeyRange::key("b"), WaitFor::PeerHealth, Some(1), 99_000);
     let absence = world.wait(KeyRange::key("a"), WaitFor::Absence, Some(1), 99_000);
     let range = world.wait(KeyRange::prefix("b"), WaitFor::Change, Some(1), 99_000);
     assert_eq!(world.ended(), []);
@@ -58,7 +58,7 @@ fn a_change_ends_those_who_wait_for_it() {
     world.apply(delete("b"));
     assert_eq!(world.ended(), [], "the deletion of an absent key is no change");
     world.apply(put("b"));
-    assert_eq!(world.ended(), [(range, 4), (presence, 4)]);
+    assert_eq!(world.ended(), [(range, 4), (peer_health, 4)]);
     world.apply(put("a"));
     assert_eq!(world.ended(), [(change, 5)]);
     world.apply(delete("a"));
@@ -71,7 +71,7 @@ fn a_change_ends_those_who_wait_for_it() {
 fn a_long_value_is_not_given_to_all_in_one_turn() {
     let mut world = World::new(10_000_000);
     let all: Vec<Ticket> =
-        (0..10).map(|_| world.wait(KeyRange::key("a"), WaitFor::Presence, Some(0), 99_000)).collect();
+        (0..10).map(|_| world.wait(KeyRange::key("a"), WaitFor::PeerHealth, Some(0), 99_000)).collect();
     let value = vec![b'x'; WATCH_BYTES_PER_TURN_MAX / 2];
     let (key, condition) = ("a".into(), Condition::default());
     world.apply(Command::Put { key, value, content_type: None, condition, ttl_ms: None });
@@ -89,7 +89,7 @@ fn a_long_value_is_not_given_to_all_in_one_turn() {
 #[test]
 fn many_waits_end_in_several_turns() {
     let mut world = World::new(100_000);
-    (0..300).for_each(|_| _ = world.wait(KeyRange::key("a"), WaitFor::Presence, Some(0), 99_000));
+    (0..300).for_each(|_| _ = world.wait(KeyRange::key("a"), WaitFor::PeerHealth, Some(0), 99_000));
     world.apply(put("a"));
     assert_eq!([world.ended().len(), world.ended().len()], [256, 44]);
 }
@@ -120,13 +120,13 @@ fn a_wait_has_an_end() {
     assert_eq!(world.ended(), []);
     world.now = Millis(5_000);
     world.pump();
-    assert_eq!(std::mem::take(&mut world.fired), [(id, Fired::TimeUp { seen: Some(Index(2)) })]);
+    assert_eq!(std::mem::take(&mut world.fired), [(id, WaitOutcome::TimeUp { seen: Some(Index(2)) })]);
     assert_eq!(world.hub.next_deadline(), None);
     // A node that stops will not hear of anything any more.
     let id = world.wait(KeyRange::key("a"), WaitFor::Change, None, 50_000);
     world.hub.end_waits();
     world.pump();
-    assert_eq!(world.fired, [(id, Fired::Unsure)]);
+    assert_eq!(world.fired, [(id, WaitOutcome::Unsure)]);
 }
 
 /// However short the wait, what happened before it is seen.
@@ -139,7 +139,7 @@ fn a_short_wait_sees_what_has_happened() {
     let id = world.wait(KeyRange::prefix(""), WaitFor::Change, Some(1), at_once);
     assert_eq!(world.ended(), [(id, 2)]);
     let id = world.wait(KeyRange::prefix(""), WaitFor::Change, Some(2), at_once);
-    assert_eq!(std::mem::take(&mut world.fired), [(id, Fired::TimeUp { seen: Some(Index(2)) })]);
+    assert_eq!(std::mem::take(&mut world.fired), [(id, WaitOutcome::TimeUp { seen: Some(Index(2)) })]);
 }
 
 /// Only a node that hears what happens can say that nothing has. Whoever waits for long learns early that it does not.
@@ -152,7 +152,7 @@ fn a_node_that_is_cut_off_ends_waits() {
         assert_eq!(world.ended(), []);
         world.now = Millis(until.min(1_000 + WATCH_COMMENT_MS));
         world.pump();
-        assert_eq!(world.fired, [(id, Fired::Unsure)], "{until}");
+        assert_eq!(world.fired, [(id, WaitOutcome::Unsure)], "{until}");
     }
 }
 
@@ -162,13 +162,13 @@ fn a_gap_ends_the_wait() {
     let mut world = World::new(1);
     world.apply(put("a"));
     let id = world.wait(KeyRange::prefix(""), WaitFor::Change, Some(0), 50_000);
-    assert_eq!(std::mem::take(&mut world.fired), [(id, Fired::Unknown)], "the history is too short");
+    assert_eq!(std::mem::take(&mut world.fired), [(id, WaitOutcome::Unknown)], "the history is too short");
     let mut world = World::new(100_000);
     world.apply(put("a"));
     let id = world.wait(KeyRange::key("a"), WaitFor::Change, None, 50_000);
     world.install(vec![put("b")]);
     world.pump();
-    assert_eq!(world.fired, [(id, Fired::Unknown)], "a snapshot came");
+    assert_eq!(world.fired, [(id, WaitOutcome::Unknown)], "a snapshot came");
     assert!(world.hub.count() == 0);
 }
 
@@ -185,8 +185,8 @@ fn who_waits_anew_is_not_remembered_twice() {
     assert!(hub.take_question(*now));
     hub.remove(id);
     let kind = Kind::Wait(WaitFor::Change);
-    let interest = Interest::new(KeyRange::key("a"), kind, None, Consistency::Linearizable);
-    hub.follow(*now, id, Interest { until: Millis(7_000), ..interest }, history, store);
+    let subscription = Subscription::new(KeyRange::key("a"), kind, None, Consistency::Linearizable);
+    hub.follow(*now, id, Subscription { until: Millis(7_000), ..subscription }, history, store);
     hub.answer_question(true);
     hub.pump(*now, history, store, pipes);
     hub.remove(id);

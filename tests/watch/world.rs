@@ -12,7 +12,7 @@ use keva::limits::WATCH_BUFFER_BYTES_MAX;
 use keva::raft::types::{Incarnation, Index, NodeId};
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::{LogicalTime, Millis};
-use keva::watch::{self, Fired, Hub, Interest, Outlets};
+use keva::watch::{self, Hub, Outlets, Subscription, WaitOutcome};
 
 use crate::reader::Reader;
 
@@ -126,7 +126,7 @@ pub(crate) struct World {
     pub(crate) pipes: Pipes,
     pub(crate) truth: Truth,
     pub(crate) now: Millis,
-    pub(crate) fired: Vec<(Ticket, Fired)>,
+    pub(crate) fired: Vec<(Ticket, WaitOutcome)>,
     /// The node does not hear of what happens.
     pub(crate) is_cut_off: bool,
     next_id: u64,
@@ -208,8 +208,8 @@ impl World {
         let since = reader.resume.map(Index);
         let is_kept = since.is_none_or(|since| since.0 > 0 && self.history.number_after(since).is_some());
         let kind = watch::Kind::Stream(reader.format);
-        let interest = Interest::new(range, kind, since, Consistency::Linearizable);
-        self.hub.follow(self.now, id, interest, &self.history, &self.store);
+        let subscription = Subscription::new(range, kind, since, Consistency::Linearizable);
+        self.hub.follow(self.now, id, subscription, &self.history, &self.store);
         reader.connected(since.unwrap_or(applied).0, !is_kept);
         id
     }
@@ -221,7 +221,7 @@ impl World {
             self.hub.answer_question(!self.is_cut_off);
             self.hub.pump(self.now, &self.history, &self.store, &mut self.pipes);
         }
-        self.fired.extend(self.hub.take_fired());
+        self.fired.extend(self.hub.take_wait_outcomes());
     }
 
     /// Lets a reader take up to `count` bytes.

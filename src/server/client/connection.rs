@@ -8,7 +8,7 @@ use crate::api::failure::not_applied;
 use crate::http::problem::Problem;
 use crate::http::response::{Persistence, Response};
 use crate::http::status::Status;
-use crate::limits::{LINGER_MS, LINGER_MS_MAX, SHUTDOWN_LAST_CALL_MS, SURPLUS_PATIENCE_MS};
+use crate::limits::{LINGER_MS, LINGER_MS_MAX, SHUTDOWN_LAST_CALL_MS, SURPLUS_TIMEOUT_MS};
 use crate::replica::io::NotApplied;
 use crate::server::client::context::ClientContext;
 use crate::server::client::inbox::{Inbox, Incoming};
@@ -96,8 +96,8 @@ impl ClientConnection {
     }
 
     /// Others can read what the client sends.
-    pub fn set_overheard(&mut self, is_overheard: bool) {
-        self.inbox.is_overheard = is_overheard;
+    pub fn set_plaintext(&mut self, is_plaintext: bool) {
+        self.inbox.is_plaintext = is_plaintext;
     }
 
     /// Takes bytes that were read from the socket.
@@ -154,16 +154,16 @@ impl ClientConnection {
         if let Stage::Stopping { last_call_by } = &mut self.stage {
             *last_call_by = None;
         }
-        let manner = action.manner();
-        if manner.is_streamed || self.is_surplus {
+        let options = action.options();
+        if options.is_streamed || self.is_surplus {
             // Nothing can follow it, and nothing behind it is read.
             persistence = Persistence::Close;
             self.inbox.end();
         }
-        let id = self.outbox.open(self.context.responses.time.get(), persistence, is_head, manner);
+        let id = self.outbox.open(self.context.responses.time.get(), persistence, is_head, options);
         let response = match action {
             Action::Answer(response) => response,
-            action if !self.is_surplus || manner.is_probe => return Some(Call { id, action }),
+            action if !self.is_surplus || options.is_probe => return Some(Call { id, action }),
             _ => too_many_connections().to_response(),
         };
         self.outbox.answer(id, response, &self.context.responses);
@@ -234,7 +234,7 @@ impl ClientConnection {
     /// Whether it is one too many, and has had its answer or its time to ask.
     #[must_use]
     pub fn is_spent_surplus(&self, now: Millis) -> bool {
-        let is_late = now - self.began >= SURPLUS_PATIENCE_MS && !self.outbox.had_request();
+        let is_late = now - self.began >= SURPLUS_TIMEOUT_MS && !self.outbox.had_request();
         self.is_surplus && (self.wants_shutdown_write() || is_late)
     }
 

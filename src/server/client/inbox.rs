@@ -40,7 +40,7 @@ pub(crate) struct Inbox {
     /// No more requests are read.
     is_ended: bool,
     /// Others can read what comes.
-    pub(crate) is_overheard: bool,
+    pub(crate) is_plaintext: bool,
     /// One of the requests came with a token that the node knows.
     pub(crate) has_shown_token: bool,
 }
@@ -199,7 +199,7 @@ impl Inbox {
             Ok(framing) => framing,
             Err(problem) => return Ok(Some(self.end_with(&problem, is_head))),
         };
-        let grant = context.access.admit(&head, !self.is_overheard);
+        let grant = context.access.admit(&head, !self.is_plaintext);
         match &grant {
             Ok(grant) => self.has_shown_token |= grant.has_token(),
             Err(problem) => context.warn_of_token(now, &problem.detail),

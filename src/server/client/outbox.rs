@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::action::Manner;
+use crate::api::action::RequestOptions;
 use crate::api::follow::come_back_later;
 use crate::http::response::{Body, Persistence, Pieces, Response};
 use crate::http::status::Status;
@@ -36,7 +36,7 @@ struct Slot {
     persistence: Persistence,
     /// `HEAD`: the body is counted, not sent.
     is_head: bool,
-    manner: Manner,
+    options: RequestOptions,
     /// When the request was complete.
     since: Duration,
     response: Option<Response>,
@@ -79,10 +79,10 @@ impl Outbox {
         since: Duration,
         persistence: Persistence,
         is_head: bool,
-        manner: Manner,
+        options: RequestOptions,
     ) -> CallId {
         let id = CallId(self.first_id + self.slots.len() as u64);
-        self.slots.push_back(Slot { persistence, is_head, manner, since, response: None });
+        self.slots.push_back(Slot { persistence, is_head, options, since, response: None });
         id
     }
 
@@ -92,10 +92,10 @@ impl Outbox {
         let slot = slot.expect("a response is for a request of this connection that has none");
         assert!(slot.response.is_none(), "a request is answered once");
         counts.count(response.status);
-        if let Some(work) = slot.manner.work {
+        if let Some(work) = slot.options.work {
             counts.add_work(work, slot.since);
         }
-        if slot.manner.is_event_source && response.status == Status::SERVICE_UNAVAILABLE {
+        if slot.options.is_event_source && response.status == Status::SERVICE_UNAVAILABLE {
             response = come_back_later();
         }
         slot.response = Some(response);
@@ -252,7 +252,7 @@ impl Outbox {
 
     /// Whether everything before the next answer was sent, and that one may come much later.
     pub(crate) fn only_waits(&self) -> bool {
-        let is_next = self.slots.front().is_some_and(|slot| slot.manner.waits && slot.response.is_none());
+        let is_next = self.slots.front().is_some_and(|slot| slot.options.waits && slot.response.is_none());
         is_next && self.output().is_empty()
     }
 
@@ -268,11 +268,11 @@ impl Outbox {
     // Out of line, so that `is_full` stays small enough to be inlined.
     #[inline(never)]
     fn holds_too_much(&self) -> bool {
-        let is_long = |slot: &Slot| slot.manner.reads_many && slot.response.is_none();
+        let is_long = |slot: &Slot| slot.options.reads_many && slot.response.is_none();
         let lent = self.lent.as_ref().map_or(0, |lent| lent.body.as_slice().len() - lent.sent);
         // Until there is an answer, the node may still hold the value that it was given.
         let held = |slot: &Slot| {
-            slot.response.as_ref().map_or(slot.manner.value_bytes, |it| it.body.as_slice().len())
+            slot.response.as_ref().map_or(slot.options.value_bytes, |it| it.body.as_slice().len())
         };
         self.slots.len() >= PIPELINED_REQUESTS_MAX
             || self.slots.back().is_some_and(is_long)
@@ -286,8 +286,9 @@ impl Outbox {
 
     /// Memory held, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let held =
-            |slot: &Slot| slot.response.as_ref().map_or(slot.manner.value_bytes, |it| it.body.memory_bytes());
+        let held = |slot: &Slot| {
+            slot.response.as_ref().map_or(slot.options.value_bytes, |it| it.body.memory_bytes())
+        };
         let lent = self.lent.as_ref().map_or(0, |lent| lent.body.memory_bytes());
         self.output.capacity() + lent + self.slots.iter().map(held).sum::<usize>()
     }

@@ -1,6 +1,6 @@
 //! A node's storage in one piece: working directory, hard state and log.
 
-mod housekeeping;
+mod maintenance;
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::raft::entry::Entry;
 use crate::raft::storage::{
     Purpose, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage, StorageError, StorageUse,
 };
-use crate::raft::types::{EntryId, HardState, Index, Life, NodeId, Term};
+use crate::raft::types::{EntryId, HardState, Index, NodeId, ProcessId, Term};
 use crate::storage::directory::{Directory, damaged};
 use crate::storage::hard_state::{HARD_STATE_NAME, HardStateFile, Slot};
 use crate::storage::log::Log;
@@ -75,7 +75,7 @@ impl<D: Directory> LogStorage<D> {
         snapshots: Snapshots<D>,
         opened: Option<HardStateFile<D>>,
         slot: Slot,
-        life: Life,
+        process_id: ProcessId,
     ) -> Result<LogStorage<D>, StorageError> {
         let owner = log.maker.owner;
         // The old number's promises went with its files.
@@ -89,7 +89,8 @@ impl<D: Directory> LogStorage<D> {
             return Err(damaged(&log.spare.directory.path(HARD_STATE_NAME), 0, detail));
         }
         let names = log.spare.directory.list()?;
-        let slot = Slot { durable: log.durable_mark(), clean: false, setting_aside: 0, ..slot.begun(life) };
+        let slot =
+            Slot { durable: log.durable_mark(), clean: false, setting_aside: 0, ..slot.begun(process_id) };
         let hard_state_file = match opened {
             Some(mut file) => {
                 file.replace(slot)?;
@@ -119,8 +120,8 @@ impl<D: Directory> LogStorage<D> {
 
     /// This process: it counts the starts, and has a number of its own.
     #[must_use]
-    pub fn life(&self) -> Life {
-        self.hard_state_file.slot.life()
+    pub fn process_id(&self) -> ProcessId {
+        self.hard_state_file.slot.process_id()
     }
 
     /// The working directory's number, drawn when it was made or set aside.
@@ -198,7 +199,7 @@ impl<D: Directory> LogStorage<D> {
 
     /// Whether the helper for what has time is at work. If not, takes note of what it has done, and gives it what has
     /// gathered meanwhile.
-    fn is_house_busy(&mut self) -> Result<bool, StorageError> {
+    fn is_maintenance_busy(&mut self) -> Result<bool, StorageError> {
         if self.house.is_busy()? {
             return Ok(true);
         }
@@ -241,13 +242,13 @@ impl<D: Directory> LogStorage<D> {
     fn finish_naming(&mut self) -> Result<(), StorageError> {
         if self.snapshots.is_at(Stage::Name) {
             self.house.settle()?;
-            self.go_on_finishing(None)?;
+            self.advance_finish(None)?;
         }
         Ok(())
     }
 
     /// Begins the next stage of finishing the draft.
-    fn go_on_finishing(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
+    fn advance_finish(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
         let owner = self.log.maker.owner;
         if expected.is_some() && self.snapshots.is_at(Stage::Header) {
             // No snapshot is of a term that the hard state does not know. And the file for the log behind it is there, should
@@ -256,7 +257,7 @@ impl<D: Directory> LogStorage<D> {
             self.directory.sync_names()?;
             self.directory.settle()?;
         }
-        let progress = self.snapshots.go_on_finishing(owner, expected)?;
+        let progress = self.snapshots.advance_finish(owner, expected)?;
         if let SnapshotProgress::Done(meta) = progress {
             self.install(meta, expected.is_some())?;
         }
@@ -392,24 +393,24 @@ impl<D: Directory> Storage for LogStorage<D> {
         self.usage.snapshot_bytes += bytes.len() as u64;
         self.attempt(|storage| {
             // What was read back before is about this draft, too.
-            storage.is_house_busy()?;
+            storage.is_maintenance_busy()?;
             storage.snapshots.append(bytes)?;
-            storage.is_house_busy().map(drop)
+            storage.is_maintenance_busy().map(drop)
         })
     }
 
     fn is_writing_snapshot(&mut self) -> Result<bool, StorageError> {
-        self.attempt(LogStorage::is_house_busy)
+        self.attempt(LogStorage::is_maintenance_busy)
     }
 
     fn finish_snapshot(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
         self.attempt(|storage| {
-            while !storage.is_house_busy()? {
+            while !storage.is_maintenance_busy()? {
                 if storage.snapshots.is_spoilt {
                     storage.snapshots.drop_spoilt();
                     return Ok(SnapshotProgress::Damaged);
                 }
-                let progress = storage.go_on_finishing(expected)?;
+                let progress = storage.advance_finish(expected)?;
                 if progress != SnapshotProgress::More {
                     return Ok(progress);
                 }

@@ -14,7 +14,7 @@ use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::raft::Config;
 use keva::raft::storage::{SnapshotMeta, Storage};
-use keva::raft::types::{Incarnation, Index, Life, NodeId};
+use keva::raft::types::{Incarnation, Index, NodeId, ProcessId};
 use keva::replica::io::{Reply, Ticket};
 use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::{LogicalTime, Millis};
@@ -24,7 +24,7 @@ use crate::support::members::{beginning, state_bytes, voters};
 use crate::support::memory_storage::MemoryStorage;
 
 pub(crate) use requests::{
-    WRITTEN, condition_failed, not_applied, put, put_with_life, read_of, value_in, write_of,
+    WRITTEN, condition_failed, not_applied, put, put_with_ttl, read_of, value_in, write_of,
 };
 
 /// Election timeout of every node.
@@ -48,8 +48,8 @@ struct Node {
 }
 
 impl Node {
-    fn life(&self) -> Life {
-        Life { incarnation: self.incarnation, process: self.starts }
+    fn process_id(&self) -> ProcessId {
+        ProcessId { incarnation: self.incarnation, process: self.starts }
     }
 }
 
@@ -221,7 +221,7 @@ impl Cluster {
         node.incarnation = Incarnation(node.incarnation.0 + 1).max(node.storage.incarnation());
         let seed = seed.wrapping_mul(1_000_003) + id.0 * 31 + node.incarnation.0;
         let mut beginning = beginning(id, &founders);
-        beginning.own.life = node.life();
+        beginning.own.process_id = node.process_id();
         let config = ReplicaConfig {
             raft: Config {
                 id,
@@ -254,8 +254,8 @@ impl Cluster {
         for (here, peer) in [(one, other), (other, one)] {
             let both_up = self.nodes[&here].replica.is_some() && self.nodes[&peer].replica.is_some();
             if both_up && !self.cut.contains(&(here, peer)) && !self.cut.contains(&(peer, here)) {
-                let (now, life) = (self.clock(here), self.nodes[&peer].life());
-                self.replica_mut(here).handle_peer_connected(now, peer, life);
+                let (now, process_id) = (self.clock(here), self.nodes[&peer].process_id());
+                self.replica_mut(here).handle_peer_connected(now, peer, process_id);
             }
         }
     }
@@ -273,7 +273,7 @@ impl Cluster {
                     turns += 1;
                     assert!(turns < 1_000, "{id} asks for turn after turn and gets nothing done");
                 }
-                self.keep_house(id);
+                self.maintain(id);
             }
         }
     }
@@ -290,10 +290,10 @@ impl Cluster {
         panic!("waited for 20 seconds in vain until {what}");
     }
 
-    fn keep_house(&mut self, id: NodeId) {
+    fn maintain(&mut self, id: NodeId) {
         let Some(budget) = self.house.filter(|_| !self.paused.contains(&id)) else { return };
         let replica = self.replica_mut(id);
-        replica.prepare(budget).and_then(|()| replica.keep_house()).expect("memory works");
+        replica.prepare(budget).and_then(|()| replica.maintain()).expect("memory works");
         self.check_snapshot(id);
     }
 
@@ -407,8 +407,8 @@ impl Cluster {
         let Message::Heartbeat { time, .. } = &envelope.message else { return };
         let status = self.replica(envelope.from).status();
         let storage = self.replica(envelope.from).raft().storage();
-        let holds_office = storage.term(status.applied_index) >= Some(envelope.term);
-        assert!(holds_office || time.0 == 0, "{} must not say what time it is", envelope.from);
+        let is_leading = storage.term(status.applied_index) >= Some(envelope.term);
+        assert!(is_leading || time.0 == 0, "{} must not say what time it is", envelope.from);
     }
 
     // ---- what the test wants to know ------------------------------------------------------------

@@ -8,11 +8,11 @@ use keva::replica::io::{Consistency, NotApplied, Outcome, Reply, Request, Ticket
 use super::{Cluster, PATIENCE_MS};
 
 pub(crate) fn put(key: &str, value: &str) -> Command {
-    put_with_life(key, value, None)
+    put_with_ttl(key, value, None)
 }
 
 /// A put after which the key lives for so many milliseconds.
-pub(crate) fn put_with_life(key: &str, value: &str, ttl_ms: Option<u64>) -> Command {
+pub(crate) fn put_with_ttl(key: &str, value: &str, ttl_ms: Option<u64>) -> Command {
     let condition = Condition::default();
     Command::Put { key: key.into(), value: value.into(), content_type: None, condition, ttl_ms }
 }

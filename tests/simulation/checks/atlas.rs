@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keva::raft::members::Member;
-use keva::raft::types::{Incarnation, Life, NodeId};
+use keva::raft::types::{Incarnation, NodeId, ProcessId};
 
 use super::durable::DurableView;
 use crate::node::place;
@@ -37,7 +37,7 @@ struct Disk {
     /// The node has a vote, and that is committed.
     is_voter: bool,
     /// Who the process says that it is.
-    life: Option<(NodeId, Life)>,
+    process_id: Option<(NodeId, ProcessId)>,
 }
 
 /// See the module's text.
@@ -46,9 +46,9 @@ pub(crate) struct Atlas {
     disks: Vec<Disk>,
     majority: usize,
     /// The last life of a peer that a node's process has met.
-    met: BTreeMap<(usize, NodeId), Life>,
+    met: BTreeMap<(usize, NodeId), ProcessId>,
     /// The last life of a peer that stands on a node's disk for good.
-    listed: BTreeMap<(usize, NodeId), Life>,
+    listed: BTreeMap<(usize, NodeId), ProcessId>,
     /// Numbers whose disks went back in time.
     went_back: BTreeSet<NodeId>,
     /// Those that somebody has told so.
@@ -74,7 +74,7 @@ impl Atlas {
     /// Under which number the node's process runs, or ran last.
     pub(super) fn number(&self, node: usize) -> Option<NodeId> {
         // A number that only stands for a node may be of no host.
-        self.disks.get(node)?.life.map(|(number, _)| number)
+        self.disks.get(node)?.process_id.map(|(number, _)| number)
     }
 
     pub(crate) fn lost(&self, node: usize) -> impl Iterator<Item = &DurableView> {
@@ -118,19 +118,19 @@ impl Atlas {
     /// How old a copy of a node's disk may be put in its place: the others have to have met processes of it that
     /// started behind the copy, so that they notice. This is the earliest start that one of them has met last.
     pub(crate) fn noticed_before(&self, node: usize) -> Option<Incarnation> {
-        let (number, _) = self.disks[node].life?;
+        let (number, _) = self.disks[node].process_id?;
         let others = (0..self.disks.len()).filter(|other| *other != node);
         let known = |other| {
             let lives = [&self.met, &self.listed].into_iter().filter_map(|book| book.get(&(other, number)));
-            lives.map(|life| life.incarnation).max()
+            lives.map(|process_id| process_id.incarnation).max()
         };
         others.map(known).collect::<Option<Vec<Incarnation>>>()?.into_iter().min()
     }
 
     /// Whether a node knows after its next start, too, that a host's process runs on an older copy.
     pub(crate) fn remembers(&self, node: usize, host: usize) -> bool {
-        let Some((number, life)) = self.disks[host].life else { return false };
-        node != host && self.listed.get(&(node, number)).is_some_and(|known| !life.can_follow(*known))
+        let Some((number, process_id)) = self.disks[host].process_id else { return false };
+        node != host && self.listed.get(&(node, number)).is_some_and(|known| !process_id.can_follow(*known))
     }
 
     /// Something is done to a disk that holds what `view` shows.
@@ -139,13 +139,13 @@ impl Atlas {
         let disk = &mut self.disks[node];
         disk.harm = Some(harm);
         if matches!(harm, Harm::RolledBack | Harm::SetBack) {
-            self.went_back.extend(disk.life.map(|(number, _)| number));
+            self.went_back.extend(disk.process_id.map(|(number, _)| number));
         }
         if harm == Harm::Rotten {
             disk.before_rot = Some(view);
         } else {
             disk.is_voter = false;
-            disk.life = None;
+            disk.process_id = None;
             disk.lost.push(view);
             disk.lost.extend(disk.before_rot.take());
         }
@@ -165,10 +165,10 @@ impl Atlas {
         self.disks[node].lost.clear();
     }
 
-    pub(crate) fn on_start(&mut self, node: usize, number: NodeId, life: Life) {
+    pub(crate) fn on_start(&mut self, node: usize, number: NodeId, process_id: ProcessId) {
         let went_back = self.went_back(number);
         let disk = &mut self.disks[node];
-        disk.life = Some((number, life));
+        disk.process_id = Some((number, process_id));
         if matches!(disk.harm, Some(Harm::RolledBack | Harm::SetBack)) && !went_back {
             // The copy was from before its first start.
             disk.harm = Some(Harm::Wiped);
@@ -190,7 +190,7 @@ impl Atlas {
     ) -> Option<Harm> {
         let disk = &mut self.disks[node];
         disk.is_voter = is_voter;
-        let is_accused = disk.life.is_some_and(|(number, _)| self.accused.contains(&number));
+        let is_accused = disk.process_id.is_some_and(|(number, _)| self.accused.contains(&number));
         let is_good = match disk.harm? {
             Harm::Rotten | Harm::RolledBack => false,
             Harm::SetBack => has_again && !is_accused,
@@ -206,18 +206,18 @@ impl Atlas {
     /// These vote from here on. Who was removed may be down.
     pub(super) fn on_voters(&mut self, is_voter: impl Fn(NodeId) -> bool) {
         for disk in &mut self.disks {
-            disk.is_voter &= disk.life.is_some_and(|(number, _)| is_voter(number));
+            disk.is_voter &= disk.process_id.is_some_and(|(number, _)| is_voter(number));
         }
     }
 
     /// A node's process handles a peer's greeting.
-    pub(crate) fn on_met(&mut self, observer: usize, peer: NodeId, life: Life) {
-        self.met.insert((observer, peer), life);
+    pub(crate) fn on_met(&mut self, observer: usize, peer: NodeId, process_id: ProcessId) {
+        self.met.insert((observer, peer), process_id);
     }
 
     /// A list of members is committed, and stands on a node's disk.
     pub(super) fn on_listed(&mut self, observer: usize, members: &[Member]) {
-        self.listed.extend(members.iter().map(|member| ((observer, member.id), member.life)));
+        self.listed.extend(members.iter().map(|member| ((observer, member.id), member.process_id)));
     }
 
     /// A peer is told that its disk went back: only one whose disk did is told so. Says whether only a leader could know.

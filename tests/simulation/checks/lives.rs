@@ -11,7 +11,7 @@ use crate::plan::{Class, Plan};
 
 /// See the module's text. Times are in microseconds.
 #[derive(Debug, Default)]
-pub(crate) struct Lives {
+pub(crate) struct Ttls {
     pub(crate) now: u64,
     /// How far clocks leapt, or others did while one stood still, all together.
     pub(crate) leapt: u64,
@@ -22,9 +22,9 @@ pub(crate) struct Lives {
     pub(crate) count: u64,
 }
 
-impl Lives {
-    pub(crate) fn new(plan: &Plan) -> Lives {
-        Lives { drifts: plan.classes.has(Class::Drift), ..Lives::default() }
+impl Ttls {
+    pub(crate) fn new(plan: &Plan) -> Ttls {
+        Ttls { drifts: plan.classes.has(Class::Drift), ..Ttls::default() }
     }
 
     /// How far any clock may have come, in milliseconds.

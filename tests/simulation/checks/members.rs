@@ -75,9 +75,9 @@ impl Members {
                 // A voter that may be alive gives way to nobody who is elsewhere.
                 let is_free = !gone.votes || !gone.is_met() || may_be_silent(gone.id);
                 // The same entry may say that the successor is somewhere else by now.
-                let before = |it: &Member| last.members.get(it.id).is_some_and(|it| it.is_at_place_of(gone));
+                let before = |it: &Member| last.members.get(it.id).is_some_and(|it| it.has_address_of(gone));
                 let mut namesakes = members.members().iter().filter(|member| member.name == gone.name);
-                let has_successor = namesakes.any(|it| is_free || it.is_at_place_of(gone) || before(it));
+                let has_successor = namesakes.any(|it| is_free || it.has_address_of(gone) || before(it));
                 let is_wanted = has_successor || self.unwanted.contains(&gone.name);
                 assert!(is_wanted, "nobody wants {gone:?} to go: {members:?}");
                 self.gone.insert(gone.id, (gone.clone(), self.lists.len()));

@@ -36,8 +36,8 @@ impl Checks {
             | Message::ReadIndexResponse { .. }
             | Message::TimeoutNow
             | Message::Forward { .. }
-            | Message::HandOver { .. }
-            | Message::HandOverResponse { .. } => false,
+            | Message::TransferLeader { .. }
+            | Message::TransferLeaderResponse { .. } => false,
         };
         if !is_promise {
             return;

@@ -8,7 +8,7 @@ use keva::raft::entry::{Entry, EntryKind};
 use keva::raft::types::{NodeId, Term};
 
 use super::late::Late;
-use super::lives::Lives;
+use super::lives::Ttls;
 pub(crate) use super::model::Decision;
 use super::model::Model;
 use crate::plan::Plan;
@@ -34,7 +34,7 @@ pub(crate) struct Committed {
 pub(crate) struct Record {
     pub(crate) log: Vec<Committed>,
     pub(crate) model: Model,
-    pub(crate) lives: Lives,
+    pub(crate) lives: Ttls,
     pub(crate) late: Late,
     newest: BTreeMap<NodeId, (u64, u64)>,
     executed: BTreeMap<u64, u64>,
@@ -65,7 +65,7 @@ fn tag_of(command: &Command) -> Option<u64> {
 
 impl Record {
     pub(crate) fn new(plan: &Plan) -> Record {
-        Record { lives: Lives::new(plan), late: Late::new(plan), ..Record::default() }
+        Record { lives: Ttls::new(plan), late: Late::new(plan), ..Record::default() }
     }
 
     pub(crate) fn len(&self) -> u64 {

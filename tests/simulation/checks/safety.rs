@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keva::limits::PLACE_SILENCE_MS;
+use keva::limits::ADDRESS_SILENCE_MS;
 use keva::raft::entry::Entry;
 use keva::raft::members::Configuration;
 use keva::raft::raft::Raft;
 use keva::raft::storage::{Storage, snapshot_id};
-use keva::raft::types::{EntryId, Index, Life, NodeId, RoleName, Term};
+use keva::raft::types::{EntryId, Index, NodeId, ProcessId, RoleName, Term};
 use keva::replica::replica::Replica;
 
 use super::atlas::{Atlas, Harm};
@@ -204,7 +204,7 @@ impl Checks {
             let entry = Entry::decode(&bytes).expect("as it was");
             self.bytes.retain(|(other, _), _| other.0 > index);
             let may_be_silent =
-                |id| self.record.lives.most_ms() >= PLACE_SILENCE_MS || self.atlas.went_back(id);
+                |id| self.record.lives.most_ms() >= ADDRESS_SILENCE_MS || self.atlas.went_back(id);
             self.members.on_committed(&entry, tick, may_be_silent);
             self.record.push(entry, raft.term(), tick);
             note(marks, &mut self.record);
@@ -250,7 +250,7 @@ impl Checks {
         }
         seen.role = Some(raft.role());
         if seen.is_leader && !is_leader {
-            marks.hit(Mark::LeaderLostOffice);
+            marks.hit(Mark::LeadershipLost);
         }
         let is_new = is_leader && !(seen.is_leader && seen.term == term);
         (seen.term, seen.is_leader) = (term, is_leader);
@@ -408,7 +408,7 @@ impl Checks {
         &mut self,
         marks: &mut Marks,
         node: usize,
-        (replica, life): (&Replica<SimStorage>, Life),
+        (replica, process_id): (&Replica<SimStorage>, ProcessId),
         disk: &SimDisk,
     ) {
         let raft = replica.raft();
@@ -433,7 +433,7 @@ impl Checks {
             self.snapshots.forget(node);
             self.atlas.forgive(node);
         }
-        self.atlas.on_start(node, raft.id(), life);
+        self.atlas.on_start(node, raft.id(), process_id);
         let before = &mut self.seen[node];
         (before.is_leader, before.role, before.applied) = (false, None, Index(0));
         before.owner = Some(raft.id());
@@ -481,8 +481,8 @@ impl Checks {
         let is_voter = is_settled && raft.is_voter() && self.members.is_voter(raft.id());
         let wants_none = raft.configuration().get(raft.id()).is_some_and(|own| !own.may_vote);
         let is_kept = raft.configuration_index() <= raft.synced_index();
-        let is_lasting_copy = wants_none && is_settled && is_kept && !self.members.is_gone(raft.id());
-        let standing = (is_voter, is_voter || is_lasting_copy);
+        let is_read_only = wants_none && is_settled && is_kept && !self.members.is_gone(raft.id());
+        let standing = (is_voter, is_voter || is_read_only);
         if is_settled && is_kept && !self.atlas.is_deceived() {
             self.atlas.on_listed(node, raft.configuration().members());
         }

@@ -11,7 +11,7 @@
 //! The first question is there because a node may not know yet that leadership has just moved: it would say that all is
 //! done, or have the wrong one deposed. The leader's own clients take the same way, without the messages.
 
-use crate::raft::message::{HandOverError, Message};
+use crate::raft::message::{Message, TransferError};
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::{NodeId, Term};
 use crate::replica::io::{NotApplied, Outcome, Ticket};
@@ -20,12 +20,12 @@ use crate::util::time::Millis;
 
 /// Everybody who waits for a hand-over. Most of the time that is nobody.
 #[derive(Default, Debug)]
-pub(crate) struct HandOvers {
+pub(crate) struct Transfers {
     /// Clients of this node. Each was a waiting read before, and has a connection.
     pub(super) waiting: Vec<Waiting>,
     /// On the leader: what it was asked for. After a turn only what agrees with the hand-over under way is left, once
     /// for each node that asks.
-    pub(super) wishes: Vec<Wish>,
+    pub(super) wishes: Vec<TransferRequest>,
 }
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(super) struct Waiting {
 }
 
 #[derive(Debug)]
-pub(super) struct Wish {
+pub(super) struct TransferRequest {
     /// Whose client it is; may be the leader's own.
     from: NodeId,
     to: Option<NodeId>,
@@ -56,13 +56,13 @@ impl Waiting {
             Some(leader) if self.to.map_or(leader != self.leader, |to| leader == to) => {
                 Some(Outcome::HandedOver(leader))
             }
-            Some(_) if term > self.term => Some(Outcome::NotHandedOver(self.to, HandOverError::GivenUp)),
+            Some(_) if term > self.term => Some(Outcome::NotHandedOver(self.to, TransferError::GivenUp)),
             _ => (self.deadline <= now).then_some(Outcome::OutcomeUnknown),
         }
     }
 }
 
-impl HandOvers {
+impl Transfers {
     pub(crate) fn next_deadline(&self) -> Millis {
         self.waiting.iter().map(|waiting| waiting.deadline).min().unwrap_or(Millis::NEVER)
     }
@@ -85,78 +85,78 @@ impl HandOvers {
 
 impl<S: NodeStorage> Replica<S> {
     /// This node knows who leads, as of after the client asked.
-    pub(super) fn await_hand_over(&mut self, ticket: Ticket, to: Option<NodeId>, deadline: Millis) {
+    pub(super) fn await_transfer(&mut self, ticket: Ticket, to: Option<NodeId>, deadline: Millis) {
         let Some(leader) = self.raft.leader() else {
             return self.answer(ticket, Outcome::NotApplied(NotApplied::NoLeader));
         };
         let term = self.raft.term();
-        self.hand_overs.waiting.push(Waiting { ticket, to, leader, term, deadline, is_told: false });
+        self.transfers.waiting.push(Waiting { ticket, to, leader, term, deadline, is_told: false });
     }
 
     /// A client of `from` wants this node to hand over. Heeded only by the leader of the term in which that was said: a
     /// message that comes late, or once more, deposes nobody who was elected since.
-    pub(super) fn on_hand_over(&mut self, from: NodeId, term: Term, to: Option<NodeId>) {
+    pub(super) fn on_transfer_request(&mut self, from: NodeId, term: Term, to: Option<NodeId>) {
         let is_meant = self.raft.is_leader() && term == self.raft.term();
-        let is_known = self.hand_overs.wishes.iter().any(|wish| (wish.from, wish.to) == (from, to));
+        let is_known = self.transfers.wishes.iter().any(|wish| (wish.from, wish.to) == (from, to));
         if is_meant && (from == self.raft.id() || self.raft.has_peer(from)) && !is_known {
-            self.hand_overs.wishes.push(Wish { from, to, is_begun: false });
+            self.transfers.wishes.push(TransferRequest { from, to, is_begun: false });
         }
     }
 
     /// The leader of this term stays.
-    pub(super) fn on_hand_over_response(&mut self, term: Term, to: Option<NodeId>, error: HandOverError) {
+    pub(super) fn on_transfer_response(&mut self, term: Term, to: Option<NodeId>, error: TransferError) {
         let is_ended = |waiting: &mut Waiting| (waiting.term, waiting.to) == (term, to);
-        for Waiting { ticket, .. } in self.hand_overs.waiting.extract_if(.., is_ended).collect::<Vec<_>>() {
+        for Waiting { ticket, .. } in self.transfers.waiting.extract_if(.., is_ended).collect::<Vec<_>>() {
             self.answer(ticket, Outcome::NotHandedOver(to, error));
         }
     }
 
     /// Tells the leader what clients of this node want of it. On the leader: does what it was told, and says so when
     /// nothing comes of it.
-    pub(super) fn go_on_with_hand_overs(&mut self, now: Millis) {
+    pub(super) fn advance_transfers(&mut self, now: Millis) {
         let (id, term) = (self.raft.id(), self.raft.term());
-        for (leader, to) in self.hand_overs.take_untold(term) {
+        for (leader, to) in self.transfers.take_untold(term) {
             if leader == id {
-                self.on_hand_over(id, term, to);
+                self.on_transfer_request(id, term, to);
             } else {
-                self.raft.send(leader, Message::HandOver { to });
+                self.raft.send(leader, Message::TransferLeader { to });
             }
         }
-        for wish in std::mem::take(&mut self.hand_overs.wishes) {
-            let Wish { from, to, is_begun } = wish;
+        for wish in std::mem::take(&mut self.transfers.wishes) {
+            let TransferRequest { from, to, is_begun } = wish;
             let result = match is_begun {
-                false => self.begin_to_hand_over(now, to),
+                false => self.begin_transfer(now, to),
                 true if self.raft.is_transferring() => Ok(()),
-                true => Err(HandOverError::GivenUp),
+                true => Err(TransferError::GivenUp),
             };
             match result {
-                Ok(()) => self.hand_overs.wishes.push(Wish { is_begun: true, ..wish }),
-                Err(error) if from == id => self.on_hand_over_response(term, to, error),
-                Err(error) => self.raft.send(from, Message::HandOverResponse { to, error }),
+                Ok(()) => self.transfers.wishes.push(TransferRequest { is_begun: true, ..wish }),
+                Err(error) if from == id => self.on_transfer_response(term, to, error),
+                Err(error) => self.raft.send(from, Message::TransferLeaderResponse { to, error }),
             }
         }
     }
 
     /// Until the other one leads, or an election timeout is over, writes wait.
-    fn begin_to_hand_over(&mut self, now: Millis, to: Option<NodeId>) -> Result<(), HandOverError> {
+    fn begin_transfer(&mut self, now: Millis, to: Option<NodeId>) -> Result<(), TransferError> {
         self.raft.transfer_leadership(now, to);
         match self.raft.successor() {
             Some(successor) if to.is_none_or(|to| to == successor) => Ok(()),
-            Some(_) => Err(HandOverError::Busy),
-            None => Err(HandOverError::NoSuccessor),
+            Some(_) => Err(TransferError::Busy),
+            None => Err(TransferError::NoSuccessor),
         }
     }
 
     /// Answers the clients that know now who leads, and those that have waited long enough.
-    pub(super) fn end_hand_overs(&mut self, now: Millis) {
+    pub(super) fn end_transfers(&mut self, now: Millis) {
         let (term, leader) = (self.raft.term(), self.raft.leader());
-        let mut waiting = std::mem::take(&mut self.hand_overs.waiting);
+        let mut waiting = std::mem::take(&mut self.transfers.waiting);
         waiting.retain(|waiting| {
             let Some(outcome) = waiting.end(now, term, leader) else { return true };
             self.answer(waiting.ticket, outcome);
             false
         });
-        self.hand_overs.waiting = waiting;
+        self.transfers.waiting = waiting;
     }
 }
 
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn every_wait_has_an_end() {
         let [old, wanted, third] = [1, 2, 3].map(NodeId);
-        let given_up = |to| Some(Outcome::NotHandedOver(to, HandOverError::GivenUp));
+        let given_up = |to| Some(Outcome::NotHandedOver(to, TransferError::GivenUp));
         let done = |leader| Some(Outcome::HandedOver(leader));
         let rows = [
             (99, 5, Some(old), None, None),

@@ -3,7 +3,7 @@
 use super::LogStorage;
 use crate::limits::SCRUB_BYTES_PER_SECOND;
 use crate::raft::storage::{NodeStorage, StorageError, StorageUse, Wake};
-use crate::raft::types::{Index, Life};
+use crate::raft::types::{Index, ProcessId};
 use crate::storage::directory::Directory;
 
 impl<D: Directory> NodeStorage for LogStorage<D> {
@@ -19,8 +19,8 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
         self.change_slot(|slot| slot.is_sole_voter = is_sole_voter)
     }
 
-    fn may_have_had(&self, life: Life) -> bool {
-        self.hard_state_file.slot.may_have_had(life)
+    fn may_have_had(&self, process_id: ProcessId) -> bool {
+        self.hard_state_file.slot.may_have_had(process_id)
     }
 
     fn is_removed(&self) -> bool {
@@ -37,14 +37,14 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 
     fn prepare(&mut self) -> Result<(), StorageError> {
         self.attempt(|storage| {
-            if !storage.is_house_busy()? {
-                storage.log.spare.go_on_filling()?;
+            if !storage.is_maintenance_busy()? {
+                storage.log.spare.advance_fill()?;
             }
             Ok(())
         })
     }
 
-    fn keep_house(&mut self, has_all: bool) -> Result<(), StorageError> {
+    fn maintain(&mut self, has_all: bool) -> Result<(), StorageError> {
         self.attempt(|storage| {
             storage.log.spare.look_after()?;
             storage.log.segments.iter().for_each(|segment| segment.file.release());

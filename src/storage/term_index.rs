@@ -6,14 +6,14 @@ use crate::raft::types::{EntryId, Index, Term};
 
 /// Of the entries from some first one on.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Outline {
+pub(crate) struct TermIndex {
     /// The first entry of each run of entries with one term; indexes and terms increase.
     firsts: Vec<EntryId>,
     /// The entries that list the members.
     pub(crate) configurations: Vec<Index>,
 }
 
-impl Outline {
+impl TermIndex {
     /// Notes the entry behind the last one.
     pub(crate) fn push(&mut self, id: EntryId, kind: EntryKind) {
         if self.firsts.last().is_none_or(|first| first.term != id.term) {
@@ -49,11 +49,11 @@ mod tests {
 
     #[test]
     fn a_term_is_found_by_its_run() {
-        let mut runs = Outline::default();
+        let mut runs = TermIndex::default();
         for (index, term) in [(5, 1), (6, 1), (7, 3), (8, 3), (9, 4)] {
             runs.push(EntryId::new(Term(term), Index(index)), EntryKind::Command);
         }
-        let terms = |runs: &Outline| {
+        let terms = |runs: &TermIndex| {
             (4..=9).map(|index| runs.term(Index(index)).map(|term| term.0)).collect::<Vec<_>>()
         };
         assert_eq!(terms(&runs), [None, Some(1), Some(1), Some(3), Some(3), Some(4)]);

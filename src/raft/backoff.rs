@@ -11,14 +11,14 @@ use crate::util::time::Millis;
 
 /// Refusals in a row, and the rest after the last one.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Refusals {
+pub(super) struct Backoff {
     count: u32,
     rest_until: Option<Millis>,
     /// Bytes that were sent since the peer last took or refused some.
     in_vain: u64,
 }
 
-impl Refusals {
+impl Backoff {
     /// The peer is sent something that it may refuse.
     pub(super) fn on_sent(&mut self, bytes: usize) {
         self.in_vain += bytes as u64;
@@ -49,7 +49,7 @@ impl Refusals {
     }
 }
 
-impl Hash for Refusals {
+impl Hash for Backoff {
     /// How long it goes on, and what it costs, is only a matter of time.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.is_resting().hash(hasher);
@@ -62,14 +62,14 @@ mod tests {
 
     /// How long the peer is left alone after each of some refusals.
     fn pauses(bytes: usize) -> Vec<u64> {
-        let (mut refusals, mut now) = (Refusals::default(), Millis(7));
+        let (mut backoff, mut now) = (Backoff::default(), Millis(7));
         let pause = |_| {
-            refusals.on_sent(bytes);
-            refusals.add(now);
+            backoff.on_sent(bytes);
+            backoff.add(now);
             let since = now;
-            while refusals.is_resting() {
+            while backoff.is_resting() {
                 now = now.after(1);
-                refusals.handle_time(now);
+                backoff.handle_time(now);
             }
             now - since
         };

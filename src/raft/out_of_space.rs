@@ -13,7 +13,7 @@ use crate::raft::types::{Index, NodeId};
 
 /// What found no space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-pub(super) enum Lack {
+pub(super) enum OutOfSpace {
     /// So many bytes of entries; with 0, a file for the log.
     Entries(usize),
     /// The leader's snapshot. It is the leader that tries again.
@@ -43,12 +43,12 @@ impl<S: Storage> Raft<S> {
     /// Whether the leader's entries, `bytes` of them, can be stored.
     pub(super) fn has_room(&mut self, bytes: usize) -> Result<bool, StorageError> {
         let has_room = self.storage.reserve(bytes, Purpose::Upkeep)?;
-        self.note_lack((!has_room).then_some(Lack::Entries(bytes)));
+        self.note_out_of_space((!has_room).then_some(OutOfSpace::Entries(bytes)));
         Ok(has_room)
     }
 
     /// Says so in the log when it changes.
-    pub(super) fn note_lack(&mut self, lack: Option<Lack>) {
+    pub(super) fn note_out_of_space(&mut self, lack: Option<OutOfSpace>) {
         match (self.lack, lack) {
             (None, Some(_)) => log::warn!(
                 "the disk is full: this node cannot take what the leader sends, and falls behind until there is space on it"
@@ -60,8 +60,8 @@ impl<S: Storage> Raft<S> {
     }
 
     /// When there is space again, the leader hears of it by an answer to a question that it did not ask.
-    pub(super) fn look_for_room(&mut self, leader: NodeId) -> Result<(), StorageError> {
-        if let Some(Lack::Entries(bytes)) = self.lack
+    pub(super) fn check_space_again(&mut self, leader: NodeId) -> Result<(), StorageError> {
+        if let Some(OutOfSpace::Entries(bytes)) = self.lack
             && self.has_room(bytes)?
             // Before this leader's entries were compared, there is nothing to say.
             && self.verified_index > Index(0)

@@ -11,7 +11,7 @@ use crate::storage::directory::{Directory, Helper, io_error};
 use crate::storage::region::{Region, Writer};
 
 /// The directory, with changes that exist only in memory.
-pub struct Rehearsal<D>(Rc<RefCell<Stage<D>>>);
+pub struct DryRun<D>(Rc<RefCell<Stage<D>>>);
 
 #[derive(Clone)]
 struct Stage<D> {
@@ -32,36 +32,36 @@ enum Source {
 }
 
 /// A file, copied into memory before the first write to it.
-pub enum RehearsedRegion<R> {
+pub enum DryRunRegion<R> {
     File(R),
     /// What it holds counts for nothing, and may not be readable.
     Unread(R),
     Copy(Vec<u8>),
 }
 
-impl<D: Directory> Rehearsal<D> {
+impl<D: Directory> DryRun<D> {
     /// What is done to it does not reach `directory`.
     ///
     /// # Errors
     /// When the files cannot be listed.
-    pub fn new(directory: D) -> Result<Rehearsal<D>, StorageError> {
-        Rehearsal::of(directory, false)
+    pub fn new(directory: D) -> Result<DryRun<D>, StorageError> {
+        DryRun::of(directory, false)
     }
 
     /// The same for files that are only read to save what is in them.
-    pub(crate) fn to_save(directory: D) -> Result<Rehearsal<D>, StorageError> {
-        Rehearsal::of(directory, true)
+    pub(crate) fn to_save(directory: D) -> Result<DryRun<D>, StorageError> {
+        DryRun::of(directory, true)
     }
 
-    fn of(directory: D, is_to_be_saved: bool) -> Result<Rehearsal<D>, StorageError> {
+    fn of(directory: D, is_to_be_saved: bool) -> Result<DryRun<D>, StorageError> {
         let names = directory.list().map_err(io_error("list the files in", directory.path("")))?;
         let files = names.into_iter().map(|name| (name.clone(), Source::File(name))).collect();
-        Ok(Rehearsal(Rc::new(RefCell::new(Stage { directory, files, is_to_be_saved }))))
+        Ok(DryRun(Rc::new(RefCell::new(Stage { directory, files, is_to_be_saved }))))
     }
 
     /// Another one that begins as this one is now.
-    pub(crate) fn fork(&self) -> Rehearsal<D> {
-        Rehearsal(Rc::new(RefCell::new(self.0.borrow().clone())))
+    pub(crate) fn fork(&self) -> DryRun<D> {
+        DryRun(Rc::new(RefCell::new(self.0.borrow().clone())))
     }
 
     /// Has a file hold this, in place of an earlier one.
@@ -70,9 +70,9 @@ impl<D: Directory> Rehearsal<D> {
     }
 }
 
-impl<D> Clone for Rehearsal<D> {
+impl<D> Clone for DryRun<D> {
     fn clone(&self) -> Self {
-        Rehearsal(Rc::clone(&self.0))
+        DryRun(Rc::clone(&self.0))
     }
 }
 
@@ -85,18 +85,18 @@ impl<D: Directory> Stage<D> {
     fn open(
         &mut self,
         name: &str,
-        open: impl FnOnce(&mut D, &str) -> io::Result<RehearsedRegion<D::Region>>,
-    ) -> io::Result<RehearsedRegion<D::Region>> {
+        open: impl FnOnce(&mut D, &str) -> io::Result<DryRunRegion<D::Region>>,
+    ) -> io::Result<DryRunRegion<D::Region>> {
         match self.files.get(name) {
             Some(Source::File(real)) => open(&mut self.directory, real),
-            Some(Source::Bytes(bytes)) => Ok(RehearsedRegion::Copy(bytes.to_vec())),
+            Some(Source::Bytes(bytes)) => Ok(DryRunRegion::Copy(bytes.to_vec())),
             Some(Source::Made) | None => Err(not_found(name)),
         }
     }
 }
 
-impl<D: Directory> Directory for Rehearsal<D> {
-    type Region = RehearsedRegion<D::Region>;
+impl<D: Directory> Directory for DryRun<D> {
+    type Region = DryRunRegion<D::Region>;
     type Writer = ();
 
     fn path(&self, name: &str) -> String {
@@ -109,15 +109,15 @@ impl<D: Directory> Directory for Rehearsal<D> {
 
     fn create(&mut self, name: &str, size: usize) -> io::Result<Self::Region> {
         self.0.borrow_mut().files.insert(name.to_owned(), Source::Made);
-        Ok(RehearsedRegion::Copy(vec![0; size]))
+        Ok(DryRunRegion::Copy(vec![0; size]))
     }
 
     fn open(&mut self, name: &str) -> io::Result<Self::Region> {
-        self.0.borrow_mut().open(name, |directory, real| directory.open(real).map(RehearsedRegion::File))
+        self.0.borrow_mut().open(name, |directory, real| directory.open(real).map(DryRunRegion::File))
     }
 
     fn open_unread(&mut self, name: &str) -> io::Result<Self::Region> {
-        let open = |directory: &mut D, real: &str| directory.open_unread(real).map(RehearsedRegion::Unread);
+        let open = |directory: &mut D, real: &str| directory.open_unread(real).map(DryRunRegion::Unread);
         self.0.borrow_mut().open(name, open)
     }
 
@@ -149,11 +149,11 @@ impl<D: Directory> Directory for Rehearsal<D> {
 
     fn show(region: &mut Self::Region, offset: usize, bytes: &[u8]) {
         match region {
-            RehearsedRegion::File(_) => *region = RehearsedRegion::Copy(region.bytes().to_vec()),
-            RehearsedRegion::Unread(file) => *region = RehearsedRegion::Copy(vec![0; file.size()]),
-            RehearsedRegion::Copy(_) => {}
+            DryRunRegion::File(_) => *region = DryRunRegion::Copy(region.bytes().to_vec()),
+            DryRunRegion::Unread(file) => *region = DryRunRegion::Copy(vec![0; file.size()]),
+            DryRunRegion::Copy(_) => {}
         }
-        if let RehearsedRegion::Copy(copy) = region {
+        if let DryRunRegion::Copy(copy) = region {
             copy[offset..offset + bytes.len()].copy_from_slice(bytes);
         }
     }
@@ -179,16 +179,16 @@ impl Writer for () {
     }
 }
 
-impl<R: Region> RehearsedRegion<R> {
+impl<R: Region> DryRunRegion<R> {
     fn bytes(&self) -> &[u8] {
         match self {
-            RehearsedRegion::File(file) | RehearsedRegion::Unread(file) => file.read(0, file.size()),
-            RehearsedRegion::Copy(copy) => copy,
+            DryRunRegion::File(file) | DryRunRegion::Unread(file) => file.read(0, file.size()),
+            DryRunRegion::Copy(copy) => copy,
         }
     }
 }
 
-impl<R: Region> Region for RehearsedRegion<R> {
+impl<R: Region> Region for DryRunRegion<R> {
     fn size(&self) -> usize {
         self.bytes().len()
     }
@@ -198,7 +198,7 @@ impl<R: Region> Region for RehearsedRegion<R> {
     }
 
     fn seal(&mut self) {
-        if let RehearsedRegion::File(file) | RehearsedRegion::Unread(file) = self {
+        if let DryRunRegion::File(file) | DryRunRegion::Unread(file) = self {
             file.seal();
         }
     }

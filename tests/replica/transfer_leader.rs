@@ -1,7 +1,7 @@
 //! Leadership is handed over because a client of some node asks for it: to whom, when not, and nobody's request fails
 //! for it.
 
-use keva::raft::message::{Envelope, HandOverError, Message};
+use keva::raft::message::{Envelope, Message, TransferError};
 use keva::raft::types::NodeId;
 use keva::replica::io::{NotApplied, Outcome, Request, Ticket};
 
@@ -9,10 +9,10 @@ use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, node, n
 use crate::snapshots::{LOG_BYTES, write_many};
 
 fn ask(cluster: &mut Cluster, id: NodeId, to: Option<NodeId>) -> Ticket {
-    cluster.submit(id, Request::HandOver { to }, PATIENCE_MS)
+    cluster.submit(id, Request::TransferLeader { to }, PATIENCE_MS)
 }
 
-fn hand_over(cluster: &mut Cluster, id: NodeId, to: Option<NodeId>) -> Outcome {
+fn transfer_leader(cluster: &mut Cluster, id: NodeId, to: Option<NodeId>) -> Outcome {
     let ticket = ask(cluster, id, to);
     cluster.await_reply(ticket).outcome
 }
@@ -27,7 +27,7 @@ fn every_node_can_be_asked_for_every_node() {
             for to in cluster.ids() {
                 let write = cluster.start_write(asked, "during", "v");
                 let read = cluster.start_read(to, "before");
-                let outcome = hand_over(&mut cluster, asked, Some(to));
+                let outcome = transfer_leader(&mut cluster, asked, Some(to));
                 assert_eq!(outcome, Outcome::HandedOver(to), "seed {seed}: {asked} is asked for {to}");
                 assert_eq!(cluster.replica(asked).status().leader, Some(to));
                 assert_eq!(cluster.await_reply(write).outcome, WRITTEN, "seed {seed}");
@@ -43,7 +43,9 @@ fn without_a_name_another_node_takes_over() {
     for asked in cluster.ids() {
         let leader = cluster.await_leader();
         let term = cluster.replica(leader).raft().term();
-        let Outcome::HandedOver(next) = hand_over(&mut cluster, asked, None) else { panic!("two are there") };
+        let Outcome::HandedOver(next) = transfer_leader(&mut cluster, asked, None) else {
+            panic!("two are there")
+        };
         assert_ne!(next, leader, "{asked} is asked");
         cluster.run(2 * ELECTION_TIMEOUT_MS);
         assert_eq!(cluster.leader(), Some(next));
@@ -56,12 +58,12 @@ fn without_a_name_another_node_takes_over() {
 fn only_the_leader_of_its_term_heeds_a_message() {
     let (mut cluster, leader) = Cluster::with_leader(3, 2);
     let [asked, other] = cluster.others(leader)[..] else { panic!("three nodes") };
-    assert!(matches!(hand_over(&mut cluster, asked, None), Outcome::HandedOver(_)));
-    let is_wish = |envelope: &&Envelope| matches!(envelope.message, Message::HandOver { .. });
+    assert!(matches!(transfer_leader(&mut cluster, asked, None), Outcome::HandedOver(_)));
+    let is_wish = |envelope: &&Envelope| matches!(envelope.message, Message::TransferLeader { .. });
     let wishes: Vec<Envelope> = cluster.sent.iter().filter(is_wish).cloned().collect();
     let [wish] = &wishes[..] else { panic!("it was sent once: {wishes:?}") };
     // The office comes back to the node that the message was for.
-    assert_eq!(hand_over(&mut cluster, other, Some(leader)), Outcome::HandedOver(leader));
+    assert_eq!(transfer_leader(&mut cluster, other, Some(leader)), Outcome::HandedOver(leader));
     let leader = cluster.await_leader();
     let repeat = |cluster: &mut Cluster, wish: &Envelope| {
         let now = cluster.clock(wish.to);
@@ -86,19 +88,19 @@ fn what_cannot_be_handed_over() {
     let (mut cluster, leader) = Cluster::with_leader(3, 3);
     let others = cluster.others(leader);
     for asked in cluster.ids() {
-        let nobody = hand_over(&mut cluster, asked, Some(node(9)));
-        assert_eq!(nobody, Outcome::NotHandedOver(Some(node(9)), HandOverError::NoSuccessor), "{asked}");
+        let nobody = transfer_leader(&mut cluster, asked, Some(node(9)));
+        assert_eq!(nobody, Outcome::NotHandedOver(Some(node(9)), TransferError::NoSuccessor), "{asked}");
     }
     cluster.lose(|envelope| matches!(envelope.message, Message::TimeoutNow));
     let first = ask(&mut cluster, others[0], Some(others[0]));
     cluster.run_until("it is begun", |cluster| cluster.replica(leader).raft().is_transferring());
     for asked in cluster.ids() {
-        let busy = hand_over(&mut cluster, asked, Some(others[1]));
-        assert_eq!(busy, Outcome::NotHandedOver(Some(others[1]), HandOverError::Busy), "{asked}");
+        let busy = transfer_leader(&mut cluster, asked, Some(others[1]));
+        assert_eq!(busy, Outcome::NotHandedOver(Some(others[1]), TransferError::Busy), "{asked}");
     }
     let same = [ask(&mut cluster, leader, Some(others[0])), ask(&mut cluster, others[0], None)];
     assert_eq!(cluster.reply(first), None);
-    let given_up = |to| Outcome::NotHandedOver(to, HandOverError::GivenUp);
+    let given_up = |to| Outcome::NotHandedOver(to, TransferError::GivenUp);
     assert_eq!(cluster.await_reply(first).outcome, given_up(Some(others[0])));
     assert_eq!(cluster.await_reply(same[0]).outcome, given_up(Some(others[0])));
     assert_eq!(cluster.await_reply(same[1]).outcome, given_up(None));
@@ -112,8 +114,8 @@ fn what_was_given_up_may_still_happen() {
     cluster.write(leader, "k", "v");
     let [next, asked] = cluster.others(leader)[..] else { panic!("three nodes") };
     cluster.pause(next);
-    let outcome = hand_over(&mut cluster, asked, Some(next));
-    assert_eq!(outcome, Outcome::NotHandedOver(Some(next), HandOverError::GivenUp));
+    let outcome = transfer_leader(&mut cluster, asked, Some(next));
+    assert_eq!(outcome, Outcome::NotHandedOver(Some(next), TransferError::GivenUp));
     cluster.unpause();
     cluster.run_until("it leads", |cluster| cluster.leader() == Some(next));
 }
@@ -124,7 +126,7 @@ fn a_slow_node_takes_over_from_a_new_leader() {
     let (mut cluster, leader) = Cluster::with_leader(3, 8);
     let [next, slow] = cluster.others(leader)[..] else { panic!("three nodes") };
     cluster.pause(slow);
-    assert_eq!(hand_over(&mut cluster, leader, Some(next)), Outcome::HandedOver(next));
+    assert_eq!(transfer_leader(&mut cluster, leader, Some(next)), Outcome::HandedOver(next));
     let waits = ask(&mut cluster, leader, Some(slow));
     cluster.run(20);
     assert_eq!(cluster.reply(waits), None);
@@ -143,14 +145,14 @@ fn a_node_that_is_gone_does_not_take_over() {
     let just_seen = ask(&mut cluster, asked, Some(gone));
     let write = cluster.start_write(leader, "k", "x");
     let outcome = cluster.await_reply(just_seen).outcome;
-    assert_eq!(outcome, Outcome::NotHandedOver(Some(gone), HandOverError::GivenUp));
+    assert_eq!(outcome, Outcome::NotHandedOver(Some(gone), TransferError::GivenUp));
     assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
     cluster.run(ELECTION_TIMEOUT_MS);
-    let late = hand_over(&mut cluster, asked, Some(gone));
-    assert_eq!(late, Outcome::NotHandedOver(Some(gone), HandOverError::NoSuccessor));
+    let late = transfer_leader(&mut cluster, asked, Some(gone));
+    assert_eq!(late, Outcome::NotHandedOver(Some(gone), TransferError::NoSuccessor));
     assert_eq!(cluster.leader(), Some(leader));
     // Nor can the lonely node say who leads.
-    assert_eq!(hand_over(&mut cluster, gone, None), not_applied(NotApplied::NoLeader));
+    assert_eq!(transfer_leader(&mut cluster, gone, None), not_applied(NotApplied::NoLeader));
 }
 
 /// Writes do not wait for a node that has to get a snapshot before it can take over.
@@ -168,21 +170,21 @@ fn a_node_far_behind_does_not_take_over() {
     cluster.narrow(leader, late, 10);
     let is_install = |envelope: &Envelope| matches!(envelope.message, Message::InstallSnapshot { .. });
     cluster.run_until("it is sent a snapshot", |cluster| cluster.sent.iter().any(is_install));
-    let outcome = hand_over(&mut cluster, asked, Some(late));
-    assert_eq!(outcome, Outcome::NotHandedOver(Some(late), HandOverError::NoSuccessor));
-    assert_eq!(hand_over(&mut cluster, asked, None), Outcome::HandedOver(asked));
+    let outcome = transfer_leader(&mut cluster, asked, Some(late));
+    assert_eq!(outcome, Outcome::NotHandedOver(Some(late), TransferError::NoSuccessor));
+    assert_eq!(transfer_leader(&mut cluster, asked, None), Outcome::HandedOver(asked));
 }
 
 #[test]
 fn a_lone_node_keeps_its_office() {
     let (mut cluster, leader) = Cluster::with_leader(1, 5);
     assert_eq!(
-        hand_over(&mut cluster, leader, Some(leader)),
+        transfer_leader(&mut cluster, leader, Some(leader)),
         Outcome::HandedOver(leader),
         "it leads already"
     );
-    let alone = hand_over(&mut cluster, leader, None);
-    assert_eq!(alone, Outcome::NotHandedOver(None, HandOverError::NoSuccessor));
+    let alone = transfer_leader(&mut cluster, leader, None);
+    assert_eq!(alone, Outcome::NotHandedOver(None, TransferError::NoSuccessor));
 }
 
 /// What is asked for before anybody leads is done when somebody does.
@@ -201,8 +203,8 @@ fn a_request_waits_for_a_leader() {
 fn a_lost_message() {
     let (mut cluster, leader) = Cluster::with_leader(3, 7);
     let asked = cluster.others(leader)[0];
-    cluster.lose(|envelope| matches!(envelope.message, Message::HandOver { .. }));
-    let lost = cluster.submit(asked, Request::HandOver { to: Some(asked) }, 50);
+    cluster.lose(|envelope| matches!(envelope.message, Message::TransferLeader { .. }));
+    let lost = cluster.submit(asked, Request::TransferLeader { to: Some(asked) }, 50);
     assert_eq!(cluster.await_reply(lost).outcome, Outcome::OutcomeUnknown);
     let saved = ask(&mut cluster, asked, Some(asked));
     let gone = ask(&mut cluster, asked, None);

@@ -25,7 +25,7 @@ use crate::util::time::Millis;
 
 /// What a node was started with, in case that it is new.
 #[derive(Clone, Debug)]
-pub struct Beginning {
+pub struct BootstrapConfig {
     /// This node, as its own configuration says.
     pub own: Member,
     /// The other nodes of its configuration. Their numbers are drawn, and stand for them until they are met.
@@ -42,7 +42,7 @@ pub struct Beginning {
 
 /// What another node says of itself when it is met.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Introduction {
+pub struct PeerInfo {
     /// Where it is, and its number.
     pub member: Member,
     /// Where it sees this node.
@@ -52,19 +52,19 @@ pub struct Introduction {
     /// A hash of the names in its file: only nodes with the same ones found a cluster together. 0: it founds none, and waits
     /// for one to join.
     pub digest: u64,
-    /// See [`Beginning::has_lost_data`].
+    /// See [`BootstrapConfig::has_lost_data`].
     pub has_lost_data: bool,
 }
 
 /// Of a node that is new; idle afterwards.
 #[derive(Debug)]
-pub(crate) struct Arrival {
-    beginning: Beginning,
+pub(crate) struct Bootstrap {
+    beginning: BootstrapConfig,
     digest: u64,
     /// Since when enough have been there to found a cluster.
     ready_since: Option<Millis>,
     /// Who was met, by name.
-    met: BTreeMap<String, Introduction>,
+    met: BTreeMap<String, PeerInfo>,
     /// Hosts of the file whose Keva is of another version, since they were met last.
     other_versions: BTreeSet<String>,
     /// Who was missing at the last look.
@@ -76,9 +76,9 @@ pub(crate) struct Arrival {
     error: Option<(JoinError, u32)>,
 }
 
-impl Arrival {
-    pub(crate) fn new(beginning: Beginning, digest: u64, now: Millis) -> Arrival {
-        Arrival {
+impl Bootstrap {
+    pub(crate) fn new(beginning: BootstrapConfig, digest: u64, now: Millis) -> Bootstrap {
+        Bootstrap {
             beginning,
             digest,
             ready_since: Some(now),
@@ -96,12 +96,12 @@ impl Arrival {
         &self.beginning.own
     }
 
-    fn may_found_with(&self, other: &Introduction) -> bool {
+    fn may_found_with(&self, other: &PeerInfo) -> bool {
         other.membership.is_none() && self.digest != 0 && other.digest == self.digest && !other.has_lost_data
     }
 
     /// Takes note of a node, and says why no cluster can be founded with it.
-    fn meet(&mut self, other: Introduction) {
+    fn meet(&mut self, other: PeerInfo) {
         let name = other.member.name.clone();
         self.other_versions.remove(&name);
         if self.met.len() >= MEMBERS_MAX && !self.met.contains_key(&name) {
@@ -156,7 +156,7 @@ impl Arrival {
 
     /// The members of the cluster that is to be founded, if it is time for that.
     fn founders(&mut self, now: Millis) -> Option<Configuration> {
-        let Beginning { own, others, cluster_name, cluster, pause_ms, has_lost_data } = &self.beginning;
+        let BootstrapConfig { own, others, cluster_name, cluster, pause_ms, has_lost_data } = &self.beginning;
         if self.digest == 0 || *has_lost_data || !self.other_versions.is_empty() {
             return None;
         }
@@ -190,7 +190,7 @@ impl Arrival {
     }
 }
 
-/// What a peer has said of its place in the cluster. See [`Replica::tell_place`].
+/// What a peer has said of its place in the cluster. See [`Replica::tell_address`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct Claim {
     name: String,
@@ -206,36 +206,38 @@ impl<S: NodeStorage> Replica<S> {
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn handle_introduction(&mut self, now: Millis, other: Introduction) -> Result<(), StorageError> {
-        let (id, life) = (other.member.id, other.member.life);
+    pub fn handle_peer_info(&mut self, now: Millis, other: PeerInfo) -> Result<(), StorageError> {
+        let (id, process_id) = (other.member.id, other.member.process_id);
         if self.raft.leader() == Some(id) {
             // It may call on a new link, and then the answers on the earlier one are lost.
             self.reads.ask_again();
         }
-        if let Some(known) = self.raft.last_met(id).map(|member| member.life).filter(|known| *known != life) {
+        if let Some(known) =
+            self.raft.last_met(id).map(|member| member.process_id).filter(|known| *known != process_id)
+        {
             self.known_before.entry(id).or_insert(known);
             self.known_before.retain(|id, _| self.raft.has_peer(*id));
         }
-        if self.arrival.beginning.own.see_at(&other.seen_at) {
-            self.raft.learn(now, self.arrival.beginning.own.clone())?;
+        if self.bootstrap.beginning.own.see_at(&other.seen_at) {
+            self.raft.learn(now, self.bootstrap.beginning.own.clone())?;
         }
         self.raft.learn(now, other.member.clone())?;
         if !self.has_arrived() {
-            self.arrival.meet(other);
-            return self.go_on_arriving(now);
+            self.bootstrap.meet(other);
+            return self.advance_bootstrap(now);
         }
         if self.claims.len() >= 2 * MEMBERS_MAX && !self.claims.contains_key(&id) {
             self.claims.clear();
         }
         let claim = self.claims.entry(id).or_default();
         (claim.name, claim.membership, claim.is_compared) = (other.member.name, other.membership, false);
-        self.tell_place(id)
+        self.tell_address(id)
     }
 
     /// Another node has answered with another version of the protocol. Whether it is still there when it does not answer is
     /// not known, so it counts until it is met, or this node is started again.
     pub fn handle_other_version(&mut self, name: &str) {
-        let Arrival { beginning, other_versions, .. } = &mut self.arrival;
+        let Bootstrap { beginning, other_versions, .. } = &mut self.bootstrap;
         if beginning.others.iter().any(|other| other.name == name) && other_versions.insert(name.to_owned()) {
             log::warn!(
                 "first start: {name} runs a version of Keva that does not work with this one, and may have the keys of your \
@@ -248,14 +250,14 @@ impl<S: NodeStorage> Replica<S> {
     /// This process has shown a peer that it comes after the one that the peer knew.
     pub(super) fn on_trusted(&mut self, by: NodeId) -> Result<(), StorageError> {
         self.claims.entry(by).or_default().trusts = true;
-        self.tell_place(by)
+        self.tell_address(by)
     }
 
     /// A member that was away when it lost its place does not hear of that from a leader.
     ///
     /// Whoever tells it might run on an older copy of a directory, from when there were other members. So it does that only
     /// once the other one trusts it, and when its own log had the list that the other one means, as far as it reaches back.
-    pub(super) fn tell_place(&mut self, id: NodeId) -> Result<(), StorageError> {
+    pub(super) fn tell_address(&mut self, id: NodeId) -> Result<(), StorageError> {
         let Some(Claim { name, membership: Some(theirs), trusts: true, .. }) = self.claims.get(&id) else {
             return Ok(());
         };
@@ -287,39 +289,42 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Founds a cluster, or asks to join one, as long as this node belongs to none.
-    pub(super) fn go_on_arriving(&mut self, now: Millis) -> Result<(), StorageError> {
+    pub(super) fn advance_bootstrap(&mut self, now: Millis) -> Result<(), StorageError> {
         if self.has_arrived() {
-            self.arrival.met.clear();
+            self.bootstrap.met.clear();
             return Ok(());
         }
-        let hosts =
-            self.arrival.met.values().filter_map(|other| Some((other.membership?.cluster, other.member.id)));
+        let hosts = self
+            .bootstrap
+            .met
+            .values()
+            .filter_map(|other| Some((other.membership?.cluster, other.member.id)));
         let hosts: Vec<(ClusterId, NodeId)> = hosts.collect();
         let Some((cluster, _)) = hosts.first().copied() else {
-            let founders = self.arrival.founders(now);
+            let founders = self.bootstrap.founders(now);
             return founders.map_or(Ok(()), |founders| self.raft.set_founders(now, Some(founders)));
         };
         self.raft.set_founders(now, None)?;
-        if self.arrival.ask_at <= now {
-            self.arrival.ask_at = now.after(JOIN_PAUSE_MS);
+        if self.bootstrap.ask_at <= now {
+            self.bootstrap.ask_at = now.after(JOIN_PAUSE_MS);
             if hosts.iter().any(|(other, _)| *other != cluster) {
-                self.arrival.handle_error(JoinError::TwoClusters);
+                self.bootstrap.handle_error(JoinError::TwoClusters);
                 return Ok(());
             }
-            if !std::mem::take(&mut self.arrival.is_answered) && self.raft.leader().is_none() {
-                self.arrival.handle_error(JoinError::Unanswered);
+            if !std::mem::take(&mut self.bootstrap.is_answered) && self.raft.leader().is_none() {
+                self.bootstrap.handle_error(JoinError::Unanswered);
             }
             for (_, host) in hosts {
-                let member = Box::new(self.arrival.beginning.own.clone());
+                let member = Box::new(self.bootstrap.beginning.own.clone());
                 self.raft.send(host, Message::Join { member });
             }
         }
         Ok(())
     }
 
-    /// When [`Replica::go_on_arriving`] has something to do without any news.
-    pub(super) fn arrival_deadline(&self) -> Millis {
-        let Arrival { beginning, ready_since, met, ask_at, .. } = &self.arrival;
+    /// When [`Replica::advance_bootstrap`] has something to do without any news.
+    pub(super) fn bootstrap_deadline(&self) -> Millis {
+        let Bootstrap { beginning, ready_since, met, ask_at, .. } = &self.bootstrap;
         if self.has_arrived() {
             return Millis::NEVER;
         }
@@ -343,7 +348,7 @@ impl<S: NodeStorage> Replica<S> {
         }
         let id = member.id;
         // One that is a member already, and was not reached, may have got another address with its last start.
-        if self.raft.last_met(id).is_some_and(|known| known.life != member.life) {
+        if self.raft.last_met(id).is_some_and(|known| known.process_id != member.process_id) {
             self.raft.learn(now, (*member).clone())?;
         }
         let result = match self.raft.leader() {
@@ -368,8 +373,8 @@ impl<S: NodeStorage> Replica<S> {
         if error == JoinError::Removed {
             self.is_removed = true;
         } else if !self.has_arrived() {
-            self.arrival.is_answered = true;
-            self.arrival.handle_error(error);
+            self.bootstrap.is_answered = true;
+            self.bootstrap.handle_error(error);
         }
     }
 }
@@ -377,7 +382,7 @@ impl<S: NodeStorage> Replica<S> {
 /// Refuses a working directory with the data of another cluster than the one that this node is to belong to.
 pub(super) fn check_cluster(
     kept: &Configuration,
-    wanted: &Beginning,
+    wanted: &BootstrapConfig,
     is_alone: bool,
 ) -> Result<(), StorageError> {
     // With the options of a node alone, others could not reach it, and it would ask nobody for a token.
@@ -427,7 +432,7 @@ pub fn describe(error: JoinError) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::Life;
+    use crate::raft::types::ProcessId;
 
     const PAUSE: Millis = Millis(100);
 
@@ -441,14 +446,14 @@ mod tests {
             wait_time_ms: 1000,
             votes: false,
             may_vote: true,
-            life: Life::default(),
+            process_id: ProcessId::default(),
             level_max: 1,
             is_separate: false,
         }
     }
 
-    fn arrival(has_lost_data: bool) -> Arrival {
-        let beginning = Beginning {
+    fn bootstrap(has_lost_data: bool) -> Bootstrap {
+        let beginning = BootstrapConfig {
             own: member(1, "a"),
             others: vec![member(91, "b"), member(92, "c")],
             cluster_name: None,
@@ -456,22 +461,22 @@ mod tests {
             pause_ms: PAUSE.0,
             has_lost_data,
         };
-        Arrival::new(beginning, 11, Millis(0))
+        Bootstrap::new(beginning, 11, Millis(0))
     }
 
-    fn new_node(id: u64, name: &str) -> Introduction {
+    fn new_node(id: u64, name: &str) -> PeerInfo {
         let seen_at = String::from("192.0.2.1");
-        Introduction { member: member(id, name), seen_at, membership: None, digest: 11, has_lost_data: false }
+        PeerInfo { member: member(id, name), seen_at, membership: None, digest: 11, has_lost_data: false }
     }
 
     /// Who founds a cluster, and when.
     #[test]
     fn founders() {
         let (b, c) = (new_node(2, "b"), new_node(3, "c"));
-        let other_file = Introduction { digest: 12, ..c.clone() };
-        let had_data = Introduction { has_lost_data: true, ..c.clone() };
+        let other_file = PeerInfo { digest: 12, ..c.clone() };
+        let had_data = PeerInfo { has_lost_data: true, ..c.clone() };
         let stranger = new_node(4, "d");
-        let rows: [(&[&Introduction], [&[u64]; 2]); 7] = [
+        let rows: [(&[&PeerInfo], [&[u64]; 2]); 7] = [
             (&[], [&[], &[]]),
             (&[&b], [&[], &[1, 2, 92]]),
             (&[&b, &c], [&[1, 2, 3], &[1, 2, 3]]),
@@ -482,17 +487,17 @@ mod tests {
         ];
         for (met, expected) in rows {
             for (now, expected) in [Millis(PAUSE.0 - 1), PAUSE].into_iter().zip(expected) {
-                let mut arrival = arrival(false);
-                arrival.met.extend(met.iter().map(|&other| (other.member.name.clone(), other.clone())));
-                let founders = arrival
+                let mut bootstrap = bootstrap(false);
+                bootstrap.met.extend(met.iter().map(|&other| (other.member.name.clone(), other.clone())));
+                let founders = bootstrap
                     .founders(now)
                     .map(|founders| founders.voters().map(|id| id.0).collect::<Vec<u64>>());
                 assert_eq!(founders.unwrap_or_default(), expected, "{met:?} at {now:?}");
-                let mut old = Arrival { met: arrival.met, ..self::arrival(true) };
+                let mut old = Bootstrap { met: bootstrap.met, ..self::bootstrap(true) };
                 assert_eq!(old.founders(now), None, "somebody may want its data");
             }
         }
-        let mut alone = arrival(false);
+        let mut alone = bootstrap(false);
         alone.beginning.others.clear();
         let founds = [Millis(PAUSE.0 - 1), PAUSE].map(|now| alone.founders(now).is_some());
         assert_eq!(founds, [false, true], "the others of a lost directory may call");
