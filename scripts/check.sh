@@ -46,7 +46,7 @@ readonly API_EXAMPLES=15
 readonly target=$CARGO_TARGET_DIR
 
 check_format() {
-    cargo fmt --check
+    cargo fmt --check --all
     # Packages of their own: see scripts/model.sh, scripts/oracle.sh and scripts/powercut.sh.
     cargo fmt --check --manifest-path tests/model/Cargo.toml
     cargo fmt --check --manifest-path tests/oracle/Cargo.toml
@@ -63,7 +63,7 @@ check_scripts() {
 
 # Warnings become errors behind `--` and not in RUSTFLAGS: these would make every dependency be compiled again.
 check_lints() {
-    cargo clippy --locked --all-targets -- --deny warnings
+    cargo clippy --locked --workspace --all-targets -- --deny warnings
     cargo clippy --locked --no-default-features -- --deny warnings
 }
 

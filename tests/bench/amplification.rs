@@ -5,10 +5,10 @@ use std::time::Duration;
 use super::Options;
 use super::generator::{Keys, Kind, Plan, run};
 use super::report::{is_making_snapshot, page};
-use super::support::cluster::{Cluster, ClusterOptions};
-use super::support::metrics::Metrics;
 use super::table::{Table, mebibytes};
 use super::usage::{Usage, device_bytes, directory_bytes};
+use support::cluster::{Cluster, ClusterOptions};
+use support::metrics::Metrics;
 
 /// After a start or a load, a node finishes its snapshot and makes the next file of its log.
 const REST: Duration = Duration::from_secs(3);

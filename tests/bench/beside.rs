@@ -12,10 +12,10 @@ use super::Options;
 use super::generator::{Keys, Kind, Outcome, Plan, run_with};
 use super::protocol::{ETCD_VALUE_BYTES_MAX, Protocol};
 use super::scenarios::cluster;
-use super::support::cluster::wait_for;
-use super::support::loopback::LoopbackAddress;
 use super::table::{Table, microseconds};
 use super::usage::Usage;
+use support::cluster::wait_for;
+use support::loopback::LoopbackAddress;
 
 /// Each store has so many turns for each load. Odd, so that one is in the middle.
 const ROUNDS: usize = 7;

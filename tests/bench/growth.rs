@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use super::Options;
 use super::generator::{Keys, Kind, Outcome, Plan, run};
 use super::report::{is_making_snapshot, longest_turn, page, wait_while_making};
-use super::support::cluster::{Cluster, ClusterOptions};
 use super::table::{Table, mebibytes, microseconds, seconds};
 use super::usage::{Usage, directory_bytes};
+use support::cluster::{Cluster, ClusterOptions};
 
 /// The load runs in slices, with a look at the nodes between two of them.
 const SLICE: Duration = Duration::from_secs(2);

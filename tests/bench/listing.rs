@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use super::Options;
 use super::generator::{Keys, Kind, Outcome, Plan, percentile, run};
 use super::report::{longest_turn, page, wait_while_making};
-use super::support::cluster::{Cluster, ClusterOptions};
-use super::support::http_client::HttpClient;
-use super::support::http_message::Answer;
 use super::table::{Table, mebibytes, microseconds, seconds};
 use super::usage::Usage;
+use support::cluster::{Cluster, ClusterOptions};
+use support::http_client::HttpClient;
+use support::http_message::Answer;
 
 /// Connections of the other clients that read, and as many that write.
 const OTHERS: usize = 4;

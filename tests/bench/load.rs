@@ -14,8 +14,6 @@ mod listing;
 mod protocol;
 mod report;
 mod scenarios;
-#[path = "../support/mod.rs"]
-mod support;
 mod swarm;
 mod table;
 mod usage;

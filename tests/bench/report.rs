@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use super::support::http_client::HttpClient;
-use super::support::metrics::Metrics;
+use support::http_client::HttpClient;
+use support::metrics::Metrics;
 
 /// Between two looks at a node that makes a snapshot.
 const PAUSE: Duration = Duration::from_millis(20);

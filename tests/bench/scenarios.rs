@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use super::Options;
 use super::disk::sync_times;
 use super::generator::{Keys, Kind, Outcome, Plan, percentile, run};
-use super::support::cluster::{Cluster, ClusterOptions};
-use super::support::failover::{Farewell, describe, run_round};
-use super::support::node_process::NodeProcess;
 use super::table::{Table, mebibytes, microseconds, milliseconds};
 use super::usage::{Usage, device_bytes, peer_segments};
+use support::cluster::{Cluster, ClusterOptions};
+use support::failover::{Farewell, describe, run_round};
+use support::node_process::NodeProcess;
 
 /// Warms connections, page cache and the processor up before the clock starts.
 const WARM_UP: Duration = Duration::from_secs(1);

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use super::Options;
 use super::generator::{Keys, Kind, Outcome, Plan, run};
-use super::support::cluster::{Cluster, ClusterOptions};
-use super::support::http_client::HttpClient;
 use super::swarm::{Swarm, connections_max, value_of};
 use super::table::{Table, mebibytes, microseconds};
 use super::usage::Usage;
+use support::cluster::{Cluster, ClusterOptions};
+use support::http_client::HttpClient;
 
 /// What a start leaves to do is over by then.
 const REST: Duration = Duration::from_secs(3);

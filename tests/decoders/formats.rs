@@ -26,13 +26,13 @@ use serde_bytes::ByteBuf;
 use serde_json::Value;
 
 use crate::bytes::u32_at;
-use crate::support::level_1;
-use crate::support::members::voters;
-use crate::support::sim_disk::SimDisk;
-use crate::support::storage_fixture::{
+use crate::{frame, greeting, payload, snapshot};
+use support::level_1;
+use support::members::voters;
+use support::sim_disk::SimDisk;
+use support::storage_fixture::{
     append_synced, contents, must_open, set_term, snapshot_contents, take_snapshot,
 };
-use crate::{frame, greeting, payload, snapshot};
 
 const GREETING_PREFIX_BYTES: usize = 16;
 

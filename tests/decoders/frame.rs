@@ -15,10 +15,10 @@ use keva::util::time::{LogicalTime, Millis};
 
 use crate::bytes::{below, mutate, noise, one_in, pick, pieces, put_u32, u32_at};
 use crate::driver::{bounded, drive};
-use crate::support::lone_node::Lone;
-use crate::support::members::member;
-use crate::support::memory_storage::MemoryStorage;
 use crate::{entries, payload};
+use support::lone_node::Lone;
+use support::members::member;
+use support::memory_storage::MemoryStorage;
 
 /// Bytes of serde's own that a header may cost: texts of errors, above all.
 const HEADER_COST_BYTES: usize = 8 << 10;

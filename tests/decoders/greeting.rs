@@ -11,7 +11,7 @@ use keva::util::rng::Rng;
 
 use crate::bytes::{input, number, one_in, put_u32, u32_at};
 use crate::driver::{bounded, drive};
-use crate::support::members::{member, membership};
+use support::members::{member, membership};
 
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const PREFIX_BYTES: usize = 16;

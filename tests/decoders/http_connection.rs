@@ -15,7 +15,7 @@ use keva::util::rng::Rng;
 
 use crate::bytes::{below, mutate, noise, one_in, pick, pieces};
 use crate::driver::drive;
-use crate::support::http::{self, Answer, Client, VALUE_BYTES_MAX, parse};
+use support::http::{self, Answer, Client, VALUE_BYTES_MAX, parse};
 
 const REQUESTS: [&str; 28] = [
     "GET /v1/storage/key/a HTTP/1.1\r\nHost: h\r\n\r\n",

@@ -21,5 +21,3 @@ mod payload;
 mod seal;
 mod snapshot;
 mod storage;
-#[path = "../support/mod.rs"]
-mod support;

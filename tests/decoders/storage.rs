@@ -9,9 +9,9 @@ use keva::util::time::Millis;
 
 use crate::bytes::{below, noise, number, one_in, pick, put_u32, u32_at};
 use crate::driver::drive;
-use crate::support::raft_cluster::config;
-use crate::support::sim_disk::SimDisk;
-use crate::support::storage_fixture::{SimStorage, append_synced, contents, must_open_alone, open, set_term};
+use support::raft_cluster::config;
+use support::sim_disk::SimDisk;
+use support::storage_fixture::{SimStorage, append_synced, contents, must_open_alone, open, set_term};
 
 const SEGMENT_HEADER_BYTES: usize = 4096;
 const RECORD_PREFIX_BYTES: usize = 16;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use keva::api::HostNames;
 use keva::server::client::ClientContext;
 
-use crate::support::http::{self, Client};
+use support::http::{self, Client};
 
 const K: &str = "/v1/storage/key/k";
 

@@ -6,7 +6,7 @@ use keva::raft::types::Index;
 use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
 use keva::util::time::LogicalTime;
 
-use crate::support::http::{self, Client, reply, request};
+use support::http::{self, Client, reply, request};
 
 const K: &str = "/v1/storage/key/k";
 

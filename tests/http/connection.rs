@@ -9,7 +9,7 @@ use keva::limits::{
 use keva::server::client::{Call, ClientConnection};
 use keva::util::time::Millis;
 
-use crate::support::http::{Client, VALUE_BYTES_MAX, context, get, put, request};
+use support::http::{Client, VALUE_BYTES_MAX, context, get, put, request};
 
 const K: &str = "/v1/storage/key/k";
 

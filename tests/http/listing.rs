@@ -13,7 +13,7 @@ use keva::util::time::LogicalTime;
 use proptest::collection::btree_set;
 use proptest::prelude::*;
 
-use crate::support::http::{Answer, Client, VALUE_BYTES_MAX, reply};
+use support::http::{Answer, Client, VALUE_BYTES_MAX, reply};
 
 const KEYS: &str = "/v1/storage/keys";
 const JSON: &str = "Accept: application/json\r\n";

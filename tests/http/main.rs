@@ -11,7 +11,5 @@ mod parser;
 mod rights;
 mod rules;
 mod summary;
-#[path = "../support/mod.rs"]
-mod support;
 mod transactions;
 mod writes;

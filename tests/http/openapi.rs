@@ -7,7 +7,7 @@ use keva::util::time::LogicalTime;
 use serde_json::Value;
 
 use crate::rights;
-use crate::support::http::{self, Answer, Client, VALUE_BYTES_MAX, request};
+use support::http::{self, Answer, Client, VALUE_BYTES_MAX, request};
 
 /// The document.
 struct Document(Value);

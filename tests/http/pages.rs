@@ -15,7 +15,7 @@ use keva::replica::io::{
 };
 use keva::util::time::Millis;
 
-use crate::support::http::{Client, node, reply, view};
+use support::http::{Client, node, reply, view};
 
 const FIREFOX: &str = "Accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8\r\n";
 

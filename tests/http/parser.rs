@@ -15,7 +15,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
-use crate::support::http::{self, Client, VALUE_BYTES_MAX, parse};
+use support::http::{self, Client, VALUE_BYTES_MAX, parse};
 
 /// Everything that can be seen from outside. Leave to send a body is not part of it: whether it is given depends on
 /// whether the body was there already.

@@ -12,7 +12,7 @@ use keva::server::client::{Call, ClientConnection, ClientContext};
 use keva::util::time::Millis;
 use proptest::prelude::*;
 
-use crate::support::http::{Client, request};
+use support::http::{Client, request};
 
 fn rights(read: &[&str], write: &[&str]) -> Rights {
     let list = |keys: &[&str]| keys.iter().map(ToString::to_string).collect();

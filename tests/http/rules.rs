@@ -2,7 +2,7 @@
 
 use keva::limits::REQUEST_LINE_BYTES_MAX;
 
-use crate::support::http::{self, Client};
+use support::http::{self, Client};
 
 /// Whether the connection can be used on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

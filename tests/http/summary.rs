@@ -10,7 +10,7 @@ use keva::secrets::Validity;
 use keva::util::time::Millis;
 
 use crate::pages::{LINK, json, status, text, view_of};
-use crate::support::http::{node, view};
+use support::http::{node, view};
 
 /// Whoever has no space takes no writes, and is no help when another node fails. Nobody is told to found a cluster
 /// beside one that does not take him in.

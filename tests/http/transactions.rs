@@ -10,7 +10,7 @@ use keva::replica::io::Request;
 use keva::util::time::LogicalTime;
 use proptest::prelude::*;
 
-use crate::support::http::{Answer, Client, VALUE_BYTES_MAX};
+use support::http::{Answer, Client, VALUE_BYTES_MAX};
 
 const TXN: &str = "/v1/storage/txn";
 

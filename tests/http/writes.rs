@@ -7,7 +7,7 @@ use keva::raft::types::Index;
 use keva::replica::io::{Applied, Item, Outcome, Refusal, Request};
 use keva::util::time::LogicalTime;
 
-use crate::support::http::{Client, VALUE_BYTES_MAX, reply};
+use support::http::{Client, VALUE_BYTES_MAX, reply};
 
 const K: &str = "/v1/storage/key/k";
 

@@ -18,9 +18,9 @@ use keva::server::signals::Signals;
 use keva::server::{Listeners, NodeSetup, Portions, RunError, run};
 use keva::util::uptime::uptime;
 
-use crate::support::cluster::{PATIENCE, wait_for};
-use crate::support::loopback::LoopbackAddress;
-use crate::support::memory_storage::MemoryStorage;
+use support::cluster::{PATIENCE, wait_for};
+use support::loopback::LoopbackAddress;
+use support::memory_storage::MemoryStorage;
 
 /// Signals reach every loop in this process, so the tests take turns.
 static ALONE: Mutex<()> = Mutex::new(());

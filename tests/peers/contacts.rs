@@ -18,8 +18,8 @@ use keva::util::time::Millis;
 
 use crate::links::{LOOPBACK, Node, identity, listen, others, run_for, run_until};
 use crate::puppet::{Puppet, connect_from};
-use crate::support::cluster::PATIENCE;
-use crate::support::members::{member, membership};
+use support::cluster::PATIENCE;
+use support::members::{member, membership};
 
 /// Addresses are enough. One may lead back to the node itself, and two to the same other one. The others see where
 /// it is.

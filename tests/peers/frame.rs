@@ -17,7 +17,7 @@ use keva::util::time::LogicalTime;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::support::members::member;
+use support::members::member;
 
 fn entry_id() -> impl Strategy<Value = EntryId> {
     (1..=COUNTER_MAX, 1..=COUNTER_MAX).prop_map(|(term, index)| EntryId::new(Term(term), Index(index)))

@@ -21,8 +21,8 @@ use keva::util::time::Millis;
 use mio::{Events, Poll, Token};
 
 use crate::puppet::Puppet;
-use crate::support::cluster::PATIENCE;
-use crate::support::members::{member, membership};
+use support::cluster::PATIENCE;
+use support::members::{member, membership};
 
 /// The number of every process, unless a test says otherwise.
 const PROCESS: u64 = 5;

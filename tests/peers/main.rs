@@ -7,5 +7,3 @@ mod frame;
 mod links;
 mod puppet;
 mod seals;
-#[path = "../support/mod.rs"]
-mod support;

@@ -5,8 +5,8 @@ use std::fs::{self, File};
 use std::process::Command;
 
 use crate::metrics::metrics;
-use crate::support::cluster::{Cluster, wait_for};
-use crate::support::metrics::Metrics;
+use support::cluster::{Cluster, wait_for};
+use support::metrics::Metrics;
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/package");
 /// Which rules fire, and for whom. Those about disks depend on the one that the test has.

@@ -1,8 +1,8 @@
 //! The requests for keys, over real sockets of a real cluster: every one is sent to another node than the one before.
 
-use crate::support::cluster::Cluster;
-use crate::support::http_message::Answer;
-use crate::support::round::Round;
+use support::cluster::Cluster;
+use support::http_message::Answer;
+use support::round::Round;
 
 const K: &str = "/v1/storage/key/k";
 const DONE: &str = r#"{"done":"true"}"#;

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
-use crate::support::http_client::{HttpClient, Request};
-use crate::support::http_message::Answer;
-use crate::support::round::Round;
 use crate::watch::Watcher;
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
+use support::http_client::{HttpClient, Request};
+use support::http_message::Answer;
+use support::round::Round;
 
 const K: &str = "/v1/storage/key/k";
 

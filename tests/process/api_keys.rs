@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::support::cluster::Cluster;
-use crate::support::http_message::Answer;
-use crate::support::round::Round;
+use support::cluster::Cluster;
+use support::http_message::Answer;
+use support::round::Round;
 
 const KEYS: &str = "/v1/storage/keys";
 const TXN: &str = "/v1/storage/txn";

@@ -4,10 +4,10 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::process::Command;
 
-use crate::support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, PATIENCE, wait_for};
-use crate::support::http_client::Request;
-use crate::support::http_message::{Answer, AnswerParser};
-use crate::support::round::Round;
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, PATIENCE, wait_for};
+use support::http_client::Request;
+use support::http_message::{Answer, AnswerParser};
+use support::round::Round;
 
 const K: &str = "/v1/storage/key/k";
 

@@ -8,9 +8,9 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::support::cluster::{Cluster, PATIENCE, wait_for};
-use crate::support::http_client::HttpClient;
-use crate::support::node_process::NodeProcess;
+use support::cluster::{Cluster, PATIENCE, wait_for};
+use support::http_client::HttpClient;
+use support::node_process::NodeProcess;
 
 /// More than the buffers of two sockets take.
 const FILLING: usize = 20_000;

@@ -3,13 +3,13 @@
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, ClusterOptions, report, wait_for};
-use crate::support::disks::wait_said;
-use crate::support::http_client::HttpClient;
-use crate::support::http_message::Answer;
-use crate::support::loopback::LoopbackAddress;
-use crate::support::node_process::NodeProcess;
-use crate::support::workload::write_once;
+use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::disks::wait_said;
+use support::http_client::HttpClient;
+use support::http_message::Answer;
+use support::loopback::LoopbackAddress;
+use support::node_process::NodeProcess;
+use support::workload::write_once;
 
 /// The configuration file of the original Keva's manual.
 const ORIGINAL: &str = include_str!("../support/original.toml");
@@ -352,12 +352,8 @@ fn client_that_leaves_does_not_cancel_its_write() {
     let cluster = Cluster::start(3);
     for position in 0..3 {
         let key = format!("left-{position}");
-        let request = crate::support::http_client::Request::new(
-            "PUT",
-            &format!("/v1/storage/key/{key}"),
-            &[],
-            b"anyway",
-        );
+        let request =
+            support::http_client::Request::new("PUT", &format!("/v1/storage/key/{key}"), &[], b"anyway");
         let mut leaving = cluster.client(position);
         leaving.start(&request).expect("send");
         leaving.close();

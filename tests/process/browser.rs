@@ -7,9 +7,9 @@ use std::process::Command;
 
 use keva::secrets::{Secret, Token};
 
-use crate::support::browser::Browser;
-use crate::support::cluster::{Cluster, ClusterOptions, report, wait_for};
-use crate::support::http_client::HttpClient;
+use support::browser::Browser;
+use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::http_client::HttpClient;
 
 const HOSTILE: &str = "<img src=x onerror='document.title = \"run\"'>";
 /// For scripts in the page: acts on what people see.

@@ -1,7 +1,7 @@
 //! The checkers of histories find what they are there for: each test plants one error into a history that is right.
 
-use crate::support::history::{Action, History, Operation, Outcome, Version};
-use crate::support::{linearizability, witness};
+use support::history::{Action, History, Operation, Outcome, Version};
+use support::{linearizability, witness};
 
 /// A sequential history on one key, each operation 10 ns after the one before.
 fn sequential(steps: &[(Action, Outcome, u64)]) -> History {

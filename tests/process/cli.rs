@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::support::cluster::{PATIENCE, wait_for};
-use crate::support::loopback::LoopbackAddress;
+use support::cluster::{PATIENCE, wait_for};
+use support::loopback::LoopbackAddress;
 
 const CONFIG: &str = "\
 [[node]]

@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::support::http_client::{Failure, HttpClient};
-use crate::support::loopback::LoopbackAddress;
+use support::http_client::{Failure, HttpClient};
+use support::loopback::LoopbackAddress;
 
 /// A server that treats one connection after the other, each with the next of these.
 fn server(treatments: Vec<fn(TcpStream)>) -> (SocketAddr, JoinHandle<()>) {
@@ -29,7 +29,7 @@ fn read_request(stream: &mut TcpStream) {
     }
 }
 
-fn get(client: &mut HttpClient) -> Result<crate::support::http_message::Answer, Failure> {
+fn get(client: &mut HttpClient) -> Result<support::http_message::Answer, Failure> {
     client.request("GET", "/", &[], b"")
 }
 
@@ -98,6 +98,6 @@ fn connection_that_was_closed_while_idle_is_replaced() {
     let mut client = HttpClient::new(address);
     assert_eq!(get(&mut client).expect("an answer").text(), "ok");
     // The end of the connection reaches the client in no time, but not in none.
-    crate::support::cluster::wait_for("the second answer", || get(&mut client).ok());
+    support::cluster::wait_for("the second answer", || get(&mut client).ok());
     thread.join().expect("the server is through");
 }

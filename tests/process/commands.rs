@@ -8,8 +8,8 @@ use std::thread;
 
 use serde_json::Value;
 
-use crate::support::cluster::{Cluster, wait_for};
-use crate::support::node_process::NodeProcess;
+use support::cluster::{Cluster, wait_for};
+use support::node_process::NodeProcess;
 
 /// A shell that knows where the cluster is.
 pub(crate) struct Shell {

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use crate::support::cluster::{Cluster, ClusterOptions, PATIENCE, report, wait_for};
-use crate::support::disks::{SMALL_FILES, directory_bytes, get, kill_all, put, wait_said, write_some};
-use crate::support::http_client::HttpClient;
-use crate::support::http_message::Answer;
-use crate::support::place::Place;
-use crate::support::workload::{Acknowledged, assert_all_there, write_once};
+use support::cluster::{Cluster, ClusterOptions, PATIENCE, report, wait_for};
+use support::disks::{SMALL_FILES, directory_bytes, get, kill_all, put, wait_said, write_some};
+use support::http_client::HttpClient;
+use support::http_message::Answer;
+use support::place::Place;
+use support::workload::{Acknowledged, assert_all_there, write_once};
 
 /// What a directory may take besides three times its data.
 const FIXED_BYTES: u64 = 32 << 20;

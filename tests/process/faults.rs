@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use keva::limits::STANDSTILL_MS;
 
-use crate::support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, report, wait_for};
-use crate::support::failover::{FailoverRound, Farewell, describe, run_round, wait_acknowledged};
-use crate::support::http_client::{HttpClient, Request};
-use crate::support::workload::{Acknowledged, Mishap, Writer, WriterReport};
-use crate::support::workload::{assert_all_there, assert_none_there, write_once};
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, report, wait_for};
+use support::failover::{FailoverRound, Farewell, describe, run_round, wait_acknowledged};
+use support::http_client::{HttpClient, Request};
+use support::workload::{Acknowledged, Mishap, Writer, WriterReport};
+use support::workload::{assert_all_there, assert_none_there, write_once};
 
 /// Kills of the leader under load.
 const LEADER_KILLS: usize = 50;
@@ -54,7 +54,7 @@ impl Promises {
 
 fn assert_no_wrong_answer(reports: &[WriterReport]) {
     for mishap in reports.iter().flat_map(|report| &report.mishaps) {
-        assert!(mishap.kind != crate::support::workload::MishapKind::Wrong, "{mishap}");
+        assert!(mishap.kind != support::workload::MishapKind::Wrong, "{mishap}");
     }
 }
 

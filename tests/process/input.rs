@@ -10,8 +10,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use keva::secrets::Secret;
 use keva::secrets::certificate::server_certificate;
 
-use crate::support::cluster::{Cluster, ClusterOptions, report};
-use crate::support::disks::stop;
+use support::cluster::{Cluster, ClusterOptions, report};
+use support::disks::stop;
 
 const CONFIG: &str = "secret_file = 'keva.secret'\n[[node]]\nidentity = 'host1'\naddress = '127.0.0.1'\nkeva_port = 8370\n\
                       user_port = 8380\n[access]\ncertificate_file = 'own.pem'\nkey_file = 'own.key'\n\

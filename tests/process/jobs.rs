@@ -6,8 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use crate::commands::Shell;
-use crate::support::cluster::{Cluster, ClusterOptions, wait_for};
-use crate::support::place::Place;
+use support::cluster::{Cluster, ClusterOptions, wait_for};
+use support::place::Place;
 
 /// What `keva watch` runs: it says so when another one runs beside it, and keeps the value.
 const KEEP: &str = "mkdir busy || echo two at once >> errors; cat > new && mv new last; rmdir busy";

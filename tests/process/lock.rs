@@ -12,10 +12,10 @@ use std::time::{Duration, Instant, SystemTime};
 use rustix::process::Signal;
 
 use crate::signals::has_handlers;
-use crate::support::cluster::{Cluster, report, wait_for};
-use crate::support::http_client::HttpClient;
-use crate::support::http_message::AnswerParser;
-use crate::support::place::{Place, Running, check_end, runs};
+use support::cluster::{Cluster, report, wait_for};
+use support::http_client::HttpClient;
+use support::http_message::AnswerParser;
+use support::place::{Place, Running, check_end, runs};
 
 type Check = fn(&Place);
 

@@ -3,12 +3,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::cluster::{Cluster, ClusterOptions, report, wait_for};
-use crate::support::disks::{
+use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::disks::{
     SMALL_FILES, check, copy_directory, empty_directory, file_names, flip_bit, get, kill_all, put, stop,
     wait_said, write_some,
 };
-use crate::support::workload::assert_all_there;
+use support::workload::assert_all_there;
 
 // ---- a lost disk --------------------------------------------------------------------------------------------------
 

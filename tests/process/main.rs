@@ -29,8 +29,6 @@ mod secrets;
 mod signals;
 mod stored;
 mod strangers;
-#[path = "../support/mod.rs"]
-mod support;
 mod system;
 #[cfg(feature = "tls")]
 mod tls;

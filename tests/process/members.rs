@@ -6,14 +6,14 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::support::cluster::{Cluster, ClusterOptions, report, wait_for};
-use crate::support::disks::{
+use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::disks::{
     copy_directory, empty_directory, file_names, flip_bit, get, put, stop, wait_said, write_some,
 };
-use crate::support::http_client::HttpClient;
-use crate::support::loopback::LoopbackAddress;
-use crate::support::node_process::NodeProcess;
-use crate::support::workload::{Writer, assert_all_there};
+use support::http_client::HttpClient;
+use support::loopback::LoopbackAddress;
+use support::node_process::NodeProcess;
+use support::workload::{Writer, assert_all_there};
 
 /// The cluster as a node knows it.
 fn page(cluster: &Cluster, by: usize) -> serde_json::Value {

@@ -1,7 +1,7 @@
 //! A node gives back the memory of what was deleted, and refuses writes before it has too little.
 
-use crate::support::cluster::{Cluster, wait_for};
-use crate::support::round::Round;
+use support::cluster::{Cluster, wait_for};
+use support::round::Round;
 
 static VALUE: [u8; 100_000] = [7; 100_000];
 

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use keva::limits::SNAPSHOT_PART_BYTES_MAX;
 
-use crate::support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
-use crate::support::http_client::{HttpClient, Request};
-use crate::support::metrics::Metrics;
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
+use support::http_client::{HttpClient, Request};
+use support::metrics::Metrics;
 
 /// A page of this many bytes is read in a moment by anybody.
 const PAGE_BYTES_MAX: usize = 16 << 10;

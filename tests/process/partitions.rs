@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
-use crate::support::failover::{make_leader, wait_acknowledged};
-use crate::support::http_client::{HttpClient, Request};
-use crate::support::http_message::Answer;
-use crate::support::workload::{Writer, assert_all_there, write_once};
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
+use support::failover::{make_leader, wait_acknowledged};
+use support::http_client::{HttpClient, Request};
+use support::http_message::Answer;
+use support::workload::{Writer, assert_all_there, write_once};
 
 fn get(client: &mut HttpClient, key: &str) -> Answer {
     client.request("GET", &format!("/v1/storage/key/{key}"), &[], b"").expect("an answer")

@@ -15,12 +15,12 @@ use std::process::{Command, Output};
 
 use keva::help::TOPICS;
 
-use crate::support::cluster::{Cluster, report, wait_for};
-use crate::support::http_client::HttpClient;
-use crate::support::http_message::Answer;
-use crate::support::loopback::LoopbackAddress;
-use crate::support::node_process::NodeProcess;
-use crate::support::relay::Relays;
+use support::cluster::{Cluster, report, wait_for};
+use support::http_client::HttpClient;
+use support::http_message::Answer;
+use support::loopback::LoopbackAddress;
+use support::node_process::NodeProcess;
+use support::relay::Relays;
 
 /// What the README begins, and what goes on with it: later examples use what earlier ones have written.
 fn texts() -> impl Iterator<Item = &'static str> {

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use crate::support::loopback::LoopbackAddress;
+use support::loopback::LoopbackAddress;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use keva::limits::CLIENT_IDLE_MS_MIN;
 
-use crate::support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, PATIENCE, report, wait_for};
-use crate::support::disks::{stop, wait_said};
-use crate::support::node_process::NodeProcess;
-use crate::support::workload::Writer;
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, PATIENCE, report, wait_for};
+use support::disks::{stop, wait_said};
+use support::node_process::NodeProcess;
+use support::workload::Writer;
 
 pub(crate) const SETTINGS: &str = "secret_file = 'keva.secret'\n";
 

@@ -8,9 +8,9 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::cluster::{Cluster, ClusterOptions, report, wait_for};
-use crate::support::disks::wait_said;
-use crate::support::place::{Place, Running, check_end, runs};
+use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::disks::wait_said;
+use support::place::{Place, Running, check_end, runs};
 
 fn send(pid: &str, signal: Signal) {
     let pid = pid.trim().parse().ok().and_then(Pid::from_raw).expect("a number");

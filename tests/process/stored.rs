@@ -12,8 +12,8 @@ use std::process::Command;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use crate::support::cluster::{Cluster, ClusterOptions};
-use crate::support::node_process::NodeProcess;
+use support::cluster::{Cluster, ClusterOptions};
+use support::node_process::NodeProcess;
 
 /// So many zeros in a row are not kept.
 const ZEROS: usize = 64;

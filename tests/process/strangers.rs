@@ -4,9 +4,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::support::cluster::{Cluster, ClusterOptions, PATIENCE};
-use crate::support::disks::{get, stop, wait_said, write_some};
-use crate::support::workload::{Acknowledged, assert_all_there};
+use support::cluster::{Cluster, ClusterOptions, PATIENCE};
+use support::disks::{get, stop, wait_said, write_some};
+use support::workload::{Acknowledged, assert_all_there};
 
 /// A cluster like every other that is made from the same example.
 fn made_from_the_example() -> Cluster {

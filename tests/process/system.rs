@@ -9,9 +9,9 @@ use std::process::{Child, Command, Stdio};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
 use crate::secrets::{SETTINGS, create};
-use crate::support::cluster::{Cluster, ClusterOptions, report, wait_for};
-use crate::support::failover::wait_acknowledged;
-use crate::support::workload::{Writer, assert_all_there, assert_none_there, write_once};
+use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::failover::wait_acknowledged;
+use support::workload::{Writer, assert_all_there, assert_none_there, write_once};
 
 /// Set for the copy of this program that runs inside a network of its own.
 const INSIDE: &str = "NETWORK_TEST_INSIDE";

@@ -12,8 +12,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use keva::secrets::Secret;
 use keva::secrets::certificate::{authority_pem, server_certificate};
 
-use crate::support::cluster::{Cluster, ClusterOptions, PATIENCE};
-use crate::support::node_process::NodeProcess;
+use support::cluster::{Cluster, ClusterOptions, PATIENCE};
+use support::node_process::NodeProcess;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\n";
 /// What every node with this secret has.

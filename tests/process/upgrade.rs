@@ -10,10 +10,10 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 
-use crate::support::cluster::{Cluster, ClusterOptions, wait_for};
-use crate::support::disks::stop;
-use crate::support::node_process::NodeProcess;
-use crate::support::workload::{Writer, assert_all_there};
+use support::cluster::{Cluster, ClusterOptions, wait_for};
+use support::disks::stop;
+use support::node_process::NodeProcess;
+use support::workload::{Writer, assert_all_there};
 
 /// The nodes share a secret, and clients need not show one.
 const SETTINGS: &str = "secret_file = 'keva.secret'\n[anonymous]\nwrite = ['']\n";

@@ -4,9 +4,9 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
 use crate::metrics::metrics;
-use crate::support::cluster::{Cluster, ClusterOptions, PATIENCE, wait_for};
-use crate::support::http_client::{HttpClient, Request};
-use crate::support::http_message::Answer;
+use support::cluster::{Cluster, ClusterOptions, PATIENCE, wait_for};
+use support::http_client::{HttpClient, Request};
+use support::http_message::Answer;
 
 /// A client that reads a stream as it comes.
 pub(crate) struct Watcher {

@@ -4,8 +4,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, ClusterOptions, PATIENCE};
-use crate::support::http_message::{Answer, AnswerParser};
+use support::cluster::{Cluster, ClusterOptions, PATIENCE};
+use support::http_message::{Answer, AnswerParser};
 
 /// A socket to the node, and what was received on it.
 struct Wire {

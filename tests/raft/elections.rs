@@ -7,11 +7,11 @@ use keva::raft::raft::{Config, Raft};
 use keva::raft::types::{EntryId, HardState, NodeId, RoleName, Term};
 use keva::util::time::Millis;
 
-use crate::support::lone_node::Lone;
-use crate::support::members::voters;
-use crate::support::memory_storage::MemoryStorage;
-use crate::support::raft_cluster::disks::{disk, disk_of_terms};
-use crate::support::raft_text::parse_envelope;
+use support::lone_node::Lone;
+use support::members::voters;
+use support::memory_storage::MemoryStorage;
+use support::raft_cluster::disks::{disk, disk_of_terms};
+use support::raft_text::parse_envelope;
 
 /// One round of votes: a majority makes a leader, a majority of refusals a follower, anything else waits.
 #[test]

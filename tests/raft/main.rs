@@ -7,8 +7,6 @@ mod quorum;
 mod replication;
 mod snapshots;
 mod stories;
-#[path = "../support/mod.rs"]
-mod support;
 
 use keva::raft::types::Term;
 

@@ -6,11 +6,11 @@ use keva::raft::storage::Purpose;
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
 
 use crate::LATE_TERM;
-use crate::support::lone_node::Lone;
-use crate::support::memory_storage::MemoryStorage;
-use crate::support::raft_cluster::disks::{disk, disk_of_terms};
-use crate::support::raft_cluster::{Cluster, Filter, config};
-use crate::support::raft_text::parse_id;
+use support::lone_node::Lone;
+use support::memory_storage::MemoryStorage;
+use support::raft_cluster::disks::{disk, disk_of_terms};
+use support::raft_cluster::{Cluster, Filter, config};
+use support::raft_text::parse_id;
 
 /// An entry is committed when the leader and enough others have it durably: a majority of the cluster's size.
 #[test]

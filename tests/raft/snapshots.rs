@@ -4,10 +4,10 @@ use keva::raft::storage::Storage;
 use keva::raft::types::{EntryId, HardState, Index, Term};
 
 use crate::LATE_TERM;
-use crate::support::lone_node::Lone;
-use crate::support::memory_storage::{MemoryStorage, Space};
-use crate::support::raft_cluster::disks::{disk, disk_of_terms};
-use crate::support::raft_text::envelope_text;
+use support::lone_node::Lone;
+use support::memory_storage::{MemoryStorage, Space};
+use support::raft_cluster::disks::{disk, disk_of_terms};
+use support::raft_text::envelope_text;
 
 /// A snapshot against logs of all kinds: what is committed never goes back, a log with its last entry stays as it is,
 /// any other log is void, and the state comes from the snapshot.

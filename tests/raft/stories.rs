@@ -7,7 +7,7 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use crate::support::raft_story::StoryRunner;
+use support::raft_story::StoryRunner;
 
 #[test]
 fn every_story_goes_as_told() {

@@ -14,7 +14,7 @@ use keva::util::time::{LogicalTime, Millis};
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, condition_failed, put_with_ttl, write_of,
 };
-use crate::support::memory_storage::{MemoryStorage, Space};
+use support::memory_storage::{MemoryStorage, Space};
 
 /// From the moment a life is over until every node has heard: two messages each way, and rounding.
 const LATE_MS: u64 = 10;

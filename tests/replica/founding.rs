@@ -11,8 +11,8 @@ use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::Millis;
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, node, not_applied, put, read_of, write_of};
-use crate::support::members::{beginning, member, membership, voters};
-use crate::support::memory_storage::MemoryStorage;
+use support::members::{beginning, member, membership, voters};
+use support::memory_storage::MemoryStorage;
 
 /// What the first node is started with.
 fn config(beginning: BootstrapConfig) -> ReplicaConfig {

@@ -7,7 +7,7 @@ use keva::raft::types::NodeId;
 use keva::replica::io::{Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS};
-use crate::support::memory_storage::Faults;
+use support::memory_storage::Faults;
 
 /// A cluster in which all members count, with its leader first.
 fn healthy() -> (Cluster, [NodeId; 3]) {

@@ -16,8 +16,8 @@ use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::{LogicalTime, Millis};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, node, not_applied, put, read_of, write_of};
-use crate::support::members::{beginning, voters};
-use crate::support::memory_storage::MemoryStorage;
+use support::members::{beginning, voters};
+use support::memory_storage::MemoryStorage;
 
 /// A follower that has lost the leader, and the rest of the cluster.
 fn cut_off(seed: u64) -> (Cluster, keva::raft::types::NodeId) {

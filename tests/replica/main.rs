@@ -16,8 +16,6 @@ mod shutdown;
 mod snapshot_failures;
 mod snapshots;
 mod space;
-#[path = "../support/mod.rs"]
-mod support;
 mod transfer_leader;
 mod turns;
 mod writes;

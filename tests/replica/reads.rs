@@ -10,7 +10,7 @@ use keva::replica::bootstrap::PeerInfo;
 use keva::replica::io::{Consistency, InFlight, NotApplied, Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, not_applied, read_of, value_in};
-use crate::support::members::member;
+use support::members::member;
 
 fn is_read_question(envelope: &Envelope) -> bool {
     matches!(envelope.message, Message::ReadIndex { .. })

@@ -22,8 +22,8 @@ use keva::util::time::Millis;
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, condition_failed, is_forward, node, put, write_of,
 };
-use crate::support::members::{beginning, voters};
-use crate::support::memory_storage::MemoryStorage;
+use support::members::{beginning, voters};
+use support::memory_storage::MemoryStorage;
 
 pub(crate) const LOG_BYTES: u64 = 4_000;
 

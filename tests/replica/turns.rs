@@ -12,7 +12,7 @@ use keva::util::time::Millis;
 
 use crate::cluster::{PATIENCE_MS, not_applied, put, read_of};
 use crate::limits::{payload_of, restarted_on};
-use crate::support::memory_storage::MemoryStorage;
+use support::memory_storage::MemoryStorage;
 
 const MEBIBYTE: usize = 1 << 20;
 

@@ -9,7 +9,7 @@ use crate::marks::Mark;
 use crate::node::Node;
 use crate::plan::{CLASSES, Class, exponential, stream};
 use crate::storms::Storms;
-use crate::support::sim_disk::SimDisk;
+use support::sim_disk::SimDisk;
 
 /// Faults that last for seconds, however short the election timeout is.
 pub(crate) const LONG: [Class; 3] = [Class::Suspend, Class::LongPause, Class::LongCut];

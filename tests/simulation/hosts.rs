@@ -12,8 +12,8 @@ use crate::faults::{Death, Order};
 use crate::marks::Mark;
 use crate::node::{Clock, name_of, place};
 use crate::plan::{Class, Plan, exponential};
-use crate::support::sim_disk::SimDisk;
 use crate::world::World;
+use support::sim_disk::SimDisk;
 
 impl Plan {
     /// Whether a node is what it is to be in the end, and none of its earlier directories is left. Who votes

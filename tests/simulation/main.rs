@@ -23,7 +23,6 @@ mod runner;
 mod shrink;
 mod sockets;
 mod storms;
-mod support;
 mod survivor;
 mod turn;
 mod users;

@@ -17,8 +17,8 @@ use keva::util::time::Millis;
 use crate::env::Env;
 use crate::plan::{Class, Plan, stream};
 use crate::sockets::HostNetwork;
-use crate::support::sim_disk::SimDisk;
-use crate::support::storage_fixture::SimStorage;
+use support::sim_disk::SimDisk;
+use support::storage_fixture::SimStorage;
 
 /// Where every node listens for the others.
 const KEVA_PORT: u16 = 1;

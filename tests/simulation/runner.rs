@@ -12,8 +12,8 @@ use crate::arguments::Arguments;
 use crate::marks::{MARKS, Marks};
 use crate::plan::{Overrides, Plan};
 use crate::shrink::shrink;
-use crate::support::parallel::for_each;
 use crate::world::{Report, run};
+use support::parallel::for_each;
 
 /// Seeds that have found something once, with what it was.
 const CORPUS: &str = include_str!("corpus");

@@ -5,9 +5,9 @@ use crate::faults::{Death, Faults, Order};
 use crate::marks::Mark;
 use crate::node::Node;
 use crate::plan::{Class, exponential};
-use crate::support::sim_disk::SimDisk;
 use keva::raft::storage::Storage;
 use keva::raft::types::RoleName;
+use support::sim_disk::SimDisk;
 
 /// What is going on.
 #[derive(Debug)]

@@ -18,9 +18,9 @@ use keva::storage::LogStorage;
 use crate::env::Event;
 use crate::marks::Mark;
 use crate::plan::{Class, stream};
-use crate::support::sim_disk::SimDisk;
-use crate::support::storage_fixture::SimStorage;
 use crate::world::World;
+use support::sim_disk::SimDisk;
+use support::storage_fixture::SimStorage;
 
 impl World {
     /// See the module's text.

@@ -17,9 +17,9 @@ use crate::marks::Mark;
 use crate::node::{Halt, Node, Process, place};
 use crate::plan::{Class, exponential};
 use crate::sockets::HostNetwork;
-use crate::support::level_1;
-use crate::support::sim_disk::SimDisk;
-use crate::support::storage_fixture::SimStorage;
+use support::level_1;
+use support::sim_disk::SimDisk;
+use support::storage_fixture::SimStorage;
 
 impl Node {
     /// Goes on with the turn until it is over or the process stands still.

@@ -14,7 +14,7 @@ use crate::env::{Env, Event};
 use crate::marks::Mark;
 use crate::network::{ReadEnd, Socket, Status};
 use crate::plan::{Class, Plan, exponential, stream};
-use crate::support::history::{Action, History, Operation, Outcome, Version};
+use support::history::{Action, History, Operation, Outcome, Version};
 
 /// Operations at a time on one key. With more, the search for a linearization gets hard.
 const OPERATIONS_PER_KEY_MAX: u32 = 5;

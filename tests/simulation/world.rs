@@ -15,10 +15,10 @@ use crate::marks::{Mark, Marks};
 use crate::node::{Halt, Node, name_of};
 use crate::operators::Operator;
 use crate::plan::{CLASSES, Class, Plan, stream};
-use crate::support::sim_disk::SimDisk;
-use crate::support::{linearizability, witness};
 use crate::users::{Load, User};
 use crate::visits::Visit;
+use support::sim_disk::SimDisk;
+use support::{linearizability, witness};
 
 /// Events after which the faults end in any case.
 const EVENTS_MAX: u64 = 150_000;

@@ -12,8 +12,8 @@ use keva::raft::storage::{NodeStorage, Storage, StorageError};
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use keva::storage::{CheckReport, DataDir, LogStorage, Region, check, check_files, watch_for_bus_errors};
 
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::support::storage_fixture::{
+use support::sim_disk::{Faults, SimDisk};
+use support::storage_fixture::{
     SMALL_SEGMENT_BYTES, append, append_synced, must_open, must_open_alone, open, options, set_term,
     take_snapshot,
 };

@@ -6,8 +6,8 @@ use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use keva::storage::{LogStorage, StorageOptions, salvage};
 use keva::util::rng::Rng;
 
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::support::storage_fixture::{
+use support::sim_disk::{Faults, SimDisk};
+use support::storage_fixture::{
     append, append_synced, contents, entry_bytes, must_open, must_open_alone, open, options, set_term,
     snapshot_contents, take_snapshot,
 };

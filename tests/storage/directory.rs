@@ -12,7 +12,7 @@ use keva::raft::types::{Index, Term};
 use keva::storage::region::Writer;
 use keva::storage::{DataDir, Directory, LogStorage, Region, StorageOptions};
 
-use crate::support::storage_fixture::{append, append_synced, contents, options, set_term};
+use support::storage_fixture::{append, append_synced, contents, options, set_term};
 
 fn open(path: &std::path::Path, seed: u64) -> LogStorage<DataDir> {
     LogStorage::open(DataDir::open(path).unwrap(), options(seed)).unwrap_or_else(|error| panic!("{error}")).0

@@ -5,8 +5,8 @@ use keva::raft::storage::{NodeStorage, Purpose, Storage};
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use keva::util::rng::Rng;
 
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::support::storage_fixture::{
+use support::sim_disk::{Faults, SimDisk};
+use support::storage_fixture::{
     SMALL_SEGMENT_BYTES, SimStorage, append, contents, must_open, open, set_term, take_snapshot,
 };
 

@@ -12,6 +12,4 @@ mod reuse;
 mod snapshot_damage;
 mod snapshot_space;
 mod snapshots;
-#[path = "../support/mod.rs"]
-mod support;
 mod waits;

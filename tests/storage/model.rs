@@ -5,10 +5,10 @@ use keva::limits::LOG_BUFFER_BYTES_MAX;
 use keva::raft::storage::{NodeStorage, Storage, StorageError};
 use keva::raft::types::{HardState, Index, NodeId, Term};
 
-use crate::support::parallel::for_each;
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::support::storage_driver::Driver;
-use crate::support::storage_fixture::{
+use support::parallel::for_each;
+use support::sim_disk::{Faults, SimDisk};
+use support::storage_driver::Driver;
+use support::storage_fixture::{
     SMALL_SEGMENT_BYTES, append, append_synced, contents, must_open, open, set_term,
 };
 

@@ -15,9 +15,9 @@ use keva::util::rng::Rng;
 use keva::util::time::LogicalTime;
 
 use crate::repair::cut_everywhere;
-use crate::support::members::member;
-use crate::support::sim_disk::SimDisk;
-use crate::support::storage_fixture::{SimStorage, must_open};
+use support::members::member;
+use support::sim_disk::SimDisk;
+use support::storage_fixture::{SimStorage, must_open};
 
 const NEW: ClusterId = ClusterId(99);
 

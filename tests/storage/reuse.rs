@@ -6,8 +6,8 @@ use keva::raft::types::{EntryId, Index, Term};
 use keva::storage::{LogStorage, StorageOptions, check_files};
 use keva::util::rng::Rng;
 
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::support::storage_fixture::{
+use support::sim_disk::{Faults, SimDisk};
+use support::storage_fixture::{
     SimStorage, append, append_synced, contents, must_open, must_open_alone, open, options, set_term,
     snapshot_contents, take_snapshot,
 };

@@ -6,8 +6,8 @@ use keva::raft::types::{EntryId, Index, Term};
 use keva::storage::{DataDir, LogStorage, StorageOptions};
 use keva::util::rng::Rng;
 
-use crate::support::sim_disk::SimDisk;
-use crate::support::storage_fixture::{
+use support::sim_disk::SimDisk;
+use support::storage_fixture::{
     append, append_synced, contents, must_open, open, options, set_term, snapshot_contents, take_snapshot,
     with_entries,
 };

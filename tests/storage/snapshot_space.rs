@@ -5,8 +5,8 @@ use keva::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_SLACK_BYTES};
 use keva::raft::storage::{NodeStorage, Purpose, SnapshotMeta, SnapshotProgress, Storage};
 use keva::raft::types::{EntryId, Index, Term};
 
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::support::storage_fixture::{append_synced, snapshot_contents, take_snapshot, with_entries};
+use support::sim_disk::{Faults, SimDisk};
+use support::storage_fixture::{append_synced, snapshot_contents, take_snapshot, with_entries};
 
 fn id(index: u64) -> EntryId {
     EntryId::new(Term(1), Index(index))

@@ -5,9 +5,9 @@ use keva::raft::storage::{NodeStorage, SnapshotProgress, Storage, StorageError};
 use keva::raft::types::{EntryId, HardState, Index, Term};
 use keva::util::rng::Rng;
 
-use crate::support::sim_disk::{Faults, SimDisk};
-use crate::support::storage_driver::Driver;
-use crate::support::storage_fixture::{
+use support::sim_disk::{Faults, SimDisk};
+use support::storage_driver::Driver;
+use support::storage_fixture::{
     append_synced, contents, must_open, open, snapshot_contents, take_snapshot, with_entries,
 };
 

@@ -5,8 +5,8 @@ use keva::raft::storage::{NodeStorage, Purpose, SnapshotProgress, Storage};
 use keva::raft::types::{EntryId, HardState, Index, Term};
 use keva::storage::{LogStorage, StorageOptions};
 
-use crate::support::sim_disk::SimDisk;
-use crate::support::storage_fixture::{append, contents, must_open, options, snapshot_contents};
+use support::sim_disk::SimDisk;
+use support::storage_fixture::{append, contents, must_open, options, snapshot_contents};
 
 const SEGMENT_BYTES: usize = 64 << 10;
 

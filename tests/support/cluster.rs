@@ -66,7 +66,7 @@ impl ClusterOptions {
             relayed: false,
             settings: String::new(),
             ips: Vec::new(),
-            parent_directory: PathBuf::from(env!("CARGO_TARGET_TMPDIR")),
+            parent_directory: crate::built::scratch_directory(),
         }
     }
 

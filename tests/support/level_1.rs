@@ -1,6 +1,7 @@
 //! What a node of [`LEVEL`](keva::raft::members::LEVEL) 1 reads: the types as they were in the first release that all later
 //! ones work with. Nothing is ever changed here. Such a node closes the link when a message, an entry or a command has a kind
 //! that it does not know, or lacks a field: what is new has to wait until the whole cluster has a higher level.
+#![allow(dead_code, reason = "the fields are there to be decoded, not read")]
 
 use std::fmt::Debug;
 use std::io::Cursor;
@@ -29,7 +30,7 @@ struct SnapshotMeta {
 }
 
 #[derive(Deserialize)]
-struct ProcessId {
+struct Life {
     incarnation: u64,
     process: u64,
 }
@@ -44,7 +45,7 @@ struct Member {
     wait_time_ms: u64,
     votes: bool,
     may_vote: bool,
-    process_id: ProcessId,
+    life: Life,
     level_max: u16,
 }
 
@@ -99,15 +100,15 @@ enum Message {
     InstallSnapshot { snapshot: SnapshotMeta, offset: u64 },
     InstallSnapshotResponse { snapshot: SnapshotMeta, outcome: SnapshotOutcome },
     RolledBack,
-    StartKnown { process_id: ProcessId },
+    StartKnown { life: Life },
     Replaced,
     Removed,
     ReadIndex { context: u64 },
     ReadIndexResponse { context: u64, index: u64 },
     TimeoutNow,
     Forward {},
-    TransferLeader { to: Option<u64> },
-    TransferLeaderResponse { to: Option<u64>, error: TransferError },
+    HandOver { to: Option<u64> },
+    HandOverResponse { to: Option<u64>, error: HandOverError },
     Remove { name: String },
     RemoveResponse { name: String, error: RemoveError },
     Join { member: Member },
@@ -128,7 +129,7 @@ enum SnapshotOutcome {
 }
 
 #[derive(Deserialize)]
-enum TransferError {
+enum HandOverError {
     Busy,
     NoSuccessor,
     GivenUp,

@@ -141,7 +141,7 @@ fn step_of(operation: &Operation, seen: &BTreeMap<u64, u64>) -> Option<porcupine
 /// Draws the history of a key that is wrong.
 fn picture(key: u32, steps: &[porcupine_rs::Operation<KeyModel>]) -> String {
     let (_, info) = check_operations_info::<KeyModel>(steps);
-    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("history-of-key-{key}.html"));
+    let path = crate::built::scratch_directory().join(format!("history-of-key-{key}.html"));
     match visualize_path::<KeyModel>(&info, &path) {
         Ok(()) => format!("Look at {}", path.display()),
         Err(error) => format!("No picture: {error}"),

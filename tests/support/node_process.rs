@@ -55,8 +55,7 @@ impl NodeProcess {
 
     /// The program under test: the one in `KEVA_BIN`, or the one that was built with the tests.
     pub fn program() -> PathBuf {
-        let built = || PathBuf::from(env!("CARGO_BIN_EXE_keva"));
-        std::env::var_os("KEVA_BIN").map_or_else(built, PathBuf::from)
+        std::env::var_os("KEVA_BIN").map_or_else(crate::built::program, PathBuf::from)
     }
 
     /// Starts the process. It may still refuse to run: see [`NodeProcess::wait_exit`].

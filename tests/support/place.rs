@@ -29,7 +29,7 @@ impl Place {
     /// The program with these words, without a terminal, whoever runs the tests.
     pub fn keva(&self, words: &[&str]) -> Command {
         let mut command = Command::new("setsid");
-        command.arg(env!("CARGO_BIN_EXE_keva")).args(words);
+        command.arg(crate::built::program()).args(words);
         command.env("KEVA_ENDPOINT", &self.endpoints).current_dir(&self.directory);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command

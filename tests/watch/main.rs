@@ -5,6 +5,4 @@ mod connection;
 mod model;
 mod reader;
 mod waits;
-#[path = "../support/watch_event.rs"]
-mod watch_event;
 mod world;

@@ -2,8 +2,8 @@
 
 use keva::watch::Format;
 
-use crate::watch_event::{Event, parse};
 use crate::world::{Kind, Record, Truth};
+use support::watch_event::{Event, parse};
 
 /// Where a reader is: behind this change. `None`: behind all of that revision.
 type Place = (u64, Option<String>);

@@ -5,7 +5,7 @@ use keva::raft::message::Envelope;
 use keva::raft::types::NodeId;
 
 use super::Cluster;
-use crate::support::memory_storage::Space;
+use support::memory_storage::Space;
 
 impl Cluster {
     /// Ends a process with a power cut: only what was synced is left. The others see its links break.

@@ -19,9 +19,9 @@ use keva::replica::io::{Reply, Ticket};
 use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::{LogicalTime, Millis};
 
-use crate::support::level_1;
-use crate::support::members::{beginning, state_bytes, voters};
-use crate::support::memory_storage::MemoryStorage;
+use support::level_1;
+use support::members::{beginning, state_bytes, voters};
+use support::memory_storage::MemoryStorage;
 
 pub(crate) use requests::{
     WRITTEN, condition_failed, not_applied, put, put_with_ttl, read_of, value_in, write_of,

@@ -9,7 +9,7 @@ use keva::raft::types::{Index, NodeId, Term};
 
 use super::safety::Checks;
 use crate::node::place;
-use crate::support::storage_fixture::SimStorage;
+use support::storage_fixture::SimStorage;
 
 /// A committed list of members.
 #[derive(Debug)]

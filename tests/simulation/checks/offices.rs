@@ -5,7 +5,7 @@ use keva::raft::raft::Raft;
 use keva::raft::types::{NodeId, Term};
 
 use crate::plan::Plan;
-use crate::support::storage_fixture::SimStorage;
+use support::storage_fixture::SimStorage;
 
 /// A node became leader.
 #[derive(Clone, Copy, Debug)]

@@ -5,7 +5,7 @@ use keva::raft::types::{Index, NodeId, Term};
 
 use super::atlas::Harm;
 use super::safety::Checks;
-use crate::support::sim_disk::SimDisk;
+use support::sim_disk::SimDisk;
 
 impl Checks {
     /// A message is handed to the network.

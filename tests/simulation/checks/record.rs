@@ -12,7 +12,7 @@ use super::lives::Ttls;
 pub(crate) use super::model::Decision;
 use super::model::Model;
 use crate::plan::Plan;
-use crate::support::history::{Action, History, Outcome};
+use support::history::{Action, History, Outcome};
 
 /// A committed entry.
 #[derive(Clone, Debug)]

@@ -20,8 +20,8 @@ use super::snapshots::Snapshots;
 use crate::marks::{Mark, Marks};
 use crate::node::place;
 use crate::plan::Plan;
-use crate::support::sim_disk::SimDisk;
-use crate::support::storage_fixture::SimStorage;
+use support::sim_disk::SimDisk;
+use support::storage_fixture::SimStorage;
 
 /// What was seen of a node when it was looked at last.
 #[derive(Debug, Default)]

@@ -10,9 +10,9 @@ use keva::replica::replica::Replica;
 
 use crate::marks::{Mark, Marks};
 use crate::plan::{Class, Plan};
-use crate::support::members::state_bytes;
-use crate::support::sim_disk::SimDisk;
-use crate::support::storage_fixture::SimStorage;
+use support::members::state_bytes;
+use support::sim_disk::SimDisk;
+use support::storage_fixture::SimStorage;
 
 /// What was seen of a node's snapshots when it was looked at last.
 #[derive(Debug, Default)]

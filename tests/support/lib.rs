@@ -1,7 +1,8 @@
-//! What several tests share.
-#![allow(dead_code, unreachable_pub, reason = "each test binary uses its own part")]
+//! What several test programs share: clusters of real processes, simulated disks, clients and checkers.
+#![allow(missing_docs, reason = "only tests use this library")]
 
 pub mod browser;
+pub mod built;
 pub mod cluster;
 pub mod disks;
 pub mod failover;

@@ -1,0 +1,18 @@
+//! Where Cargo has put what it built. Only test programs are told that at compile time, not a library.
+
+use std::path::PathBuf;
+
+/// The `keva` program that was built with the tests.
+pub fn program() -> PathBuf {
+    // Cargo sets the variable when it runs a test. Scripts that run one directly find it in PROFILE/deps.
+    let beside_deps = || {
+        let test = std::env::current_exe().expect("a test knows its own path");
+        test.ancestors().nth(2).expect("tests are built in PROFILE/deps").join("keva")
+    };
+    std::env::var_os("CARGO_BIN_EXE_keva").map_or_else(beside_deps, PathBuf::from)
+}
+
+/// Cargo's directory for the files of tests. Unlike /tmp, it is on a real disk.
+pub fn scratch_directory() -> PathBuf {
+    program().ancestors().nth(2).expect("the program is built in TARGET/PROFILE").join("tmp")
+}
