@@ -7,8 +7,8 @@ use std::time::Duration;
 use fastrand::Rng;
 use rustix::process::Signal;
 
-use super::support::cluster::Cluster;
 use super::tally::Tally;
+use support::cluster::Cluster;
 
 /// A kind of fault. Which nodes it hits, and for how long, is drawn each time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

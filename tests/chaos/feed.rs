@@ -16,11 +16,11 @@ use keva::watch::Format;
 use super::mixer::{COUNTER, PREFIX};
 use super::place::Observation;
 use super::promises::Complaints;
-use super::support::cluster::PATIENCE;
-use super::support::watch_event::Event;
 use super::tally::Tally;
 use super::watcher::{Habit, Watcher};
 use super::write::{Held, State, Write};
+use support::cluster::PATIENCE;
+use support::watch_event::Event;
 
 const PAUSE: Duration = Duration::from_millis(10);
 

@@ -11,9 +11,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use fastrand::Rng;
 
-use super::support::http_client::{Failure, HttpClient};
-use super::support::http_message::Answer;
 use super::write::{Effect, Write};
+use support::http_client::{Failure, HttpClient};
+use support::http_message::Answer;
 
 /// What the keys of all of them begin with.
 pub const PREFIX: &str = "m/";

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use super::support::watch_event::Event;
+use support::watch_event::Event;
 
 /// What somebody who follows keys has learned, in order.
 #[derive(Clone, Debug)]

@@ -1,9 +1,9 @@
 //! What clients were promised about keys that nobody else writes, and whether it was kept.
 
-use super::support::http_client::HttpClient;
-use super::support::http_message::Answer;
-use super::support::workload::{Acknowledged, Mishap, MishapKind, WriterReport};
 use super::tally::Tally;
+use support::http_client::HttpClient;
+use support::http_message::Answer;
+use support::workload::{Acknowledged, Mishap, MishapKind, WriterReport};
 
 /// Violations that are told in full. The others are only counted.
 const COMPLAINTS_MAX: usize = 20;

@@ -14,14 +14,14 @@ use super::feed::Feed;
 use super::mixer::Mixer;
 use super::options::Options;
 use super::promises::{Complaints, Promises};
-use super::support::cluster::{Cluster, ClusterOptions, report};
-use super::support::history::{History, Outcome};
-use super::support::history_client::HistoryClients;
-use super::support::http_client::HttpClient;
-use super::support::workload::{MishapKind, Writer, write_once};
-use super::support::{linearizability, witness};
 use super::tally::Tally;
 use super::write::{Effect, Write, of_history, of_report};
+use support::cluster::{Cluster, ClusterOptions, report};
+use support::history::{History, Outcome};
+use support::history_client::HistoryClients;
+use support::http_client::HttpClient;
+use support::workload::{MishapKind, Writer, write_once};
+use support::{linearizability, witness};
 
 /// Clients that share keys, and their keys.
 const CLIENTS: u32 = 6;

@@ -13,7 +13,7 @@ use keva::watch::Format;
 
 use super::place::{Observation, Place};
 use super::stream::Stream;
-use super::support::watch_event::parse;
+use support::watch_event::parse;
 
 /// Who cannot connect tries the next node after this time.
 const REDIAL: Duration = Duration::from_millis(10);

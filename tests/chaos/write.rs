@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use super::support::history::{Action, History, Outcome};
-use super::support::workload::{MishapKind, WriterReport};
+use support::history::{Action, History, Outcome};
+use support::workload::{MishapKind, WriterReport};
 
 /// Bytes of a value that a message shows.
 const SHOWN_BYTES: usize = 40;
@@ -134,7 +134,7 @@ impl Write {
 /// The writes of clients that share keys. Those without effect are left out.
 pub fn of_history(name: &str, history: &History) -> Vec<Write> {
     let called = Instant::now();
-    let write = |operation: &super::support::history::Operation| {
+    let write = |operation: &support::history::Operation| {
         let revision = match operation.outcome {
             Outcome::Done => Some(operation.revision.expect("a write's answer names its revision")),
             Outcome::Unknown => None,
