@@ -11,36 +11,56 @@ usage() {
     cat <<'EOF'
 Usage: scripts/check.sh [OPTIONS] [STAGE...]
 
-Runs all tests, and names those that fail at its end.
+Runs all tests, and lists those that fail at the end. A tier, or a list of stages, runs those checks instead.
+
+Tiers. Each includes the ones above it:
+  --quick       while editing
+  --commit      before a commit; this is what .ci/run does
+  --night       the long runs, about an hour on two cores
+  --all         before a release; needs root on Debian
 
 Options:
-  --all         everything that is checked before a change is taken: all stages but the planted bugs
-  --no-install  when programs are missing, print the command that installs them instead of running it
+  --no-install  if programs are missing, print the command that installs them instead of running it
   -h, --help    print this
 
-Stages, in their order:
-  format         formatting
-  scripts        shell scripts, with shellcheck
-  lints          clippy
-  documentation  links in the documentation
-  tests          all tests; the only one without --all
-  model          a small model of the protocol, explored completely
-  mutants        planted bugs that the simulator must find: a check of the checks, and not in --all
-  release        the program as users build it
-  demo           a cluster of three nodes made with it
-  api            whether its answers are as its OpenAPI document says
-  browser        the page at / in Chromium
-  alerts         what Prometheus says when nodes are killed
-  package        a Debian that has nothing else gets the program's package, and does what README.md says
-  container      the image for containers, with the lines of README.md
-  upgrade        nodes and commands of the oldest release that must work with today's
-  fresh          a Debian that has only Rust runs the first commands of README.md, as root and as a user with sudo,
-                 on what is committed; with --all, only that user, and no tests: they would run twice
+Stages, in the order in which they run. Where a script is named, it has --help and options for longer runs.
+  quick:   format         rustfmt
+           scripts        shellcheck
+           lints          clippy
+           units          the tests that need neither a cluster nor a disk; "tests" includes them
+  commit:  documentation  links in the documentation of the code
+           tests          all tests: units, Raft stories, real processes, the examples of README and help, short runs of
+                          the simulator and of chaos
+           model          every state of the smallest clusters
+           api            answers to generated requests, against /v1/openapi.json (api.sh)
+           browser        the page at / in Chromium
+           alerts         the rules for Prometheus, while nodes are killed
+           upgrade        nodes and commands of the oldest supported release, mixed with these
+  night:   simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
+           mutants        planted bugs, one for each safety rule: the checks must find each (mutants.sh)
+           states         every state of small clusters (model.sh)
+           oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
+           chaos          real processes are killed, paused and cut off; the history must be linearizable (chaos.sh)
+           powercut       hundreds of power cuts under the storage, on a real file system (powercut.sh)
+           fuzz           millions of broken inputs for every decoder (fuzz.sh)
+  all:     release        the optimized program
+           demo           a cluster of three nodes with that program
+           package        a clean Debian installs the package and follows the instructions
+           container      the container image, with the documented commands
+           fresh          a Debian with only Rust runs the first commands of README.md on what is committed, as root and
+                          as a user with sudo; with --all, only as that user and without the tests
+
+Speed is measured, not tested: see scripts/bench.sh.
 EOF
 }
 
 # Each stage is a function named check_STAGE.
-readonly STAGES=(format scripts lints documentation tests model mutants release demo api browser alerts package container upgrade fresh)
+readonly LINTS=(format scripts lints)
+readonly COMMIT=("${LINTS[@]}" documentation tests model api browser alerts upgrade)
+readonly NIGHT=("${COMMIT[@]}" simulator mutants states oracle chaos powercut fuzz)
+readonly ALL=("${NIGHT[@]}" release demo package container fresh)
+# Enough for the simulator to meet each of the rare events that it counts.
+readonly NIGHT_SEEDS=10000
 # Cases for each operation and kind of test: see scripts/api.sh.
 readonly API_EXAMPLES=15
 readonly target=$CARGO_TARGET_DIR
@@ -61,7 +81,7 @@ check_scripts() {
     shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.sh .ci/run
 }
 
-# Warnings become errors behind `--` and not in RUSTFLAGS: these would make every dependency be compiled again.
+# Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.
 check_lints() {
     cargo clippy --locked --workspace --all-targets -- --deny warnings
     cargo clippy --locked --no-default-features -- --deny warnings
@@ -72,7 +92,11 @@ check_documentation() {
     RUSTDOCFLAGS='--deny warnings' cargo doc --locked --no-deps --document-private-items
 }
 
-# Says which of how many programs it is at: the tests of some take minutes.
+check_units() {
+    cargo test --locked --lib --test raft --test kv --test http --test watch --test config --test layering
+}
+
+# Prints its progress, because some test programs take minutes.
 check_tests() {
     # The names of programs and tests are read from what cargo prints.
     local -x CARGO_TERM_COLOR=never CARGO_TERM_QUIET=false
@@ -93,13 +117,14 @@ check_tests() {
         END { if (failed) printf "\n== These tests failed. To run one of them again:\n%s", failed }'
 }
 
-check_model() {
-    scripts/model.sh --short
-}
-
-check_mutants() {
-    scripts/mutants.sh
-}
+check_model() { scripts/model.sh --short; }
+check_simulator() { scripts/sim.sh --seeds "$NIGHT_SEEDS" --marks; }
+check_mutants() { scripts/mutants.sh; }
+check_states() { scripts/model.sh; }
+check_oracle() { scripts/oracle.sh; }
+check_chaos() { scripts/chaos.sh --minutes 5; }
+check_powercut() { scripts/powercut.sh; }
+check_fuzz() { scripts/fuzz.sh; }
 
 check_release() {
     cargo build --locked --release --bin keva
@@ -113,8 +138,9 @@ check_demo() {
 
 check_api() {
     local code=0
-    # About 20 seconds of processor time, and less than a minute on slow build machines.
-    KEVA_BIN=$target/release/keva scripts/api.sh --examples "$API_EXAMPLES" || code=$?
+    # The program of the tests: it is built already, and has all assertions.
+    cargo test --locked --test process --no-run
+    KEVA_BIN=$target/debug/keva scripts/api.sh --examples "$API_EXAMPLES" || code=$?
     if ((code == 3)); then
         skipped+=("Schemathesis cannot be had: answers were NOT compared with the OpenAPI document; see above")
         return 0
@@ -333,17 +359,17 @@ all=
 timings=()
 while (($# > 0)); do
     case $1 in
-    --all)
-        all=1
-        mapfile -t stages < <(printf '%s\n' "${STAGES[@]}" | grep -vx mutants)
-        ;;
+    --quick) stages=("${LINTS[@]}" units) ;;
+    --commit) stages=("${COMMIT[@]}") ;;
+    --night) stages=("${NIGHT[@]}") ;;
+    --all) stages=("${ALL[@]}") all=1 ;;
     --no-install) install= ;;
     -h | --help)
         usage
         exit
         ;;
     *)
-        if [[ " ${STAGES[*]} " != *" $1 "* ]]; then
+        if [[ " ${ALL[*]} units " != *" $1 "* ]]; then
             printf 'check.sh: there is no option or stage %s; see scripts/check.sh --help\n' "$1" >&2
             exit 2
         fi

@@ -11,10 +11,10 @@ Usage: scripts/oracle.sh [OPTIONS]
 
 Runs Keva's Raft and the crate `raft` side by side through the same random situations, and compares votes,
 answers to appends, roles, terms, logs and commit indexes. Building the other implementation takes a minute
-or two, so this is not part of scripts/check.sh.
+or two, so scripts/check.sh runs this only with --night.
 
 Options:
-  --schedules N  random lives of a cluster, each with 40 events [default: 3000]
+  --schedules N  random histories of a cluster, each with 40 events [default: 3000]
   --seed N       the first schedule's number [default: 1]
   -h, --help     print this
 TEXT
