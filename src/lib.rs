@@ -1,66 +1,86 @@
 //! Keva: a replicated, linearizable key-value store that people drive with curl.
 //!
-//! # The map
+//! Each node runs one thread with one poll loop. Helper threads without any state wait for the disk. The nodes agree on a
+//! log of writes with the [Raft](https://raft.github.io) protocol, and each applies that log to its keys, which are in memory.
+//!
+//! # Modules
 //!
 //! ```text
-//!   sockets, files, clock, entropy      net/, storage/region.rs, main.rs
-//!     └─ replica/   protocol + state machine + waiting requests: deterministic
-//!          ├─ raft/     the protocol: owns its storage, gives messages out
-//!          └─ kv/       the state machine: keys and values
+//! a request          bytes -> http -> api -> server -> replica -> raft -> storage
+//!                                                                   `---> peer -> the other nodes
+//! a committed entry  kv -> replica -> server -> api -> http -> bytes
 //! ```
 //!
 //! | module | what it is |
 //! |---|---|
-//! | [`raft`] | the Raft protocol, explained in its module documentation |
-//! | [`kv`] | commands, and what they do to keys and values |
-//! | [`replica`] | one node without its sockets, files and clock |
-//! | [`storage`] | the log, the hard state and the working directory on disk |
-//! | [`net`] | the event loop, HTTP for clients, links to peers |
-//! | [`cli`] | the client commands |
-//! | [`stopped`] | those that work with the files of a stopped node |
-//! | [`help`] | the texts for people that the program brings along |
-//! | [`config`] | the command line and keva.toml |
-//! | [`secrets`] | what only members of the cluster know |
-//! | [`logging`] | log lines that never block the loop |
-//! | [`limits`] | every bound, by name |
-//! | [`util`] | time as a number, seeded randomness, stable hashes |
+//! | [`server`] | the poll loop and the connections of clients; [`Step`](server::node::Step) describes one turn |
+//! | [`http`] | HTTP/1.1 messages, without sockets |
+//! | [`api`] | routes, rights and responses; its documentation says **how to add an operation** |
+//! | [`watch`] | streams of changes, and requests that wait for a change |
+//! | [`peer`] | links to the other nodes: finding, greeting, encrypting, frames |
+//! | [`net`] | sockets, TLS, name look-ups |
+//! | [`replica`] | one node without sockets, files and clock: requests in flight, joining, removing, transferring leadership |
+//! | [`raft`] | the protocol; its documentation explains it, and each file in `tests/raft/stories` shows one case |
+//! | [`kv`] | the state machine: commands, and what they do to keys |
+//! | [`storage`] | the log, the hard state and snapshots on disk; recovery after a crash |
+//! | [`metrics`] | counters for `/metrics`; its documentation says **how to add a metric** |
+//! | [`cli`], [`stopped`] | the client commands, and the commands that read the files of a stopped node |
+//! | [`config`], [`secrets`] | flags and keva.toml; the cluster's secret, tokens and certificates |
+//! | [`help`], [`logging`] | the manual; log lines that never block the loop |
+//! | [`limits`], [`util`] | every bound, by name; time as a number, seeded randomness, stable hashes |
 //!
-//! `raft`, `kv` and `replica` never read a clock, open a socket or a file, or draw randomness of their own: time, seeds
-//! and storage are arguments. The same inputs give the same outputs, so that a simulator can run exactly this code. A
-//! test holds the rules about who may import whom.
-//!
-//! # One turn of the loop
-//!
-//! One thread does everything, but wait for the disk: helpers without any state do that. The order within a turn is the
-//! design; each step has a name in
-//! [`Step`](server::node::Step):
-//!
-//! ```text
-//! poll       until something is ready or the next deadline
-//! Read       what the sockets hold, within budgets
-//! Input      peers first, then clients: append to the log, queue, never block
-//! Deadlines  after the input: a slow turn must not depose a leader whose heartbeat is waiting in a socket
-//! Gather     what need not be durable
-//! Send       it, so that the peers' disks work at the same time as ours
-//! Sync       begin to make everything durable that was written, unless the last sync goes on; apply what is committed
-//! Answer     clients; gather votes and acknowledgements
-//! Write      all of it to the sockets
-//! Tidy       begin what has time
-//! ```
+//! `raft`, `kv` and `replica` are deterministic. They never read a clock, open a socket or a file, or draw random numbers of
+//! their own: time, seeds and storage are arguments. This lets the simulator run exactly the code that users run.
+//! `tests/layering` checks that, and which module may import which. `scripts/check.sh --help` lists all checks.
 //!
 //! # One write
 //!
-//! A client's `PUT` arrives at any node. [`net`] makes a [`Command`](kv::command::Command) of it, the
-//! [`replica`] gives it a sequence number and proposes it (on the leader) or forwards it to the leader. The leader
-//! appends it to its log, sends it to its peers, syncs, and commits it when a majority has synced it. Every node
-//! applies it; the node that the client asked recognizes its own number and answers. If the leader changes meanwhile,
-//! that node sends the command again, and the state machine skips whatever it has seen: a fail-over is a pause.
+//! 1. A `PUT` arrives at any node. [`api`] turns it into a [`Command`](kv::command::Command).
+//! 2. The [`replica`] gives the command a sequence number. A leader proposes it; a follower forwards it to the leader.
+//! 3. The leader appends it to its log, and sends it to the followers while its own disk syncs. One `fdatasync` covers all
+//!    entries that arrived during the previous one. The log is written with `pwrite` and read through a read-only memory map.
+//! 4. The entry is committed when a majority of the voters has synced it. Every node then applies it.
+//! 5. The node that received the `PUT` recognizes its sequence number, and answers the client.
+//!
+//! If the leader changes meanwhile, that node sends the command again, and the state machine skips commands that it has
+//! already applied. So a client sees a fail-over as a pause, not as an error.
 //!
 //! # One read
 //!
-//! All reads that arrive in one turn share one question to the leader: up to where must the state be applied so that
-//! nothing committed is missed? The leader answers once a majority has confirmed that it still is the leader: by a round
-//! of heartbeats, or by the question itself. Then each node answers from its own state.
+//! 1. All reads that arrive in one turn share one `ReadIndex` request to the leader.
+//! 2. The leader notes its commit index, and confirms with a majority that it is still the leader. That takes a round of
+//!    heartbeats, unless the leader and the asking node already are a majority. No clock is trusted.
+//! 3. The asking node applies the log up to that index, and answers from its own keys.
+//!
+//! # Glossary
+//!
+//! Term, log, entry, commit index, leader, follower, candidate and snapshot mean what they mean in the Raft paper.
+//!
+//! | word | meaning |
+//! |---|---|
+//! | node | a working directory and the program that runs on it; it has a name, chosen by the operator, and a random ID |
+//! | process | one run of a node, from start to exit; its `ProcessId` shows when a disk was replaced by an older copy |
+//! | incarnation | how many times a node has been started on its working directory |
+//! | peer | another node, as seen from this one |
+//! | link | a TCP connection to or from a peer, after the greeting |
+//! | member | a node that the configuration lists |
+//! | configuration | the members, as an entry of the Raft log; not to be confused with keva.toml |
+//! | voter | a member that counts towards a majority |
+//! | learner | a member without a vote; its public state is `copy` |
+//! | spare | a learner that is up to date, and gets a vote when the cluster needs one |
+//! | read-only node | a learner with `votes = false`, which never gets a vote |
+//! | bootstrap | how a node without a cluster founds one or joins one |
+//! | transfer | the leader makes another voter the leader |
+//! | level | the version of the formats that all members know; new formats are used only from a new level on |
+//! | turn | one pass of the poll loop |
+//! | ticket | the number of a client's request within a node |
+//! | revision | the index of the entry that last changed a key |
+//! | logical time | the leader's time, recorded in the log; keys expire by it |
+//! | time to live, TTL | how long a key exists after its last write |
+//! | subscription | the keys that a watch or a waiting request follows |
+//! | read barrier | a linearizable read without a key: it proves that this node has missed no change |
+//! | maintenance | periodic work on the disk that no request waits for |
+//! | set aside | move damaged or outdated files out of use; the node then rejoins under a new ID |
 
 pub mod api;
 pub mod cli;
