@@ -1,7 +1,7 @@
-//! A snapshot in the making: the state as it was at one entry, written piece by piece while later entries are applied.
+//! Writes a snapshot of the state at one index incrementally, while later entries are applied.
 //!
-//! Records of idempotency keys come first, in the order of the log. They are few and never change: the snapshot shares
-//! them with the state. The items come from a [`Past`].
+//! Idempotency records come first, in log order. They are few and immutable, so the snapshot shares them with the
+//! state. The items come from a [`FrozenView`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,18 +13,18 @@ use crate::kv::session::Sessions;
 use crate::kv::snapshot::{Header, encode_item, encode_record, hash_item, hash_record};
 use crate::kv::state_hash::StateHash;
 
-/// See the module's text.
+/// A snapshot in progress.
 #[derive(Clone, Debug)]
 pub(super) struct Capture {
-    /// How long the whole will be.
+    /// The final length of the snapshot, in bytes.
     bytes: u64,
     written: u64,
-    /// The header and the sessions, until they are written.
+    /// The encoded header and sessions. Empty once they are written.
     frame: Vec<u8>,
-    /// Those that are not written yet.
+    /// The records that are not written yet.
     records: VecDeque<Arc<Record>>,
     pub(super) past: Past,
-    /// Of what is written.
+    /// The hash of everything written so far.
     pub(super) hash: StateHash,
 }
 
@@ -40,8 +40,8 @@ impl Capture {
         }
     }
 
-    /// Goes on writing, about `budget` bytes: at most that and one item or record. `items` are the present ones. Says
-    /// whether everything is written.
+    /// Appends about `budget` bytes to `out`, and at most one item or record more. `items` is the current state.
+    /// Returns whether the snapshot is complete.
     pub(super) fn write(&mut self, items: &Items, out: &mut Vec<u8>, budget: usize) -> bool {
         let Capture { records, past, hash, .. } = self;
         let start = out.len();

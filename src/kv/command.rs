@@ -1,4 +1,4 @@
-//! What a log entry asks the state machine to do.
+//! The commands of the state machine, and their validation.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use thiserror::Error;
@@ -10,13 +10,13 @@ use crate::limits::{
 };
 use crate::raft::types::Index;
 
-/// What a client asks to be changed, and the name under which its outcome is to be remembered.
+/// A command with its optional idempotency key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Write {
-    /// The change.
+    /// The command.
     pub command: Command,
-    /// The client's name for this request: 1 to `IDEMPOTENCY_KEY_BYTES_MAX` bytes. The first write with it decides; any
-    /// further one gets that one's outcome.
+    /// The client's ID for this request: 1 to `IDEMPOTENCY_KEY_BYTES_MAX` bytes. Only the first write with this key is
+    /// executed. Later ones get its outcome.
     pub idempotency_key: Option<String>,
 }
 
@@ -26,8 +26,10 @@ impl From<Command> for Write {
     }
 }
 
-/// A change of the state. Conditions are evaluated when the command is applied, never before. Lives are in milliseconds
-/// of logical time, 1 to `TTL_MS_MAX`, from the entry's time on; a write without one makes its key live for ever.
+/// A change to the state. Conditions are evaluated when the command is applied, never earlier.
+///
+/// A time to live (TTL) is 1 to `TTL_MS_MAX` milliseconds of logical time, counted from the entry's time. A key that is
+/// written without a TTL never expires.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
     /// Set the value of a key.
@@ -37,86 +39,87 @@ pub enum Command {
         /// Any bytes.
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
-        /// What the writer called the value, if it said anything.
+        /// The value's content type, if the client gave one.
         content_type: Option<String>,
         /// Apply only if this holds.
         condition: Condition,
-        /// The key's life.
+        /// The key's time to live.
         ttl_ms: Option<u64>,
     },
-    /// Remove a key. Removing an absent key is a success.
+    /// Delete a key. Succeeds even if the key does not exist.
     Delete {
         /// The key.
         key: String,
         /// Apply only if this holds.
         condition: Condition,
     },
-    /// Add bytes behind a key's value; an absent key has an empty one.
+    /// Append bytes to a key's value. A missing key counts as empty.
     Append {
         /// The key.
         key: String,
-        /// The bytes to add.
+        /// The bytes to append.
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
-        /// What the whole value is called from then on; `None` leaves it.
+        /// The new content type of the whole value. `None` keeps the current one.
         content_type: Option<String>,
         /// Apply only if this holds.
         condition: Condition,
-        /// The key's life.
+        /// The key's time to live.
         ttl_ms: Option<u64>,
-        /// Refused when the whole value would be longer. At most `VALUE_BYTES_MAX`.
+        /// The command is refused if the whole value would be longer than this. At most `VALUE_BYTES_MAX`.
         bytes_max: u64,
     },
-    /// Add to a key's value, a decimal number; an absent key is 0.
+    /// Add to a key's value, which must be a decimal integer. A missing key counts as 0.
     Add {
         /// The key.
         key: String,
-        /// What to add.
+        /// The amount to add.
         by: i64,
         /// Apply only if this holds.
         condition: Condition,
-        /// The key's life.
+        /// The key's time to live.
         ttl_ms: Option<u64>,
     },
-    /// Remove all keys that begin with a prefix. The empty prefix means all keys.
+    /// Delete all keys that start with a prefix. The empty prefix matches all keys.
     DeletePrefix {
         /// At most `KEY_BYTES_MAX` bytes.
         prefix: String,
     },
-    /// Several changes and reads at once, or others, or none.
+    /// Run several writes and reads atomically, depending on conditions.
     Transaction(Transaction),
-    /// Remove keys whose life is over. Only a leader proposes it.
+    /// Delete expired keys. Only the leader proposes this.
     Expire {
-        /// At most `EXPIRIES_MAX`, each as it was when the leader saw its time come. One that was written again since
-        /// stays.
+        /// At most `EXPIRIES_MAX` keys, each with the revision that the leader saw expire. A key that was written again
+        /// since then is kept.
         keys: Vec<(String, Index)>,
     },
-    /// Nothing but the entry's time. Only a leader proposes it.
+    /// Only advance the logical time. Only the leader proposes this.
     Tick,
 }
 
-/// If all of `conditions` hold, `then` is done, else `otherwise`. All of it or nothing: when one operation is refused,
-/// none takes effect.
+/// Runs `then` if all `conditions` hold, and `otherwise` if not. It is atomic: if one operation is refused, none takes
+/// effect.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Transaction {
     /// At most `TRANSACTION_OPERATIONS_MAX`.
     pub conditions: Vec<(String, Requirement)>,
-    /// With those of `otherwise` at most `TRANSACTION_OPERATIONS_MAX`. A later operation sees what an earlier one did.
+    /// At most `TRANSACTION_OPERATIONS_MAX`, together with `otherwise`. Each operation sees the effects of earlier
+    /// ones.
     pub then: Vec<Operation>,
-    /// `None`: without the conditions the transaction fails.
+    /// With `None`, the transaction fails if a condition does not hold.
     pub otherwise: Option<Vec<Operation>>,
 }
 
-/// What a transaction requires of a key.
+/// A transaction's condition on one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Requirement {
-    /// Its last change has this revision.
+    /// The key has this revision.
     Revision(#[serde(deserialize_with = "named_revision")] Index),
-    /// It does not exist.
+    /// The key does not exist.
     Absent,
-    /// It exists.
+    /// The key exists.
     Exists,
-    /// It has exactly this value.
+    /// The key has exactly this value.
     Value(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
@@ -130,18 +133,18 @@ pub enum Operation {
         /// Any bytes.
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
-        /// What the value is called.
+        /// The value's content type.
         content_type: Option<String>,
-        /// The key's life.
+        /// The key's time to live.
         ttl_ms: Option<u64>,
     },
     /// See [`Command::Add`].
     Add {
         /// The key.
         key: String,
-        /// What to add.
+        /// The amount to add.
         by: i64,
-        /// The key's life.
+        /// The key's time to live.
         ttl_ms: Option<u64>,
     },
     /// See [`Command::Delete`].
@@ -170,11 +173,11 @@ pub struct Condition {
 pub enum Matcher {
     /// `*`: any existing key.
     Any,
-    /// A list of revisions: a key whose last change has one of them. An empty list matches nothing.
+    /// Matches a key that has one of these revisions. An empty list matches nothing.
     Revisions(#[serde(deserialize_with = "named_revisions")] Vec<Index>),
 }
 
-/// Clients may name any number, also one that no log gets to: such a condition just never holds.
+/// Accepts any number, unlike [`Index`]. A client may name a revision that no log can reach; it simply never matches.
 fn named_revisions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Index>, D::Error> {
     Vec::<u64>::deserialize(deserializer).map(|list| list.into_iter().map(Index).collect())
 }
@@ -183,7 +186,7 @@ fn named_revision<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Index, D
     u64::deserialize(deserializer).map(Index)
 }
 
-/// Why a command is refused before it gets near a log.
+/// Why a command is rejected before it is proposed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum CommandError {
     /// The key is empty.
@@ -204,22 +207,22 @@ pub enum CommandError {
     /// The idempotency key is empty or has more than [`IDEMPOTENCY_KEY_BYTES_MAX`] bytes.
     #[error("an idempotency key has 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")]
     IdempotencyKey,
-    /// A life is 0, or longer than [`TTL_MS_MAX`].
+    /// A time to live is 0, or longer than [`TTL_MS_MAX`].
     #[error("a time to live is from 1 ms to {TTL_MS_MAX} ms (ten years)")]
     Ttl,
     /// A transaction has more than [`TRANSACTION_OPERATIONS_MAX`] conditions or operations.
     #[error("a transaction has at most {TRANSACTION_OPERATIONS_MAX} conditions and as many operations")]
     TooManyOperations,
-    /// The keys and values of a transaction have more bytes than the longest value.
+    /// The keys and values of a transaction total more than [`VALUE_BYTES_MAX`] bytes.
     #[error("the keys and values of the transaction are longer than {VALUE_BYTES_MAX} bytes")]
     TransactionTooLong,
-    /// More than [`EXPIRIES_MAX`] keys expire in one entry, or none.
+    /// An `Expire` command has no keys, or more than [`EXPIRIES_MAX`].
     #[error("an entry expires 1 to {EXPIRIES_MAX} keys")]
     Expiries,
 }
 
-/// What an operation or requirement may add to its key, type and value when it is written down. Every node must agree
-/// on it: see `limits`.
+/// An upper bound on the encoded size of an operation or requirement, without its key, content type and value. It must
+/// be the same on all nodes: see `limits`.
 pub(super) const OPERATION_OVERHEAD_BYTES: usize = 64;
 
 impl Write {
@@ -236,7 +239,7 @@ impl Write {
 }
 
 impl Command {
-    /// The key that the command is about, if it is one, and what must hold of it for the command to take effect.
+    /// The key and condition of a single-key command.
     fn target(&self) -> Option<(&str, &Condition)> {
         match self {
             Command::Put { key, condition, .. }
@@ -250,25 +253,25 @@ impl Command {
         }
     }
 
-    /// The key that the command is about, if it is one.
+    /// The key of a single-key command.
     #[must_use]
     pub fn key(&self) -> Option<&str> {
         self.target().map(|(key, _)| key)
     }
 
-    /// What must hold of the key for the command to take effect.
+    /// The condition of a single-key command.
     #[must_use]
     pub fn condition(&self) -> Option<&Condition> {
         self.target().map(|(_, condition)| condition)
     }
 
-    /// Whether a leader writes it of its own accord: no client asked for it, and nobody waits for it.
+    /// Whether the leader proposes this command on its own, so that no client waits for it.
     #[must_use]
     pub fn is_internal(&self) -> bool {
         matches!(self, Command::Expire { .. } | Command::Tick)
     }
 
-    /// Bytes of the keys and values that the command brings.
+    /// The size of the command's value in bytes. For a transaction, an upper bound on the size of its keys and values.
     #[must_use]
     pub fn value_len(&self) -> usize {
         match self {
@@ -310,12 +313,12 @@ impl Command {
 }
 
 impl Transaction {
-    /// Its operations, those of both branches.
+    /// The operations of both branches.
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
         self.then.iter().chain(self.otherwise.iter().flatten())
     }
 
-    /// At least the bytes that it has when it is written down.
+    /// An upper bound on the encoded size of the conditions and operations, in bytes.
     fn bytes(&self) -> usize {
         let conditions = self.conditions.iter().map(|(key, requirement)| match requirement {
             Requirement::Value(value) => key.len() + value.len(),
@@ -340,7 +343,7 @@ impl Transaction {
 }
 
 impl Operation {
-    /// The key that it is about.
+    /// The operation's key.
     #[must_use]
     pub fn key(&self) -> &str {
         match self {
@@ -363,7 +366,7 @@ impl Operation {
     }
 }
 
-/// Fails unless the rule holds.
+/// Returns `error` unless `holds` is true.
 pub(super) fn ensure<E>(holds: bool, error: E) -> Result<(), E> {
     if holds { Ok(()) } else { Err(error) }
 }
@@ -379,7 +382,7 @@ fn check_ttl(ttl_ms: Option<u64>) -> Result<(), CommandError> {
     ensure(ttl_ms.is_none_or(|ttl_ms| (1..=TTL_MS_MAX).contains(&ttl_ms)), CommandError::Ttl)
 }
 
-/// Checks a key: 1 to [`KEY_BYTES_MAX`] bytes (that it is UTF-8, its type says).
+/// Checks that a key has 1 to [`KEY_BYTES_MAX`] bytes.
 ///
 /// # Errors
 /// When it is empty or too long.
@@ -395,7 +398,7 @@ impl Condition {
         ensure(!matchers.any(is_long), CommandError::TooManyRevisions)
     }
 
-    /// Whether the condition holds for a key whose last change is `current` (`None`: there is no such key).
+    /// Whether the condition holds for a key with revision `current`. `None` means that the key does not exist.
     #[must_use]
     pub fn holds(&self, current: Option<Index>) -> bool {
         self.if_match.as_ref().is_none_or(|matcher| matcher.matches(current))
@@ -404,7 +407,7 @@ impl Condition {
 }
 
 impl Matcher {
-    /// Whether a key whose last change is `current` is meant (`None`: there is no such key, so nothing matches).
+    /// Whether a key with revision `current` matches. A missing key (`None`) never matches.
     #[must_use]
     pub fn matches(&self, current: Option<Index>) -> bool {
         current.is_some_and(|revision| match self {
@@ -415,7 +418,7 @@ impl Matcher {
 }
 
 impl Requirement {
-    /// Whether it holds for a key as it is (`None`: there is no such key).
+    /// Whether the requirement holds for `current`. `None` means that the key does not exist.
     pub(super) fn holds(&self, current: Option<&Item>) -> bool {
         match self {
             Requirement::Revision(revision) => current.is_some_and(|item| item.revision == *revision),

@@ -1,20 +1,20 @@
-//! How many keys a range has, found out piece by piece while entries are applied.
+//! Counts the keys of a range incrementally, while entries are applied.
 //!
-//! Keys up to a cursor are counted; what entries add and remove there is added and taken off at once. So when the
-//! cursor is at the range's end, the number is that of the present state.
+//! Keys are counted up to a cursor. When an entry adds or deletes a key that the cursor has passed, the count is
+//! adjusted at once. So the count is correct for the current state when the cursor reaches the end of the range.
 
 use std::ops::Bound;
 
 use crate::kv::items::Items;
 use crate::kv::range::KeyRange;
 
-/// See the module's text.
+/// A count in progress.
 #[derive(Clone, Debug)]
 pub(super) struct Count {
-    /// Whose count this is.
+    /// Identifies the request that this count is for.
     pub(super) number: u64,
     range: KeyRange,
-    /// Keys of the range up to this one are counted. `None`: none are.
+    /// The last key that was counted. `None` before the first.
     cursor: Option<Box<str>>,
     count: u64,
 }
@@ -24,7 +24,7 @@ impl Count {
         Count { number, range, cursor: None, count: 0 }
     }
 
-    /// Counts up to `left` further keys, and takes them off that. The whole number, when there are no more.
+    /// Counts up to `left` more keys, and subtracts them from `left`. Returns the total once the range is exhausted.
     pub(super) fn advance(&mut self, items: &Items, left: &mut usize) -> Option<u64> {
         if self.range.is_whole() {
             return Some(items.count());
@@ -44,7 +44,7 @@ impl Count {
         None
     }
 
-    /// An entry has written or removed a key.
+    /// Adjusts the count after an entry wrote or deleted `key`.
     pub(super) fn on_change(&mut self, key: &str, was_there: bool, is_there: bool) {
         let is_counted = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
         if is_counted && self.range.contains(key) {

@@ -1,4 +1,4 @@
-//! What each command does to the state.
+//! Executes commands on the state.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use crate::kv::writer::Writer;
 use crate::raft::types::Index;
 
 impl Store {
-    /// Carries out the write of the entry at `index`, unless it has an idempotency key that was used before. `None`:
-    /// there are more keys to be removed than `removals_max`; the same call goes on with it.
+    /// Executes the write of the entry at `index`, unless its idempotency key was used before. Returns `None` if more
+    /// than `removals_max` keys have to be deleted; repeat the call to continue.
     pub(super) fn execute(&mut self, index: Index, write: Write, removals_max: usize) -> Option<Applied> {
         let Write { mut command, idempotency_key } = write;
         let name = idempotency_key.map(|key| (key, fingerprint(&mut command)));
@@ -37,14 +37,14 @@ impl Store {
         Some(outcome)
     }
 
-    /// `is_remembered`: the outcome will be.
+    /// `is_remembered` means that the outcome will be stored under an idempotency key.
     fn execute_command(
         &mut self,
         index: Index,
         command: Command,
         is_remembered: bool,
     ) -> Result<Applied, Refusal> {
-        // A plain write does not depend on what is there, and the search is its largest cost.
+        // An unconditional put does not need the current item, and the lookup would be its largest cost.
         let is_plain =
             matches!(&command, Command::Put { condition, .. } if *condition == Condition::default());
         let current = command.key().filter(|_| !is_plain).and_then(|key| self.items.get(key));
@@ -92,14 +92,14 @@ impl Store {
         self.on_change(revision, name, kind, old.as_ref());
     }
 
-    /// Removing an absent key is no change.
+    /// Deleting a missing key is not recorded as a change.
     fn remove(&mut self, revision: Index, key: &str, kind: ChangeKind) {
         if let Some(old) = self.items.remove(key) {
             self.on_change(revision, key.into(), kind, Some(&old));
         }
     }
 
-    /// Removes the next `max` keys. `None`: there may be more.
+    /// Deletes up to `max` keys with the prefix. Returns `None` if there may be more.
     fn remove_prefix(&mut self, revision: Index, prefix: &str, max: usize) -> Option<Applied> {
         let removed = self.items.remove_prefix(prefix, max);
         let is_whole = removed.len() < max;
@@ -114,9 +114,9 @@ impl Store {
         None
     }
 
-    /// Removes the keys whose life is over, and that nobody has written since the leader saw it.
+    /// Deletes those of `keys` that have expired and still have the revision that the leader saw.
     fn expire(&mut self, index: Index, mut keys: Vec<(String, Index)>) {
-        // Changes are told in the order of the keys.
+        // Changes must be reported in key order.
         keys.sort_unstable();
         for (key, revision) in keys {
             let is_over = |end| end <= self.logical_time;
@@ -127,14 +127,14 @@ impl Store {
         }
     }
 
-    /// Tells everybody who follows the keys, or reads an earlier state, what was there before.
+    /// Records a change for watches, and passes the old item to the incremental readers.
     fn on_change(&mut self, revision: Index, key: Arc<str>, kind: ChangeKind, old: Option<&Item>) {
         self.views.on_change(&key, old, matches!(kind, ChangeKind::Put(_)));
         self.changes.push(Change { revision, key, kind, is_last: false });
     }
 }
 
-/// A value with bytes behind it; an absent one is empty.
+/// The current value followed by `tail`. A missing key counts as empty.
 fn appended(current: Option<&Item>, tail: &[u8], bytes_max: u64) -> Result<Vec<u8>, Refusal> {
     let head = current.map_or(&[][..], |item| &item.value);
     let bytes = head.len() as u64 + tail.len() as u64;

@@ -1,8 +1,8 @@
-//! The latest changes of keys, in the order of the log, for those who follow them.
+//! The recent changes to keys, in log order, for watches.
 //!
-//! Every change has a number, counted from 1 in the life of a process; numbers are a node's own, revisions are the
-//! cluster's. All changes of one entry have its revision, and the last one of them says so: whoever got that one has
-//! all of the entry. Changes of one entry to the same key are one change.
+//! Each change has a sequence number, counted from 1 in each process. Sequence numbers are local to a node, while
+//! revisions are the same across the cluster. All changes of one entry have the same revision. The last of them is
+//! marked, so a reader knows when it has the whole entry. An entry yields at most one change per key.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::vec::Drain;
 use crate::kv::items::Item;
 use crate::raft::types::Index;
 
-/// One key's change.
+/// A change to one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
     /// The index of the entry.
@@ -20,42 +20,42 @@ pub struct Change {
     pub key: Arc<str>,
     /// What happened.
     pub kind: ChangeKind,
-    /// Whether no further change of the same entry follows.
+    /// Whether this is the entry's last change.
     pub is_last: bool,
 }
 
 /// What happened to a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChangeKind {
-    /// It has this value.
+    /// The key was set to this item.
     Put(Item),
-    /// It was removed.
+    /// The key was deleted.
     Delete,
-    /// Its life was over.
+    /// The key expired.
     Expire,
 }
 
 impl Change {
-    /// What it is reckoned as: its own size, its key, its value and its type.
+    /// The size that counts towards limits, in bytes: the struct, its key, its value and its content type.
     fn bytes(&self) -> usize {
         let content = if let ChangeKind::Put(item) = &self.kind { item.bytes() } else { 0 };
         size_of::<Change>() + self.key.len() + content
     }
 }
 
-/// What the last entry changed, until somebody takes it. Bounded, if a bound was given: one entry may remove millions
-/// of keys.
+/// The changes of the last entry, until the caller takes them. They can be limited, because one entry may delete
+/// millions of keys.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Changes {
     list: Vec<Change>,
-    /// Of all of them, also when they are not kept.
+    /// The size of all changes of the entry, including discarded ones.
     pub(super) bytes: usize,
-    /// More than this is not kept: what is beyond it takes all of its entry along.
+    /// If the changes exceed this size, all of them are discarded.
     pub(super) bytes_max: Option<usize>,
 }
 
 impl Changes {
-    /// The next entry begins.
+    /// Resets the list for the next entry.
     pub(super) fn clear(&mut self) {
         /// Most entries change a few keys, and should not allocate for that.
         const CAPACITY_KEPT: usize = 4;
@@ -64,7 +64,7 @@ impl Changes {
         self.bytes = 0;
     }
 
-    /// Adds one, behind all others in the order of the keys.
+    /// Appends a change. Changes must be added in key order.
     pub(super) fn push(&mut self, change: Change) {
         self.bytes = self.bytes.saturating_add(change.bytes());
         self.list.push(change);
@@ -73,7 +73,7 @@ impl Changes {
         }
     }
 
-    /// The entry is done. `None`: they are more than are kept.
+    /// Takes the changes of the completed entry. Returns `None` if they exceeded the limit.
     pub(super) fn take(&mut self) -> Option<Drain<'_, Change>> {
         let are_kept = !self.are_too_many();
         self.bytes = 0;
@@ -88,11 +88,11 @@ impl Changes {
     }
 }
 
-/// The changes of many entries. Bounded by the bytes of keys and values that it keeps.
+/// The changes of recent entries, limited by their total size in bytes.
 #[derive(Debug)]
 pub struct History {
     changes: VecDeque<Change>,
-    /// The number of the first of `changes`.
+    /// The sequence number of the first element of `changes`.
     first: u64,
     bytes: usize,
     bytes_max: usize,
@@ -101,17 +101,17 @@ pub struct History {
 }
 
 impl History {
-    /// Nothing has happened since `floor`.
+    /// An empty history that starts after revision `floor`.
     #[must_use]
     pub fn new(floor: Index, bytes_max: usize) -> History {
         History { changes: VecDeque::new(), first: 1, bytes: 0, bytes_max, floor }
     }
 
-    /// Adds the changes of one entry, all of the same revision, in the order of their keys. The oldest changes go when
-    /// there are too many, whole entries at a time; even those of this entry when they alone are too many.
+    /// Adds the changes of one entry, in key order. If the limit is exceeded, the oldest changes are dropped, one whole
+    /// entry at a time. If this entry alone exceeds the limit, its changes are dropped too.
     ///
     /// # Panics
-    /// When the changes are not of one entry, or of one that is not behind all others.
+    /// When the changes have different revisions, or are not newer than all earlier ones.
     pub fn push(&mut self, changes: impl IntoIterator<Item = Change> + AsRef<[Change]>) {
         let list = changes.as_ref();
         let Some(revision) = list.last().map(|change| change.revision) else { return };
@@ -132,7 +132,7 @@ impl History {
         self.changes.extend(changes);
     }
 
-    /// Forgets the changes of the oldest entry that there is.
+    /// Drops the changes of the oldest entry.
     fn drop_oldest(&mut self) {
         let oldest = self.changes.front().expect("bytes are those of changes").revision;
         while let Some(change) = self.changes.pop_front_if(|change| change.revision == oldest) {
@@ -142,8 +142,8 @@ impl History {
         self.floor = oldest;
     }
 
-    /// What happened up to `floor` is not known: the state was replaced by a snapshot, or an entry had more changes
-    /// than are kept.
+    /// Drops all changes, and restarts after revision `floor`. Used when a snapshot has replaced the state, or when an
+    /// entry had too many changes to keep.
     pub fn clear(&mut self, floor: Index) {
         self.first = self.next_number();
         self.changes.clear();
@@ -151,25 +151,25 @@ impl History {
         self.floor = floor;
     }
 
-    /// The number that the next change will have.
+    /// The sequence number of the next change.
     #[must_use]
     pub fn next_number(&self) -> u64 {
         self.first + self.changes.len() as u64
     }
 
-    /// The number of the oldest change that is kept; [`History::next_number`] when none is.
+    /// The sequence number of the oldest change, or [`History::next_number`] if the history is empty.
     #[must_use]
     pub fn first_number(&self) -> u64 {
         self.first
     }
 
-    /// Every change with a higher revision is kept.
+    /// The revision after which the history is complete.
     #[must_use]
     pub fn floor(&self) -> Index {
         self.floor
     }
 
-    /// The number of the first change with a higher revision than `revision`. `None`: some of them are not kept.
+    /// The sequence number of the first change after `revision`. `None` if some changes after it were dropped.
     #[must_use]
     pub fn number_after(&self, revision: Index) -> Option<u64> {
         if revision < self.floor {
@@ -179,7 +179,7 @@ impl History {
         Some(self.first + before as u64)
     }
 
-    /// A change by its number, `None` when it is not kept (any more, or yet).
+    /// The change with this sequence number. `None` if it was dropped or has not happened yet.
     #[must_use]
     pub fn get(&self, number: u64) -> Option<&Change> {
         let offset = number.checked_sub(self.first)?;

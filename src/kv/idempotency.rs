@@ -1,8 +1,8 @@
-//! What became of the writes that have an idempotency key: a client that does not know whether its write was executed
-//! sends it again and is told, instead of having it executed twice.
+//! Stores the outcomes of writes that have an idempotency key. A client that does not know whether its write was
+//! executed sends it again, and receives the stored outcome instead of a second execution.
 //!
-//! Records stand in the order of the log, and the oldest go first: when they are too old by the log's own time, too
-//! many, or too long together. So all nodes forget the same ones at the same entry.
+//! Records are kept in log order. The oldest are evicted when they exceed the limit on age (in logical time), count or
+//! total size. So all nodes evict the same records at the same entry.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Cursor;
@@ -24,40 +24,40 @@ const _: () = assert!(
     2 * (IDEMPOTENT_OUTCOME_BYTES_MAX + IDEMPOTENCY_KEY_BYTES_MAX) < IDEMPOTENCY_BYTES_MAX,
     "the newest outcome is never too long to be remembered"
 );
-/// Deeper than any outcome is nested when it is written down.
+/// More than the nesting depth of any encoded outcome.
 const OUTCOME_DEPTH_MAX: usize = 32;
-/// What a record has in a snapshot besides its key and outcome, in bytes.
+/// The size of a record in a snapshot, without its key and outcome, in bytes.
 pub(super) const RECORD_HEADER_BYTES: usize = 29;
 
-/// What became of one write.
+/// The stored outcome of one write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Record {
-    /// The client's name for it.
+    /// The idempotency key.
     pub(super) key: Arc<str>,
-    /// Of its command: see [`fingerprint`].
+    /// The hash of the command: see [`fingerprint`].
     pub(super) fingerprint: u64,
-    /// When it was applied.
+    /// When the write was applied.
     pub(super) time: LogicalTime,
-    /// The index of its entry.
+    /// The index of the write's entry.
     pub(super) revision: Index,
-    /// What became of it, written down: see [`decode_outcome`].
+    /// The encoded outcome: see [`decode_outcome`].
     pub(super) outcome: Box<[u8]>,
 }
 
 impl Record {
-    /// Its bytes in a snapshot.
+    /// The record's size in a snapshot, in bytes.
     fn bytes(&self) -> u64 {
         (RECORD_HEADER_BYTES + self.key.len() + self.outcome.len()) as u64
     }
 }
 
-/// See the module's text.
+/// The idempotency records, indexed by key.
 #[derive(Clone, PartialEq, Default, Debug)]
 pub(super) struct Idempotency {
-    /// In the order of the log. Shared with a snapshot that is being taken.
+    /// In log order. The records are shared with a snapshot in progress.
     pub(super) records: VecDeque<Arc<Record>>,
     by_key: BTreeMap<Arc<str>, Arc<Record>>,
-    /// Their bytes in a snapshot.
+    /// The size of all records in a snapshot, in bytes.
     pub(super) bytes: u64,
 }
 
@@ -66,7 +66,7 @@ impl Idempotency {
         self.by_key.get(key).map(Arc::as_ref)
     }
 
-    /// Adds the record of the newest entry. Says whether its key is new, as it must be.
+    /// Adds the record of the newest entry. Returns whether its key is new; the caller must treat `false` as an error.
     #[must_use]
     pub(super) fn push(&mut self, record: Record) -> bool {
         let record = Arc::new(record);
@@ -75,7 +75,7 @@ impl Idempotency {
         self.by_key.insert(Arc::clone(&record.key), record).is_none()
     }
 
-    /// Forgets what need not be remembered at `now`, the oldest first.
+    /// Evicts the oldest records until all limits are met at `now`.
     pub(super) fn evict(&mut self, now: LogicalTime) {
         while let Some(oldest) = self.records.front()
             && (self.is_too_much() || now - oldest.time > IDEMPOTENCY_MS_MIN)
@@ -86,14 +86,15 @@ impl Idempotency {
         }
     }
 
-    /// Whether there are more records or more bytes than are kept.
+    /// Whether the records exceed the limit on count or size.
     pub(super) fn is_too_much(&self) -> bool {
         self.records.len() > IDEMPOTENCY_RECORDS_MAX || self.bytes > IDEMPOTENCY_BYTES_MAX as u64
     }
 }
 
-/// What tells two commands apart: a hash over what is written into the log. How long a value may become is a setting of
-/// the node that the client asked, and does not make it another command.
+/// A hash of the encoded command, which detects an idempotency key that is reused for a different command. The
+/// `bytes_max` of an append is left out: it is a setting of the node that received the request, and may differ on a
+/// retry.
 pub(super) fn fingerprint(command: &mut Command) -> u64 {
     let settings = match command {
         Command::Append { bytes_max, .. } => std::mem::take(bytes_max),
@@ -109,14 +110,14 @@ pub(super) fn fingerprint(command: &mut Command) -> u64 {
     hash.get()
 }
 
-/// Writes an outcome down.
+/// Encodes an outcome as MessagePack.
 pub(super) fn encode_outcome(outcome: &Applied) -> Box<[u8]> {
     let bytes = rmp_serde::to_vec(outcome).expect("memory takes every outcome");
     assert!(bytes.len() <= IDEMPOTENT_OUTCOME_BYTES_MAX, "longer outcomes are refused");
     bytes.into()
 }
 
-/// Reads an outcome back; `None` when the bytes are none, or one that is never remembered.
+/// Decodes an outcome. Returns `None` if the bytes are invalid, or if the outcome is of a kind that is never stored.
 pub(super) fn decode_outcome(bytes: &[u8]) -> Option<Applied> {
     let mut decoder = rmp_serde::Deserializer::new(Cursor::new(bytes));
     decoder.set_max_depth(OUTCOME_DEPTH_MAX);

@@ -1,4 +1,4 @@
-//! The keys with their values, and what is derived from them: their bytes in a snapshot, and whose life ends next.
+//! The map of keys to items, with derived data: the total size, and an index by expiry time.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,36 +8,36 @@ use std::sync::Arc;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
-/// What an item has in a snapshot besides its key, type and value, in bytes.
+/// The size of an item in a snapshot, without its key, content type and value, in bytes.
 pub(super) const ITEM_HEADER_BYTES: usize = 24;
 
-/// A key's value with what is known about it.
+/// A key's value and metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Item {
-    /// The bytes as written.
+    /// The value.
     pub value: Arc<[u8]>,
-    /// What the writer called them.
+    /// The content type that the client gave.
     pub content_type: Option<Arc<str>>,
-    /// The index of the write: the key's revision.
+    /// The key's revision: the index of the entry that last wrote it.
     pub revision: Index,
-    /// When its life is over, if it has an end.
+    /// When the key expires, if it has a time to live.
     pub expires_at: Option<LogicalTime>,
 }
 
 impl Item {
-    /// Bytes of the value and its type.
+    /// The size of the value and the content type, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.value.len() + self.content_type.as_ref().map_or(0, |name| name.len())
     }
 }
 
-/// Bytes of an item in a snapshot.
+/// The size of an item in a snapshot, in bytes.
 pub(super) fn item_bytes(key: &str, item: &Item) -> u64 {
     (ITEM_HEADER_BYTES + key.len() + item.bytes()) as u64
 }
 
-/// See the module's text.
+/// All items, sorted by key. Every method keeps `derived` consistent with `map`.
 #[derive(Clone, PartialEq, Default, Debug)]
 pub(super) struct Items {
     map: BTreeMap<Box<str>, Item>,
@@ -47,7 +47,7 @@ pub(super) struct Items {
 #[derive(Clone, PartialEq, Default, Debug)]
 struct Derived {
     bytes: u64,
-    /// The end of each life that has one.
+    /// The keys that have a time to live, sorted by expiry time.
     by_expiry: BTreeSet<(LogicalTime, Box<str>)>,
 }
 
@@ -66,11 +66,11 @@ impl Derived {
 }
 
 impl Items {
-    /// Adds these ones, which are in the order of their keys, and come after all others.
+    /// Adds `items`, which must be sorted by key and come after all existing keys.
     pub(super) fn append(&mut self, items: Vec<(Box<str>, Item)>) {
         items.iter().for_each(|(key, item)| self.derived.add(key, item));
         if self.map.is_empty() {
-            // Much faster than one by one, and the tree is smaller.
+            // Bulk loading is much faster than single inserts, and gives a smaller tree.
             self.map = BTreeMap::from_iter(items);
         } else {
             self.map.extend(items);
@@ -81,7 +81,7 @@ impl Items {
         self.map.last_key_value().map(|(key, _)| key.as_ref())
     }
 
-    /// The keys with their items alone.
+    /// Returns the map and drops the derived data.
     pub(super) fn into_map(self) -> BTreeMap<Box<str>, Item> {
         self.map
     }
@@ -94,12 +94,12 @@ impl Items {
         self.map.len() as u64
     }
 
-    /// Their bytes in a snapshot.
+    /// The size of all items in a snapshot, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.derived.bytes
     }
 
-    /// From a key on, in the order of the keys.
+    /// Iterates in key order, starting at `first`.
     pub(super) fn iter_from<'a>(
         &'a self,
         first: Bound<&str>,
@@ -108,7 +108,7 @@ impl Items {
         range.map(|(key, item)| (key.as_ref(), item))
     }
 
-    /// Gives a key an item; returns what was there before.
+    /// Sets a key, and returns its previous item.
     pub(super) fn put(&mut self, key: String, item: Item) -> Option<Item> {
         match self.map.entry(key.into_boxed_str()) {
             Entry::Vacant(place) => {
@@ -125,15 +125,14 @@ impl Items {
         }
     }
 
-    /// Removes a key; returns what was there.
+    /// Removes a key, and returns its item.
     pub(super) fn remove(&mut self, key: &str) -> Option<Item> {
         let old = self.map.remove(key)?;
         self.derived.remove(key, &old);
         Some(old)
     }
 
-    /// Removes the first `max` of the keys that begin with `prefix`. Costs as much as there are of them, however many
-    /// others there are.
+    /// Removes the first `max` keys that start with `prefix`. The cost is proportional to the number of keys removed.
     pub(super) fn remove_prefix(&mut self, prefix: &str, max: usize) -> Vec<(Box<str>, Item)> {
         let keys = self.iter_from(Bound::Included(prefix)).map(|(key, _)| key);
         let Some(last) = keys.take_while(|key| key.starts_with(prefix)).take(max).last() else {
@@ -145,12 +144,12 @@ impl Items {
         removed
     }
 
-    /// When the next life is over.
+    /// The earliest expiry time of any key.
     pub(super) fn next_expiry(&self) -> Option<LogicalTime> {
         self.derived.by_expiry.first().map(|(end, _)| *end)
     }
 
-    /// Whose life is over at `now`, with their revisions, earliest first.
+    /// The keys that have expired at `now`, with their revisions, earliest first.
     pub(super) fn expired(&self, now: LogicalTime) -> impl Iterator<Item = (String, Index)> {
         let over = self.derived.by_expiry.iter().take_while(move |(end, _)| *end <= now);
         let item = |key| self.map.get(key).expect("only keys that exist have an end");

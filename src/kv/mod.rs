@@ -1,10 +1,16 @@
 //! The state machine: keys and values, changed only by committed commands in log order.
 //!
-//! [`command`] says what can be asked, [`payload`] how that is written into a log entry, [`store`] what it does and
-//! [`outcome`] what became of it, [`session`] why nothing is done twice, [`history`] what has changed of late, and
-//! [`restore`] how everything is read back from a snapshot.
+//! | module | subject |
+//! |---|---|
+//! | [`command`] | the commands |
+//! | [`payload`] | their encoding in a log entry |
+//! | [`store`] | the state, and how commands are applied to it |
+//! | [`outcome`] | the results of commands |
+//! | [`session`] | why a write that is sent twice is applied only once |
+//! | [`history`] | recent changes, for watches |
+//! | [`restore`] | loading the state from a snapshot |
 //!
-//! What this leaves out: old values. Nothing is known of a key but its last write.
+//! The store keeps only the current value of each key, and no older versions.
 
 mod capture;
 pub mod command;

@@ -1,4 +1,4 @@
-//! What became of a command. The same on every node, and remembered for writes with an idempotency key.
+//! The outcomes of commands. They are the same on every node, and are stored for writes with an idempotency key.
 
 use std::sync::Arc;
 
@@ -6,46 +6,47 @@ use serde::{Deserialize, Serialize};
 
 use crate::raft::types::Index;
 
-/// See the module's text.
+/// The outcome of applying a write.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Applied {
-    /// It took effect.
+    /// The command took effect.
     Written,
     /// [`Command::Add`](crate::kv::command::Command::Add) took effect: the key's value is this number.
     Counted(i64),
-    /// [`Command::DeletePrefix`](crate::kv::command::Command::DeletePrefix) took effect: so many keys are gone.
+    /// [`Command::DeletePrefix`](crate::kv::command::Command::DeletePrefix) took effect and deleted this many keys.
     Deleted(u64),
     /// The transaction took effect.
     Transaction(TransactionResult),
-    /// Its condition did not hold; nothing changed.
+    /// The command's condition did not hold; nothing changed.
     ConditionFailed {
-        /// The key's revision at that moment, `None` when it is absent.
+        /// The key's revision at that moment, or `None` if it did not exist.
         current: Option<Index>,
     },
     /// The transaction's conditions did not hold, and it has no `otherwise`; nothing changed.
     RequirementFailed {
         /// The position of the first condition that did not hold, from 0.
         position: u32,
-        /// Its key's revision at that moment, `None` when it is absent.
+        /// The revision of that condition's key at that moment, or `None` if it did not exist.
         current: Option<Index>,
     },
-    /// It could not be carried out; nothing changed.
+    /// The command could not be executed; nothing changed.
     Refused(Refusal),
     /// The idempotency key was used before for the same write, which was not executed again.
     Repeated {
-        /// The index of the first one.
+        /// The index of the original write.
         revision: Index,
-        /// What became of the first one.
+        /// The outcome of the original write.
         first: Box<Applied>,
     },
-    /// The idempotency key was used before for another write; nothing changed.
+    /// The idempotency key was used before for a different write; nothing changed.
     KeyReused,
-    /// It is not newer than a write of the same origin that came before it in the log: not executed, now or ever.
+    /// The log already holds this write, or a later write from the same origin. The entry is not executed, now or
+    /// later.
     Skipped,
 }
 
 impl Applied {
-    /// Bytes of values that are in it: those that a transaction has read.
+    /// The size of the values that a transaction has read, in bytes.
     #[must_use]
     pub fn read_bytes(&self) -> usize {
         let Applied::Transaction(TransactionResult { results, .. }) = self else { return 0 };
@@ -57,41 +58,41 @@ impl Applied {
     }
 }
 
-/// Why a command that was in order when it was proposed could not be carried out.
+/// Why a valid command could not be executed on the current state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Refusal {
-    /// There is something to be added to a value that is no decimal 64-bit number.
+    /// The value to add to is not a decimal 64-bit integer.
     NotANumber {
-        /// Whose value.
+        /// The key.
         key: String,
     },
     /// The sum does not fit in 64 bits.
     Overflow {
-        /// Whose value.
+        /// The key.
         key: String,
     },
     /// The value would be longer than allowed.
     ValueTooLong {
-        /// How long it would be, in bytes.
+        /// The resulting length, in bytes.
         bytes: u64,
-        /// How long it may be, in bytes.
+        /// The limit, in bytes.
         bytes_max: u64,
     },
-    /// The values that a transaction reads are longer than `TRANSACTION_READ_BYTES_MAX`, or, with an idempotency key,
-    /// than can be remembered.
+    /// The values that a transaction reads exceed `TRANSACTION_READ_BYTES_MAX`. With an idempotency key, the limit on
+    /// stored outcomes applies too.
     ResultTooLong,
 }
 
-/// What a transaction did.
+/// The result of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TransactionResult {
-    /// Whether the conditions held, so that `then` was done.
+    /// Whether the conditions held, so that `then` was executed.
     pub succeeded: bool,
-    /// One per operation of the branch that was done, in its order.
+    /// One result for each operation of the executed branch, in order.
     pub results: Vec<OperationResult>,
 }
 
-/// What one operation of a transaction did.
+/// The result of one operation of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum OperationResult {
     /// A key has a new value; its revision is the transaction's.
@@ -103,10 +104,10 @@ pub enum OperationResult {
     Added {
         /// The key.
         key: String,
-        /// Its value.
+        /// The new value.
         value: i64,
     },
-    /// A key is gone.
+    /// A key was deleted.
     Deleted {
         /// The key.
         key: String,
@@ -117,14 +118,14 @@ pub enum OperationResult {
     Got {
         /// The key.
         key: String,
-        /// Its revision and value, `None` when it is absent. The revision is the transaction's when it wrote the key
-        /// before.
+        /// The key's revision and value, or `None` if it does not exist. If the transaction wrote the key earlier, the
+        /// revision is the transaction's.
         #[serde(with = "found")]
         found: Option<(Index, Arc<[u8]>)>,
     },
 }
 
-/// A value that is shared with the store is written down as bytes.
+/// Serializes a value that is shared with the store as a byte string.
 mod found {
     use std::sync::Arc;
 

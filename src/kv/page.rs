@@ -1,4 +1,4 @@
-//! A part of a listing.
+//! One page of a key listing.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::limits::{LISTED_OVERHEAD_BYTES, PAGE_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
-/// What a listing says of a key.
+/// One key of a listing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listed<'a> {
     /// The key.
@@ -16,28 +16,28 @@ pub struct Listed<'a> {
     pub revision: Index,
     /// Length of its value in bytes.
     pub size: u64,
-    /// When its life is over, if it has an end.
+    /// When the key expires, if it has a time to live.
     pub expires_at: Option<LogicalTime>,
-    /// The value itself, if it was asked for.
+    /// The value, if values were requested.
     pub value: Option<&'a [u8]>,
 }
 
-/// Keys in their order, with what is known about them. Holds no part of the store but values that were asked for:
-/// making one looks at nothing else, and allocates nothing per key.
+/// Keys in order, with their metadata. A page shares only the requested values with the store. Building it reads no
+/// value and needs no allocation per key.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Page {
-    /// All keys, one behind the other.
+    /// All keys, concatenated.
     names: String,
     entries: Vec<Entry>,
     /// See [`Page::bytes`].
     bytes: usize,
-    /// Whether keys of the range follow behind the last one.
+    /// Whether the range has more keys after the last one.
     pub has_more: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Entry {
-    /// Where the key ends in `names`. It begins where the one before ends.
+    /// Where the key ends in `names`. It starts where the previous key ends.
     end: usize,
     revision: Index,
     size: u64,
@@ -46,8 +46,8 @@ struct Entry {
 }
 
 impl Page {
-    /// Adds a key behind all others. `false`: the page is full, with `limit` keys or about `PAGE_BYTES_MAX` bytes; but
-    /// one key always has room.
+    /// Appends a key. Returns `false` if the page already has `limit` keys or would exceed `PAGE_BYTES_MAX`. The first
+    /// key is always accepted.
     pub(super) fn push(&mut self, key: &str, item: &Item, limit: usize, with_value: bool) -> bool {
         let value_len = if with_value { item.value.len() } else { 0 };
         let bytes = self.bytes + LISTED_OVERHEAD_BYTES + key.len() + value_len;
@@ -67,26 +67,26 @@ impl Page {
         true
     }
 
-    /// How many keys there are.
+    /// The number of keys.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there are none.
+    /// Whether the page has no keys.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Length of all keys together in bytes.
+    /// The total length of the keys, in bytes.
     #[must_use]
     pub fn key_bytes(&self) -> usize {
         self.names.len()
     }
 
-    /// What the whole is reckoned as, in bytes: its keys, the values that were asked for, and `LISTED_OVERHEAD_BYTES`
-    /// each.
+    /// The size that counts towards limits, in bytes: the keys, the requested values, and `LISTED_OVERHEAD_BYTES` per
+    /// key.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -104,7 +104,7 @@ impl Page {
         })
     }
 
-    /// The last key, `None` when there is none.
+    /// The last key, or `None` if the page is empty.
     #[must_use]
     pub fn last_key(&self) -> Option<&str> {
         let start = self.entries.iter().rev().nth(1).map_or(0, |entry| entry.end);

@@ -1,14 +1,15 @@
-//! The items as they were after one entry, handed out in the order of their keys while later entries are applied.
+//! A copy-on-write view of the items at one index. It is read incrementally in key order, while later entries are
+//! applied.
 //!
-//! Nothing is copied when it begins. When an entry changes or removes an item that was not handed out yet, its old
-//! value is kept aside until it is its turn. Values are shared, so that costs a key and a few words, and the value's
-//! memory as long as nobody else holds it.
+//! Creating the view copies nothing. When an entry changes or deletes an item that was not visited yet, the view saves
+//! the old item until the cursor reaches it. Values are shared, so this costs a key and a few words, and keeps the old
+//! value in memory.
 //!
 //! ```text
 //!            cursor
-//!  a b c d e f | g h i j k l      items as they are: changed since the beginning are h, j and (new) k
-//!              |   h'  j'         aside: as they were
-//!  handed out  |  next: g h' i j' l
+//!  a b c d e f | g h i j k l      current items: h and j have changed, k is new
+//!              |   h'  j'         saved: the old items
+//!  visited     |  next: g h' i j' l
 //! ```
 
 use std::borrow::Cow;
@@ -18,28 +19,28 @@ use std::ops::Bound;
 use crate::kv::items::{Item, Items, item_bytes};
 use crate::raft::types::Index;
 
-/// What passing over an item that came later is reckoned as, in bytes of the budget.
+/// The cost of skipping an item that is newer than the view, in bytes of the budget.
 const PASSED_OVER_BYTES: usize = 64;
 
-/// See the module's text.
+/// The items as they were at `index`.
 #[derive(Clone, Debug)]
 pub(super) struct Past {
-    /// The entry.
+    /// The last entry whose effects are visible.
     pub(super) index: Index,
-    /// Items up to this key were handed out. `None`: nothing was.
+    /// The last key that was visited. `None` before the first.
     cursor: Option<Box<str>>,
-    /// Items behind the cursor as they were, if they are changed or gone by now.
+    /// The old items of the keys after the cursor that were changed or deleted since `index`.
     pub(super) aside: BTreeMap<Box<str>, Item>,
     pub(super) aside_bytes: u64,
 }
 
 impl Past {
-    /// The present state, which the entry at `index` has left.
+    /// A view of the current state, whose last applied entry is `index`.
     pub(super) fn new(index: Index) -> Past {
         Past { index, cursor: None, aside: BTreeMap::new(), aside_bytes: 0 }
     }
 
-    /// An entry has replaced or removed this item.
+    /// Saves an item that an entry has replaced or deleted, if the view still needs it.
     pub(super) fn keep_aside(&mut self, key: &str, old: &Item) {
         let is_newer = old.revision > self.index;
         let is_handed_out = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
@@ -50,8 +51,8 @@ impl Past {
         self.aside.insert(key.into(), old.clone());
     }
 
-    /// Hands out the next items: `give` says how many bytes of the budget each takes, and the last one may take more
-    /// than there are. `items` are the present ones. Says whether there are no more.
+    /// Passes the next items to `visit` until `budget` bytes are used. `visit` returns the cost of each item, and the
+    /// last item may exceed the budget. `items` is the current state. Returns whether all items were visited.
     pub(super) fn hand_out(
         &mut self,
         items: &Items,

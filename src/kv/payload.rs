@@ -1,16 +1,16 @@
-//! A write as the payload of a log entry: who wrote it, then what is to be done.
+//! The encoding of a write as the payload of a log entry: its ID and time, followed by the command.
 //!
 //! ```text
 //!  0        8             16    24     32        33           34
 //!  | origin | incarnation | seq | time | version | key length | idempotency key | command (MessagePack)
 //! ```
 //!
-//! Numbers are little-endian. The time is the logical time at which the leader proposes the write. On the way to the leader,
-//! it may be the client's deadline: see [`stamp_deadline`].
+//! Numbers are little-endian. `time` is the logical time at which the leader proposed the write. While the write is
+//! being forwarded to the leader, the field may hold the client's deadline instead: see [`stamp_deadline`].
 //!
-//! A leader's own commands have the number (`seq`) 0: they are no write of any client, have no idempotency key, and count
-//! as new always. The version says how the command is written; a node that does not know it must not guess, because all
-//! nodes have to do the same with an entry.
+//! The leader's internal commands have `seq` 0 and no idempotency key, and are never treated as duplicates. `version`
+//! identifies the encoding of the command. A node must not guess at an unknown version, because all nodes have to apply
+//! an entry in the same way.
 
 use thiserror::Error;
 
@@ -22,57 +22,57 @@ use crate::util::bytes::u64_at;
 use crate::util::pack::unpack;
 use crate::util::time::LogicalTime;
 
-/// Bytes in front of the command.
+/// The size of the fixed header, in bytes.
 const HEADER_BYTES: usize = 34;
 const TIME: std::ops::Range<usize> = 24..32;
-/// A node of the first release that has led forwards its writes with the time at which it proposed them. This bit tells a
-/// deadline from that. Such a node accepts times up to [`COUNTER_MAX`].
+/// Marks the time field as a deadline. The mark is needed because a former leader that runs the first release forwards
+/// its writes with their old proposal time. That release accepts times up to [`COUNTER_MAX`], which includes this bit.
 const IS_DEADLINE: u64 = 1 << 62;
 
-/// How the command is written, what is accepted as one, and what comes of it with the limits that every node must agree
-/// on: see `limits`.
+/// The version of the command encoding, of the validation rules, and of the limits that affect outcomes. All nodes must
+/// agree on these: see `limits`.
 const VERSION: u8 = 1;
 
-/// Why bytes are no payload that this node understands.
+/// Why a payload cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum PayloadError {
     /// Shorter than the header, or longer than any payload.
     #[error("{0} bytes are too few or too many for a write")]
     Length(usize),
-    /// A number in the header is one that no node, incarnation, write or time has, or the key is no text.
+    /// The origin, incarnation, sequence number or time is invalid, or the idempotency key is not UTF-8.
     #[error("the numbers or the key in front of the command are impossible")]
     Header,
     /// Written by a newer Keva.
     #[error("the command has version {0}, this Keva knows version {VERSION}")]
     Version(u8),
-    /// The bytes behind the header are no command, with what the decoder says.
+    /// The command cannot be decoded. Holds the decoder's message.
     #[error("the command cannot be read: {0}")]
     Command(String),
-    /// There are bytes behind the command.
+    /// There are bytes after the command.
     #[error("there are bytes behind the command")]
     TrailingBytes,
-    /// The command breaks a rule.
+    /// The command is invalid.
     #[error(transparent)]
     Rule(CommandError),
 }
 
-/// A write with its name and time: what the state machine carries out.
+/// A write with its ID and time: the input of the state machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Payload {
-    /// Who wrote it. The number is 0 for what a leader does of its own accord.
+    /// The write's ID. Its `seq` is 0 for the leader's internal commands.
     pub id: WriteId,
-    /// When the leader proposed it. Before that, see the module's text.
+    /// When the leader proposed the write. Before that, it may be a deadline: see [`stamp_deadline`].
     pub time: LogicalTime,
-    /// What is to be done.
+    /// The write itself.
     pub write: Write,
 }
 
 impl Payload {
-    /// Writes everything down.
+    /// Encodes the payload.
     ///
     /// # Panics
-    /// When the write breaks a rule of [`Write::check`]: callers check it where it comes in, because an entry that
-    /// nobody can decode would stop the whole cluster.
+    /// When the write fails [`Write::check`]. Callers must check it on arrival, because an entry that cannot be decoded
+    /// would stop the whole cluster.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let Payload { id, time, write } = self;
@@ -97,10 +97,10 @@ impl Payload {
         out
     }
 
-    /// Reads a payload back, with all checks: what this accepts, every node of this version can apply.
+    /// Decodes and fully validates a payload. Every node of this version can apply a payload that passes.
     ///
     /// # Errors
-    /// With what is wrong. Never panics, whatever the bytes.
+    /// When the payload is invalid. Never panics, whatever the input.
     pub fn decode(payload: &[u8]) -> Result<Payload, PayloadError> {
         let length = || PayloadError::Length(payload.len());
         ensure((HEADER_BYTES..=PAYLOAD_BYTES_MAX).contains(&payload.len()), length())?;
@@ -108,7 +108,7 @@ impl Payload {
         let (origin, incarnation) = (NodeId(u64_at(header, 0)), Incarnation(u64_at(header, 8)));
         let id = WriteId { origin, incarnation, seq: u64_at(header, 16) };
         let time = LogicalTime(u64_at(header, TIME.start));
-        // What is accepted here must be accepted from a snapshot, too.
+        // These values end up in snapshots, so `restore` must accept whatever passes here.
         let is_possible = (1..=COUNTER_MAX).contains(&incarnation.0) && time.0 <= COUNTER_MAX;
         ensure(origin.0 > 0 && is_possible, PayloadError::Header)?;
         let (version, key_len) = (header[32], usize::from(header[33]));
@@ -124,33 +124,33 @@ impl Payload {
     }
 }
 
-/// Writes of clients have numbers. What a leader does of its own accord has none, and no idempotency key.
+/// A client's write has a sequence number. An internal command has neither a sequence number nor an idempotency key.
 fn is_named_rightly(id: WriteId, write: &Write) -> bool {
     let is_internal = write.command.is_internal();
     (id.seq == 0) == is_internal && !(is_internal && write.idempotency_key.is_some())
 }
 
-/// Writes the time of its proposal into an encoded payload.
+/// Writes the proposal time into an encoded payload.
 ///
 /// # Panics
-/// When the bytes are no payload.
+/// When the bytes are not a payload.
 pub fn stamp(payload: &mut [u8], time: LogicalTime) {
     assert!(payload.len() >= HEADER_BYTES, "only what was encoded or decoded is stamped");
     payload[TIME].copy_from_slice(&time.0.to_le_bytes());
 }
 
-/// Writes into an encoded payload when its client gives up, if that is known. The leader replaces it with its own time.
+/// Writes the client's deadline, if known, into an encoded payload. The leader replaces it with the proposal time.
 ///
 /// # Panics
-/// When the bytes are no payload.
+/// When the bytes are not a payload.
 pub fn stamp_deadline(payload: &mut [u8], deadline: Option<LogicalTime>) {
     stamp(payload, deadline.map_or(LogicalTime(0), |deadline| LogicalTime(deadline.0 | IS_DEADLINE)));
 }
 
-/// What [`stamp_deadline`] has written.
+/// The deadline that [`stamp_deadline`] wrote.
 ///
 /// # Panics
-/// When the bytes are no payload.
+/// When the bytes are not a payload.
 #[must_use]
 pub fn deadline_of(payload: &[u8]) -> Option<LogicalTime> {
     let time = u64_at(payload, TIME.start);
@@ -160,13 +160,13 @@ pub fn deadline_of(payload: &[u8]) -> Option<LogicalTime> {
 /// The idempotency key of an encoded payload; empty if it has none.
 ///
 /// # Panics
-/// When the bytes are no payload.
+/// When the bytes are not a payload.
 #[must_use]
 pub fn idempotency_key_of(payload: &[u8]) -> &[u8] {
     &payload[HEADER_BYTES..][..usize::from(payload[HEADER_BYTES - 1])]
 }
 
-/// Whether two encoded payloads are the same write, proposed at whatever time.
+/// Whether two encoded payloads are equal apart from their time.
 #[must_use]
 pub fn is_same_write(one: &[u8], other: &[u8]) -> bool {
     one.get(..TIME.start) == other.get(..TIME.start) && one.get(TIME.end..) == other.get(TIME.end..)
@@ -196,8 +196,8 @@ mod tests {
         }
     }
 
-    /// Another number here makes this node do something else with an entry than nodes that have the old one: it takes
-    /// new versions, and nodes that know both.
+    /// With different limits, nodes would apply the same entry differently. Changing one requires a new version, and
+    /// nodes that support both versions.
     #[test]
     fn these_limits_belong_to_the_versions() {
         assert_eq!((VERSION, snapshot::VERSION), (1, 3));

@@ -1,17 +1,17 @@
-//! A part of the keys, in their order: byte by byte.
+//! Ranges of keys, in bytewise order.
 
 use std::ops::Bound;
 
-/// Keys that have a prefix and lie between two others. Every part that is `None`, or empty, lets all keys in.
+/// The keys that have a prefix and lie between two bounds. A field that is `None` or empty excludes no key.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct KeyRange {
-    /// Keys that begin with this.
+    /// Only keys that start with this.
     pub prefix: String,
-    /// Keys from this one on.
+    /// The inclusive lower bound.
     pub start: Option<String>,
-    /// Keys before this one.
+    /// The exclusive upper bound.
     pub end: Option<String>,
-    /// Keys behind this one: where the last page ended.
+    /// An exclusive lower bound: the last key of the previous page.
     pub after: Option<String>,
 }
 
@@ -37,15 +37,14 @@ impl KeyRange {
             && self.after.as_deref().is_none_or(|after| key > after)
     }
 
-    /// Whether every key lies in it, whatever keys there are.
+    /// Whether the range includes every possible key.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         let mut bounds = [&self.start, &self.end, &self.after].into_iter().flatten();
         self.prefix.is_empty() && bounds.all(String::is_empty)
     }
 
-    /// Where to begin to look. Keys from there on are in the range up to the first one that is not
-    /// (see [`KeyRange::contains`]).
+    /// The bound at which to start a scan. The scan ends at the first key for which [`KeyRange::contains`] is false.
     #[must_use]
     pub fn first(&self) -> Bound<&str> {
         let start = self.start.as_deref().unwrap_or_default().max(self.prefix.as_str());

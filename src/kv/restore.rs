@@ -1,7 +1,7 @@
-//! Reads a state machine back from the bytes of a snapshot, piece by piece as they come from the disk.
+//! Loads the state machine from a snapshot incrementally, as the bytes are read from disk.
 //!
-//! Everything is checked: what this accepts is a state that a state machine can have. Memory is used only for what the
-//! bytes really hold, whatever they say of themselves.
+//! Everything is validated, so the result is always a valid state. Memory is allocated only for data that is present,
+//! never on the basis of a length field alone.
 
 use std::sync::Arc;
 
@@ -24,65 +24,65 @@ use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::util::bytes::{u16_at, u32_at, u64_at};
 use crate::util::time::LogicalTime;
 
-/// Why bytes are no snapshot that this version can read.
+/// Why a snapshot cannot be loaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum RestoreError {
-    /// They do not begin like a snapshot.
+    /// The magic bytes are missing.
     #[error("it does not begin like one")]
     NoSnapshot,
     /// Written by a newer Keva.
     #[error("it has version {0}, this Keva knows version {VERSION}")]
     Version(u32),
-    /// The numbers in the header contradict one another, or how many bytes there are.
+    /// The numbers in the header contradict each other or the length of the snapshot.
     #[error("the numbers in its header contradict one another")]
     Header,
-    /// They end too early, or go on behind the end.
+    /// The snapshot is too short or too long.
     #[error("it should have {expected} bytes and has {found}")]
     Length {
-        /// How many were expected.
+        /// The expected length, in bytes.
         expected: u64,
-        /// How many there are.
+        /// The actual length, in bytes.
         found: u64,
     },
-    /// A session breaks a rule.
+    /// The session at this position, from 1, is invalid.
     #[error("its session number {0} breaks a rule")]
     Session(u32),
-    /// The record of an idempotency key breaks a rule: its number, from 1, and the rule.
+    /// An idempotency record is invalid: its position, from 1, and the reason.
     #[error("its idempotency record number {0} {1}")]
     Record(u64, &'static str),
-    /// An item breaks a rule: its number, from 1, and the rule.
+    /// An item is invalid: its position, from 1, and the reason.
     #[error("its item number {0} {1}")]
     Item(u64, &'static str),
-    /// What was read is not what was written.
+    /// The content does not match the hash in the trailer.
     #[error("what was read is not what was written")]
     Hash,
 }
 
-/// A state machine on its way out of a snapshot.
+/// A snapshot that is being loaded.
 #[derive(Debug, Default)]
 pub struct Restore {
-    /// How many bytes there are to be.
+    /// The expected length of the snapshot, in bytes.
     bytes: u64,
-    /// What came and was not read yet begins at `at`.
+    /// Received bytes. Those from `at` onwards are not parsed yet.
     buffer: Vec<u8>,
     at: usize,
-    /// So many were read.
+    /// The number of bytes parsed so far.
     read: u64,
-    /// What was to be read last has not come yet, or not all of it.
+    /// The last read failed because its bytes have not all arrived yet.
     is_short: bool,
-    /// Once it was read, and the hash of everything since.
+    /// Once it is parsed: the header, and the hash of everything parsed so far.
     header: Option<(Header, StateHash)>,
     store: Store,
-    /// What was read, and is not in `store` yet.
+    /// Parsed items that are not in `store` yet.
     items: Vec<(Box<str>, Item)>,
     is_whole: bool,
 }
 
 impl Store {
-    /// Reads a snapshot.
+    /// Loads a complete snapshot.
     ///
     /// # Errors
-    /// With what is wrong. Never panics, whatever the bytes.
+    /// When the snapshot is invalid. Never panics, whatever the input.
     pub fn restore(bytes: &[u8]) -> Result<Store, RestoreError> {
         let mut restore = Restore::new(bytes.len() as u64);
         restore.push(bytes);
@@ -92,25 +92,25 @@ impl Store {
 }
 
 impl Restore {
-    /// Begins to read a snapshot of so many bytes.
+    /// Starts to load a snapshot that is `bytes` long.
     #[must_use]
     pub fn new(bytes: u64) -> Restore {
         Restore { bytes, ..Restore::default() }
     }
 
-    /// Takes the next bytes.
+    /// Adds the next bytes of the snapshot.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.drain(..self.at);
         self.buffer.extend_from_slice(bytes);
         self.at = 0;
     }
 
-    /// Reads on, at most `parts_max` records and items of those that have come; says how many there were. Values that
-    /// `before`, an earlier state, has as well are shared with it: so two states that differ little need not much more
+    /// Parses at most `parts_max` records and items from the bytes received, and returns how many it parsed. Values
+    /// that are unchanged from the earlier state `before` are shared with it, so two similar states need little more
     /// memory than one.
     ///
     /// # Errors
-    /// With what is wrong. Never panics, whatever the bytes.
+    /// When the snapshot is invalid. Never panics, whatever the input.
     pub fn advance(&mut self, before: &Store, parts_max: usize) -> Result<usize, RestoreError> {
         for parts in 0..parts_max {
             let read = self.read;
@@ -125,15 +125,16 @@ impl Restore {
         Ok(parts_max)
     }
 
-    /// Builds the state of what was read so far. Otherwise [`Restore::finish`] does all of that at once, which is faster.
+    /// Inserts the items parsed so far into the state. Without this, [`Restore::finish`] inserts them all at once,
+    /// which is faster overall.
     pub fn build(&mut self) {
         self.store.items.append(std::mem::take(&mut self.items));
     }
 
-    /// The state, after the last bytes.
+    /// Returns the state, after all bytes were parsed.
     ///
     /// # Errors
-    /// When there should be more.
+    /// When the snapshot is incomplete.
     pub fn finish(mut self) -> Result<Store, RestoreError> {
         ensure(self.is_whole, self.missing())?;
         let (header, _) = self.header.take().expect("the whole has a header");
@@ -147,7 +148,7 @@ impl Restore {
         RestoreError::Length { expected: self.bytes, found }
     }
 
-    /// Reads the header, a record, an item or the end.
+    /// Parses the next part: the header, a record, an item or the trailer.
     fn read_next(&mut self, before: &Store) -> Result<(), RestoreError> {
         let Some((header, mut hash)) = self.header.clone() else {
             let header = self.read_header()?;
@@ -183,7 +184,7 @@ impl Restore {
         Ok(())
     }
 
-    /// The next `len` bytes.
+    /// Consumes the next `len` bytes.
     fn take(&mut self, len: usize) -> Result<&[u8], RestoreError> {
         self.is_short = self.buffer.len() - self.at < len;
         ensure(!self.is_short, self.missing())?;
@@ -204,7 +205,8 @@ impl Restore {
             logical_time: LogicalTime(u64_at(numbers, 32)),
             records: u64_at(numbers, 40),
         };
-        // The first version differs in its number alone. Nodes give and keep none; keva backup reads it from old files.
+        // Version 1 differs only in its version number. Nodes neither send nor keep it, but `keva backup` reads it from
+        // old files.
         ensure([1, VERSION].contains(&version), RestoreError::Version(version))?;
         let other_length = RestoreError::Length { expected: header.bytes, found: self.bytes };
         ensure(header.bytes == self.bytes, other_length)?;
@@ -271,7 +273,7 @@ impl Restore {
         let type_len = if has_type { usize::from(type_len) } else { 0 };
         let is_possible = revision > Index(0) && revision <= header.applied_index;
         ensure(is_possible, broken("has an impossible revision"))?;
-        // It was given at a time that is over.
+        // The TTL was set no later than the snapshot's time.
         let is_possible = end <= header.logical_time.0 + TTL_MS_MAX;
         ensure(is_possible, broken("has an impossible end of its life"))?;
         let is_possible = (1..=KEY_BYTES_MAX).contains(&key_len)

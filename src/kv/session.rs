@@ -1,19 +1,18 @@
-//! Which writes were applied: per origin node, the newest one. It is what makes sending a write again safe.
+//! Deduplicates writes by tracking the newest write of each origin node. This makes it safe to send a write again.
 //!
-//! A node numbers the writes of its clients 1, 2, 3, ... within one life of its process, and offers them to every
-//! leader in that order. So the log may hold a write twice (sent again after a leader change), or out of order (the
-//! first copy was lost, a later write was not), but the state machine executes a write only if it is newer than every
-//! write of the same node that it has seen. Hence nothing runs twice; and a write that was overtaken never runs at
-//! all, which its origin can tell its client for certain.
+//! Each process numbers its clients' writes 1, 2, 3, ... and sends them to every leader in that order. The log may
+//! still hold a write twice (resent after a leader change) or out of order (the first attempt was lost, but a later
+//! write was not). The state machine executes a write only if it is newer than all earlier writes from the same node.
+//! So no write runs twice. A write that was overtaken never runs, and its origin can tell the client so with certainty.
 
 use std::collections::BTreeMap;
 
 use crate::raft::types::{Incarnation, NodeId};
 
-/// A write's name, unique over all nodes and restarts.
+/// Identifies a write uniquely across all nodes and restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WriteId {
-    /// The node whose client wrote.
+    /// The node that received the write from its client.
     pub origin: NodeId,
     /// That node's start counter.
     pub incarnation: Incarnation,
@@ -21,20 +20,20 @@ pub struct WriteId {
     pub seq: u64,
 }
 
-/// The newest write seen of each origin. One line per node that ever was a member.
+/// The newest write of each origin. It has at most one entry for each node that was ever a member.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Sessions {
     newest: BTreeMap<NodeId, (Incarnation, u64)>,
 }
 
 impl Sessions {
-    /// Whether this write is newer than every write of its origin noted so far.
+    /// Whether `id` is newer than every recorded write of its origin.
     #[must_use]
     pub fn is_newer(&self, id: WriteId) -> bool {
         self.newest.get(&id.origin).is_none_or(|newest| (id.incarnation, id.seq) > *newest)
     }
 
-    /// Notes the write if it is newer; says whether it was.
+    /// Records `id` if it is newer, and returns whether it was.
     pub fn advance(&mut self, id: WriteId) -> bool {
         let newer = self.is_newer(id);
         if newer {
@@ -43,7 +42,7 @@ impl Sessions {
         newer
     }
 
-    /// Every origin with its newest write, in the order of the origins: three numbers each.
+    /// Origin, incarnation and sequence number of each session, sorted by origin.
     pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
         self.newest.iter().flat_map(|(origin, (incarnation, seq))| [origin.0, incarnation.0, *seq])
     }
@@ -54,7 +53,7 @@ impl Sessions {
         self.newest.get(&origin).copied()
     }
 
-    /// How many origins there are.
+    /// The number of origins.
     #[must_use]
     pub fn count(&self) -> usize {
         self.newest.len()

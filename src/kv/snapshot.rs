@@ -1,4 +1,4 @@
-//! The state machine as bytes: how a snapshot is laid out, and its parts one by one.
+//! The snapshot format of the state machine, with encoders for its parts.
 //!
 //! ```text
 //!  0        8         12         16              24      32      40             48        56
@@ -9,12 +9,14 @@
 //!  | state hash |                                                             trailer
 //! ```
 //!
-//! Numbers are little-endian: 64 bits, but for the version, the count of sessions, the outcome's and the value's length
-//! (32), the item's key's and the type's length (16), the record's key's length (8). `bytes` is the whole length. A
-//! record is of a write with an idempotency key; its outcome is in MessagePack. `end` is when the item's life is over,
-//! 0: never. An item without a type has the type length `0xffff`.
+//! - Numbers are little-endian and have 64 bits, with these exceptions: 32 bits for `version`, `sessions`, `outcome
+//!   len` and `value len`; 16 bits for an item's `key len` and `type len`; 8 bits for a record's `key len`.
+//! - `bytes` is the length of the whole snapshot.
+//! - A record belongs to a write with an idempotency key. Its outcome is MessagePack.
+//! - `end` is the item's expiry time, or 0 if it never expires.
+//! - An item without a content type has `type len` `0xffff`.
 //!
-//! The bytes depend on the state and on nothing else, so nodes that take a snapshot at the same entry write the same.
+//! The bytes depend only on the state, so snapshots that different nodes take at the same entry are identical.
 
 use crate::kv::idempotency::Record;
 use crate::kv::items::Item;
@@ -32,7 +34,7 @@ pub(super) const VERSION: u32 = 3;
 pub(super) const HEADER_BYTES: usize = 56;
 pub(super) const SESSION_BYTES: usize = 24;
 pub(super) const TRAILER_BYTES: usize = 8;
-/// The length of a type that is not there.
+/// The `type len` of an item without a content type.
 pub(super) const NO_TYPE: u16 = u16::MAX;
 
 const _: () = assert!(KEY_BYTES_MAX <= u16::MAX as usize);
@@ -42,7 +44,7 @@ const _: () = assert!(VALUE_BYTES_MAX <= u32::MAX as usize);
 const _: () = assert!(IDEMPOTENCY_KEY_BYTES_MAX <= u8::MAX as usize);
 const _: () = assert!(IDEMPOTENT_OUTCOME_BYTES_MAX <= u32::MAX as usize);
 
-/// What a snapshot says of itself.
+/// The header of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {
     pub(super) applied_index: Index,
@@ -50,12 +52,12 @@ pub(super) struct Header {
     pub(super) sessions: u32,
     pub(super) records: u64,
     pub(super) items: u64,
-    /// Header and trailer included.
+    /// The length of the snapshot, including header and trailer.
     pub(super) bytes: u64,
 }
 
 impl Header {
-    /// The header and the sessions.
+    /// Encodes the header and the sessions.
     pub(super) fn encode(&self, sessions: &Sessions) -> Vec<u8> {
         let numbers = [
             u64::from_le_bytes(MAGIC),
@@ -69,7 +71,7 @@ impl Header {
         numbers.into_iter().chain(sessions.numbers()).flat_map(u64::to_le_bytes).collect()
     }
 
-    /// Begins the hash of a state.
+    /// Starts the state hash with the header and the sessions.
     pub(super) fn hash(&self, sessions: &Sessions) -> StateHash {
         let numbers =
             [self.applied_index.0, self.logical_time.0, self.sessions.into(), self.records, self.items];
@@ -79,7 +81,7 @@ impl Header {
     }
 }
 
-/// Bytes of everything but the records and items.
+/// The size of the header, the sessions and the trailer, in bytes.
 pub(super) fn frame_bytes(sessions: &Sessions) -> u64 {
     (HEADER_BYTES + SESSION_BYTES * sessions.count() + TRAILER_BYTES) as u64
 }
@@ -97,7 +99,7 @@ pub(super) fn encode_record(record: &Record, out: &mut Vec<u8>) {
     out.extend_from_slice(&record.outcome);
 }
 
-/// Adds the next record in the order of the log.
+/// Adds a record to the hash. Records must be added in log order.
 pub(super) fn hash_record(hash: &mut StateHash, record: &Record) {
     let lengths = record.key.len() as u64 | (record.outcome.len() as u64) << 32;
     hash.numbers([record.revision.0, record.time.0, record.fingerprint, lengths]);
@@ -105,11 +107,11 @@ pub(super) fn hash_record(hash: &mut StateHash, record: &Record) {
     hash.bytes(&record.outcome);
 }
 
-/// An item's revision, its end and its three lengths.
+/// An item's revision, its expiry time, and its three lengths packed into one number.
 fn item_numbers(key: &str, item: &Item) -> [u64; 3] {
     let type_len = item.content_type.as_ref().map_or(u64::from(NO_TYPE), |name| name.len() as u64);
     let lengths = key.len() as u64 | type_len << 16 | (item.value.len() as u64) << 32;
-    // No life is over at the time 0: it lasts at least a millisecond.
+    // 0 can stand for "never", because a TTL is at least one millisecond.
     [item.revision.0, item.expires_at.map_or(0, |end| end.0), lengths]
 }
 
@@ -122,7 +124,7 @@ pub(super) fn encode_item(key: &str, item: &Item, out: &mut Vec<u8>) {
     item_texts(key, item).iter().for_each(|text| out.extend_from_slice(text));
 }
 
-/// Adds the next item in the order of the keys.
+/// Adds an item to the hash. Items must be added in key order.
 pub(super) fn hash_item(hash: &mut StateHash, key: &str, item: &Item) {
     hash.numbers(item_numbers(key, item));
     item_texts(key, item).iter().for_each(|text| hash.bytes(text));

@@ -1,15 +1,15 @@
-//! A running hash over a sequence of numbers and byte strings: the same for the same sequence, however it is cut into
-//! calls in time. It finds differences that happen by accident; it does not resist somebody who looks for one.
+//! An incremental hash over a sequence of numbers and byte strings. It detects accidental differences, but does not
+//! resist an attacker.
 
-/// Odd, and with its bits well spread: the golden ratio's fraction in 64 bits.
+/// An odd number with well-distributed bits: the fractional part of the golden ratio in 64 bits.
 const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-/// Odd, and with its bits well spread: any such number would do.
+/// Another odd number with well-distributed bits. Any such number would do.
 const SECOND_FACTOR: u64 = 0xd6e8_feb8_6659_fd93;
 
-/// See the module's text.
+/// The hash of a sequence.
 ///
-/// Every step is a bijection of the hash so far and of the number, so two sequences that differ in one number never
-/// have the same hash.
+/// Each step is a bijection in both the previous hash and the input number. So two sequences that differ in exactly one
+/// number never have the same hash.
 #[derive(Clone, Debug)]
 pub(super) struct StateHash(u64);
 
@@ -20,8 +20,8 @@ impl StateHash {
 
     pub(super) fn number(&mut self, number: u64) {
         let mut hash = (self.0 ^ number).wrapping_mul(FACTOR);
-        // Multiplying moves differences upwards only, and leaves one in the highest bit where it is: the next number
-        // could take it back. This spreads it.
+        // Multiplication propagates differences only to higher bits, so the next number could cancel a difference in
+        // the top bit. The shift spreads it to lower bits.
         hash ^= hash >> 32;
         self.0 = hash.wrapping_mul(SECOND_FACTOR);
     }
@@ -30,8 +30,8 @@ impl StateHash {
         numbers.into_iter().for_each(|number| self.number(number));
     }
 
-    /// Adds bytes, eight at a time. Their length is not added: it has to be, as a number, where strings are read one
-    /// after the other.
+    /// Adds bytes, eight at a time. The length is not included: callers must add it as a number to separate consecutive
+    /// strings.
     pub(super) fn bytes(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks::<8>();
         for word in words {

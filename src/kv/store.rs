@@ -1,4 +1,4 @@
-//! The keys and their values: what all nodes compute alike from the same log.
+//! [`Store`]: the key-value state that every node computes from the same log.
 
 use std::ops::Bound;
 use std::vec::Drain;
@@ -19,11 +19,10 @@ use crate::kv::views::Views;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
-/// The state machine. Everything in it follows from the log up to [`Store::applied_index`], and from nothing else; but
-/// for earlier states that are still read, the changes of the last entry and a count that goes on, which are no part of
-/// the state and do not matter when two are compared.
+/// The state machine. Its state is determined only by the log up to [`Store::applied_index`]. The incremental readers
+/// and the changes of the last entry are not part of that state, and equality ignores them.
 ///
-/// An entry may be carried out in several parts. In between, the keys are as they are after no entry: see
+/// An entry may be applied in several steps. Between the steps, the keys are in an intermediate state: see
 /// [`Store::is_settled`].
 #[derive(Clone, Default, Debug)]
 pub struct Store {
@@ -32,9 +31,9 @@ pub struct Store {
     pub(super) items: Items,
     pub(super) sessions: Sessions,
     pub(super) idempotency: Idempotency,
-    /// What the last entry changed, until somebody takes it.
+    /// The changes of the last entry, until the caller takes them.
     pub(super) changes: Changes,
-    /// The next entry has been begun, and has removed so many keys.
+    /// Set while a prefix deletion is partly applied: the number of keys deleted so far.
     pub(super) removed: Option<u64>,
     pub(super) views: Views,
 }
@@ -50,20 +49,20 @@ impl PartialEq for Store {
 }
 
 impl Store {
-    /// Carries out the command of the entry at `index`. Its conditions are judged against the state that all entries
-    /// before it have left, which is the only state that is the same on every node.
+    /// Applies the command of the entry at `index`. Conditions are evaluated against the state after all earlier
+    /// entries, which is the same on every node.
     ///
     /// # Panics
-    /// When an entry is left out or repeated.
+    /// When an entry is skipped or repeated.
     pub fn apply(&mut self, index: Index, payload: Payload) -> Applied {
         self.apply_some(index, payload, usize::MAX).expect("without a bound an entry has one part")
     }
 
-    /// Like [`Store::apply`], but removes at most `removals_max` keys of those that a prefix names. `None`: that was
-    /// not all; the same call goes on with it.
+    /// Like [`Store::apply`], but a prefix deletion deletes at most `removals_max` keys. Returns `None` if it is not
+    /// finished; repeat the call to continue.
     ///
     /// # Panics
-    /// When an entry is left out or repeated.
+    /// When an entry is skipped or repeated.
     pub fn apply_some(&mut self, index: Index, payload: Payload, removals_max: usize) -> Option<Applied> {
         assert_eq!(index, self.applied_index.next(), "entries are applied in order, each once");
         let Payload { id, time, write } = payload;
@@ -73,70 +72,70 @@ impl Store {
         Some(outcome)
     }
 
-    /// Whether the state is that after [`Store::applied_index`], and not on the way to the next one. Nobody may be told
-    /// of any key before it is, and no snapshot may begin.
+    /// Whether no entry is partly applied. While one is, no key may be read and no snapshot may start.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.removed.is_none()
     }
 
-    /// Begins an entry with a write. Says whether it is carried out for the first time.
+    /// Starts to apply a write. Returns `false` if it is a duplicate or was overtaken.
     fn begin(&mut self, id: WriteId, time: LogicalTime) -> bool {
         self.changes.clear();
         self.logical_time = self.logical_time.max(time);
         self.idempotency.evict(self.logical_time);
-        // A leader's own commands have no number: doing one twice is harmless, because it depends on the time alone.
+        // Internal commands have no sequence number. Repeating one is harmless, because its effect depends only on the
+        // time.
         id.seq == 0 || self.sessions.advance(id)
     }
 
-    /// Changes of one entry that are more than this, in bytes, are not kept until they are taken.
+    /// Sets the size in bytes above which the changes of an entry are discarded.
     pub fn set_changes_max(&mut self, bytes: usize) {
         self.changes.bytes_max = Some(bytes);
     }
 
-    /// About how many bytes the last entry has written, until its changes are taken.
+    /// The approximate size of the last entry's changes, in bytes. 0 once they are taken.
     #[must_use]
     pub fn changes_bytes(&self) -> usize {
         self.changes.bytes
     }
 
-    /// What the last entry changed, in the order of the keys; given once, and only until the next entry. `None`: too
-    /// much to be kept.
+    /// Takes the changes of the last entry, in key order. They are available once, until the next entry is applied.
+    /// Returns `None` if they were discarded because of their size.
     pub fn take_changes(&mut self) -> Option<Drain<'_, Change>> {
         self.changes.take()
     }
 
-    /// Whether it is known what became of a write with this idempotency key.
+    /// Whether an outcome is stored for this idempotency key.
     #[must_use]
     pub fn remembers(&self, idempotency_key: &str) -> bool {
         self.idempotency.get(idempotency_key).is_some()
     }
 
-    /// The time of the newest entry that has one. It never goes back.
+    /// The highest time of any applied entry. It never decreases.
     #[must_use]
     pub fn logical_time(&self) -> LogicalTime {
         self.logical_time
     }
 
-    /// When the next key's life is over.
+    /// The earliest expiry time of any key.
     #[must_use]
     pub fn next_expiry(&self) -> Option<LogicalTime> {
         self.items.next_expiry()
     }
 
-    /// Keys whose life is over at `now`, with their revisions, earliest first, at most `max`.
+    /// At most `max` keys that have expired at `now`, with their revisions, earliest first.
     #[must_use]
     pub fn expired(&self, now: LogicalTime, max: usize) -> Vec<(String, Index)> {
         self.items.expired(now).take(max).collect()
     }
 
-    /// The keys of a range with what is known about them, in order.
+    /// The keys of a range with their items, in order.
     pub fn range(&self, range: &KeyRange) -> impl Iterator<Item = (&str, &Item)> {
         self.items.iter_from(range.first()).take_while(|(key, _)| range.contains(key))
     }
 
-    /// One page of a range: at most `limit` keys, and at most `PAGE_BYTES_MAX` bytes of keys, of what is known about
-    /// them and, `with_values`, of values; at least one key if there is one.
+    /// One page of a range: at most `limit` keys and `PAGE_BYTES_MAX` bytes, including metadata and any values. The
+    /// page has at least one key unless the range is empty.
     #[must_use]
     pub fn page(&self, range: &KeyRange, limit: usize, with_values: bool) -> Page {
         let mut page = Page::default();
@@ -148,9 +147,9 @@ impl Store {
         page
     }
 
-    /// Goes on to find out how many keys a range has, or begins to if the last call was for another `number`. Counts at
-    /// most `left` keys, and takes them off that. `None`: that was not all. Otherwise it is the number in the present
-    /// state.
+    /// Continues to count the keys of a range, or restarts if `request` differs from the last call. Counts at most
+    /// `left` keys and subtracts them from `left`. Returns the count for the current state, or `None` if it is not
+    /// finished.
     pub fn advance_count(&mut self, number: u64, range: &KeyRange, left: &mut usize) -> Option<u64> {
         let count = match &mut self.views.count {
             Some(count) if count.number == number => count,
@@ -159,62 +158,62 @@ impl Store {
         count.advance(&self.items, left)
     }
 
-    /// Nobody wants to know any more how many keys there are.
+    /// Cancels the count in progress.
     pub fn stop_counting(&mut self) {
         self.views.count = None;
     }
 
-    /// Notes that the entry at `index` is done: one without a command changes nothing.
+    /// Applies an entry that has no command: only the applied index advances.
     ///
     /// # Panics
-    /// When an entry is left out or repeated.
+    /// When an entry is skipped or repeated.
     pub fn pass(&mut self, index: Index) {
         assert_eq!(index, self.applied_index.next(), "entries are applied in order, each once");
         self.leap(index);
     }
 
-    /// Goes on behind an entry that nobody has written: everything before it counts as done.
+    /// Advances the applied index to `index` without applying any entries. Recovery uses this to skip revisions.
     ///
     /// # Panics
-    /// When it is not behind the last one, or that one is not done.
+    /// When `index` is not above the applied index, or an entry is partly applied.
     pub fn leap(&mut self, index: Index) {
         assert!(index > self.applied_index && self.is_settled(), "a leap leads on from what is done");
         self.applied_index = index;
         self.changes.clear();
     }
 
-    /// The last entry applied.
+    /// The index of the last applied entry.
     #[must_use]
     pub fn applied_index(&self) -> Index {
         self.applied_index
     }
 
-    /// The key's value, if it has one.
+    /// The key's item, if the key exists.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&Item> {
         self.items.get(key)
     }
 
-    /// How many keys there are.
+    /// The number of keys.
     #[must_use]
     pub fn key_count(&self) -> u64 {
         self.items.count()
     }
 
-    /// Bytes of all keys and values, and of what the writers called these.
+    /// The total size of all keys, values and content types, in bytes.
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
         self.items.bytes() - ITEM_HEADER_BYTES as u64 * self.key_count()
     }
 
-    /// The newest write applied of each origin.
+    /// The newest applied write of each origin.
     #[must_use]
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
     }
 
-    /// A hash over everything: equal on any two nodes that have applied the same entries. Reads the whole state, so
-    /// it is for tests and simulators, not for every turn.
+    /// A hash of the whole state. It is equal on nodes that have applied the same entries. It reads every item, so it
+    /// is meant for tests and simulators.
     #[must_use]
     pub fn state_hash(&self) -> u64 {
         let mut hash = self.header().hash(&self.sessions);
@@ -223,7 +222,7 @@ impl Store {
         hash.get()
     }
 
-    /// Exactly how long a snapshot of the present state would be.
+    /// The exact size of a snapshot of the current state, in bytes.
     #[must_use]
     pub fn snapshot_bytes(&self) -> u64 {
         frame_bytes(&self.sessions) + self.idempotency.bytes + self.items.bytes()
@@ -240,11 +239,11 @@ impl Store {
         }
     }
 
-    /// Begins a snapshot of the present state; says how long it will be. What is applied from here on does not show in
-    /// it. That costs next to nothing before it is written, and a key per item that changes meanwhile.
+    /// Starts a snapshot of the current state, and returns its size in bytes. Later entries do not affect it. Starting
+    /// is cheap; each item that changes before it is written costs a copy of its key.
     ///
     /// # Panics
-    /// When one is being taken already, or the state is not settled.
+    /// When a snapshot is already in progress, or an entry is partly applied.
     pub fn begin_snapshot(&mut self) -> u64 {
         assert!(self.is_settled(), "a snapshot is of what an entry has left");
         assert!(self.views.capture.is_none(), "one snapshot at a time");
@@ -253,11 +252,11 @@ impl Store {
         header.bytes
     }
 
-    /// Appends the next part of the snapshot to `out`: about `budget` bytes, at most that and one item or record. Says
-    /// whether this was the last one.
+    /// Appends about `budget` bytes of the snapshot to `out`, and at most one item or record more. Returns whether the
+    /// snapshot is complete.
     ///
     /// # Panics
-    /// When none is being taken.
+    /// When no snapshot is in progress.
     pub fn write_snapshot(&mut self, out: &mut Vec<u8>, budget: usize) -> bool {
         let capture = self.views.capture.as_mut().expect("a snapshot was begun");
         let is_whole = capture.write(&self.items, out, budget);
@@ -267,41 +266,42 @@ impl Store {
         is_whole
     }
 
-    /// Forgets the snapshot that is being taken, if there is one.
+    /// Cancels the snapshot in progress, if there is one.
     pub fn abandon_snapshot(&mut self) {
         self.views.capture = None;
     }
 
-    /// The last entry whose effects are in the snapshot that is being taken.
+    /// The last index that the snapshot in progress covers.
     #[must_use]
     pub fn snapshot_index(&self) -> Option<Index> {
         self.views.capture.as_ref().map(|capture| capture.past.index)
     }
 
-    /// Begins to hand out the present state. What is applied from here on does not show in it. A backup that was begun
-    /// before is forgotten.
+    /// Starts a backup of the current state. Later entries do not affect it. An earlier backup is cancelled.
     ///
     /// # Panics
-    /// When the state is not settled.
+    /// When an entry is partly applied.
     pub fn begin_backup(&mut self) {
         assert!(self.is_settled(), "a backup is of what an entry has left");
         self.views.end_backup();
         self.views.backup = Some(Past::new(self.applied_index));
     }
 
-    /// Hands out the next keys in their order: `give` says how many bytes of the budget each takes. Says whether there
-    /// are no more. `None`: the state that was begun with is not known any more, because too much of it has changed
-    /// meanwhile, or a snapshot of the leader has taken its place.
+    /// Passes the next keys of the backup to `visit`, in order, until `budget` bytes are used. `visit` returns the cost
+    /// of each key. Returns whether the backup is complete.
+    ///
+    /// Returns `None` if the backup was cancelled, because too much has changed since it started or a snapshot from the
+    /// leader has replaced the state.
     pub fn advance_backup(&mut self, budget: usize, give: impl FnMut(&str, &Item) -> usize) -> Option<bool> {
         Some(self.views.backup.as_mut()?.hand_out(&self.items, budget, give))
     }
 
-    /// Nobody wants the rest.
+    /// Ends the backup in progress, if there is one.
     pub fn end_backup(&mut self) {
         self.views.end_backup();
     }
 
-    /// A later state takes the place of this one. Whoever reads the keys bit by bit has to begin anew.
+    /// Replaces this state with a later one. Any snapshot, backup or count in progress is cancelled.
     pub fn replace(&mut self, later: Store) {
         let mut earlier = std::mem::replace(self, later);
         earlier.views.end_backup();
@@ -310,7 +310,7 @@ impl Store {
         self.views.discarded.push(earlier.items.into_map());
     }
 
-    /// Frees memory of earlier states, and of backups that ended: at most `keys_max` keys.
+    /// Frees at most `keys_max` keys of replaced states and ended backups.
     pub fn free_discarded(&mut self, keys_max: usize) {
         self.views.discarded.pop_if(|aside| {
             (0..keys_max).for_each(|_| drop(aside.pop_first()));
@@ -318,7 +318,7 @@ impl Store {
         });
     }
 
-    /// How many keys [`Store::free_discarded`] has still to free.
+    /// The number of keys that [`Store::free_discarded`] has yet to free.
     #[must_use]
     pub fn discarded_count(&self) -> u64 {
         self.views.discarded.iter().map(|items| items.len() as u64).sum()

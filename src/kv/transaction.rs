@@ -1,5 +1,5 @@
-//! Several operations as one. They are carried out beside the state, on an overlay; only when all of them have worked
-//! does the state get what the overlay holds.
+//! Executes transactions. The operations write to an overlay, which is applied to the state only if all of them
+//! succeed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,30 +12,29 @@ use crate::limits::{
     IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX,
 };
 
-/// At least what a result has besides its key and value when it is written down, and the whole outcome besides its
-/// results.
+/// An upper bound on the encoded size of a result without its key and value, and of an outcome without its results.
 const RESULT_OVERHEAD_BYTES: usize = 40;
 
-// Only what is read can make an outcome too long: the keys alone never do.
+// Only values that were read can make an outcome too long to store. Keys alone never do.
 const _: () = assert!(
     TRANSACTION_OPERATIONS_MAX * (KEY_BYTES_MAX + RESULT_OVERHEAD_BYTES) + RESULT_OVERHEAD_BYTES
         <= IDEMPOTENT_OUTCOME_BYTES_MAX
 );
 
-/// What becomes of keys; `None`: they are gone.
+/// The new item for each written key. `None` deletes the key.
 pub(super) type Writes = BTreeMap<String, Option<Item>>;
 
-/// A transaction at work.
+/// A transaction in progress.
 #[derive(Debug)]
 pub(super) struct Overlay<'a> {
     items: &'a Items,
     writer: Writer,
     writes: Writes,
-    /// Its outcome is to be remembered.
+    /// Whether the outcome will be stored under an idempotency key.
     is_remembered: bool,
-    /// Bytes of values that were read.
+    /// The size of the values read so far, in bytes.
     read_bytes: usize,
-    /// At least what the results have when they are written down.
+    /// An upper bound on the encoded size of the results so far, in bytes.
     result_bytes: usize,
 }
 
@@ -45,7 +44,7 @@ impl<'a> Overlay<'a> {
         Overlay { items, writer, writes: Writes::new(), is_remembered, read_bytes, result_bytes }
     }
 
-    /// Carries out the transaction; says what becomes of it and of the keys.
+    /// Executes the transaction. Returns its outcome and the writes to apply.
     pub(super) fn run(mut self, transaction: Transaction) -> Result<(Applied, Writes), Refusal> {
         let fails = |(key, requirement): &(String, Requirement)| !requirement.holds(self.items.get(key));
         let failed = transaction.conditions.iter().position(fails);
@@ -65,7 +64,7 @@ impl<'a> Overlay<'a> {
     }
 
     fn step(&mut self, operation: Operation) -> Result<OperationResult, Refusal> {
-        // The key as the operations before have left it.
+        // Earlier operations of this transaction take precedence over the state.
         let current = match self.writes.get(operation.key()) {
             Some(write) => write.as_ref(),
             None => self.items.get(operation.key()),

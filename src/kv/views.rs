@@ -1,5 +1,4 @@
-//! Whoever reads the keys bit by bit while entries are applied: the snapshot in the making, the backup that a client is
-//! being given, and the count that somebody has asked for.
+//! The readers that scan the keys incrementally while entries are applied: a snapshot, a backup and a count.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +8,19 @@ use crate::kv::items::Item;
 use crate::kv::past::Past;
 use crate::limits::BACKUP_ASIDE_BYTES_MAX;
 
-/// See the module's text.
+/// The incremental readers in progress, at most one of each kind.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Views {
     pub(super) capture: Option<Capture>,
     pub(super) backup: Option<Past>,
     pub(super) count: Option<Count>,
-    /// What was kept aside for backups that ended, and states that later ones have replaced. It may be millions of keys,
-    /// and freeing them at once would take long.
+    /// The items of ended backups and replaced states. They are freed in steps, because freeing millions of keys at
+    /// once would take too long.
     pub(super) discarded: Vec<BTreeMap<Box<str>, Item>>,
 }
 
 impl Views {
-    /// An entry has written or removed a key, and this is what was there before. Some may not have seen it yet.
+    /// Tells the readers that an entry wrote or deleted `key`. `old` is the previous item, which they may still need.
     pub(super) fn on_change(&mut self, key: &str, old: Option<&Item>, is_there: bool) {
         if let Some(count) = &mut self.count {
             count.on_change(key, old.is_some(), is_there);
@@ -32,14 +31,14 @@ impl Views {
         }
         if let Some(backup) = &mut self.backup {
             backup.keep_aside(key, old);
-            // A client that reads slowly must not make the node hold everything twice.
+            // A slow client must not make the node keep two copies of all data.
             if backup.aside_bytes > BACKUP_ASIDE_BYTES_MAX {
                 self.end_backup();
             }
         }
     }
 
-    /// Nobody wants the rest.
+    /// Ends the backup, and queues its saved items to be freed.
     pub(super) fn end_backup(&mut self) {
         self.discarded.extend(self.backup.take().map(|backup| backup.aside));
     }

@@ -1,4 +1,4 @@
-//! What an entry gives the keys that it writes: the same for a command about one key and within a transaction.
+//! Builds the items that an entry writes. Single-key commands and transactions share this code.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::kv::outcome::Refusal;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
-/// The entry that is being carried out.
+/// The revision and time of the entry that is being applied.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Writer {
     pub(super) revision: Index,
@@ -15,14 +15,14 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// An item with this value, which lives for ever without a `ttl_ms`.
+    /// A new item. Without `ttl_ms`, it never expires.
     pub(super) fn item(self, value: Vec<u8>, content_type: Option<Arc<str>>, ttl_ms: Option<u64>) -> Item {
         let expires_at = ttl_ms.map(|ttl_ms| self.now.after(ttl_ms));
         Item { value: value.into(), content_type, revision: self.revision, expires_at }
     }
 
-    /// The key's number plus `by`. An absent key is 0. White space around the number does not count: a shell's `echo 5`
-    /// ends with a line feed.
+    /// Adds `by` to the key's number, and returns the sum and the new item. A missing key counts as 0. Whitespace
+    /// around the number is ignored, because `echo 5` in a shell ends with a newline.
     pub(super) fn add(
         self,
         key: &str,

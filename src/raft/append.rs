@@ -1,4 +1,5 @@
-//! Log replication: AppendEntries and heartbeats, on both sides (paper, section 5.3), and the commit rule (5.4.2).
+//! Log replication: both sides of AppendEntries and heartbeats (paper, section 5.3), and the commit rule (section
+//! 5.4.2).
 
 use crate::limits::{APPEND_ENTRIES_BYTES_MAX, MESSAGES_AT_ONCE_MAX};
 use crate::raft::entry::{Entries, EntryKind};
@@ -14,8 +15,8 @@ use crate::util::time::{LogicalTime, Millis};
 impl<S: Storage> Raft<S> {
     // ---- follower -------------------------------------------------------------------------------
 
-    /// Takes the entries if the log has the one before them, then moves the commit index, in this order: nothing may
-    /// be applied that the same message removes.
+    /// Appends the entries if the log contains `prev`, and then advances the commit index. The order matters: an entry
+    /// that this message truncates must not be committed.
     pub(super) fn handle_append_entries(
         &mut self,
         from: NodeId,
@@ -33,7 +34,7 @@ impl<S: Storage> Raft<S> {
             );
             return Ok(());
         }
-        // Everything under the snapshot is committed, so it is the same as the leader's.
+        // Compacted entries are committed, so they match the leader's.
         if prev.index < self.storage.log_start().index {
             let outcome = AppendOutcome::Accepted { match_index: self.commit_index };
             self.send(from, Message::AppendEntriesResponse { outcome });
@@ -50,10 +51,10 @@ impl<S: Storage> Raft<S> {
         self.verified_index = self.verified_index.max(verified);
         let is_news = commit_index.min(verified) > self.commit_index;
         self.commit_index = self.commit_index.max(commit_index.min(verified));
-        // A leader that sends entries where the logs meet sends no snapshot, and the one that began may be gone.
+        // The logs match, so the leader will not continue a partly received snapshot. Its sender may be gone anyway.
         self.drop_installation()?;
-        // Of the commit index alone the leader need not hear. The entries have an answer of their own, which waits for the
-        // sync, and when that is lost the leader asks.
+        // A message that only advances the commit index needs no response. Entries are acknowledged separately after
+        // the sync, and the leader probes if that acknowledgement is lost.
         if verified > prev.index || entries.is_empty() && !is_news {
             let outcome = AppendOutcome::Accepted { match_index: verified };
             self.send(from, Message::AppendEntriesResponse { outcome });
@@ -61,9 +62,10 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Skips what is there already and cuts the log only at the first entry that really differs: a message that is late
-    /// or repeated must not remove anything. Returns up to where the log equals the leader's then: when the disk is too
-    /// full, the rest of the message is as good as lost.
+    /// Appends the entries that the log lacks. The log is truncated only at the first conflicting entry, so a late or
+    /// duplicate message removes nothing. Entries that do not fit on the disk are dropped.
+    ///
+    /// Returns the index up to which the log is now known to match the leader's.
     fn append_missing(&mut self, prev: Index, entries: &Entries) -> Result<Index, StorageError> {
         let (mut left, mut reserved) = (entries.as_bytes().len(), 0);
         let (mut verified, mut is_other_list) = (prev, false);
@@ -77,7 +79,7 @@ impl<S: Storage> Raft<S> {
                 Some(_) => {
                     let index = entry.index();
                     self.check_uncommitted(index)?;
-                    // Cutting may need a new file, too.
+                    // Truncation may need a new file too.
                     if !self.has_room(0)? {
                         return Ok(verified);
                     }
@@ -106,7 +108,8 @@ impl<S: Storage> Raft<S> {
         Ok(verified)
     }
 
-    /// The leader has another entry at `index`. That can only be when a disk went back in time and no node noticed.
+    /// Fails if the entry at `index`, which conflicts with the leader's, is committed. That is possible only after a
+    /// disk was rolled back and no node noticed.
     fn check_uncommitted(&self, index: Index) -> Result<(), StorageError> {
         if index > self.commit_index {
             return Ok(());
@@ -118,33 +121,35 @@ impl<S: Storage> Raft<S> {
         )))
     }
 
-    /// A peer knows that the entry at `listed` is committed, and a list of members with this CRC-32C. Says whether that could
-    /// be checked already, between a leader and its follower.
+    /// Compares a committed configuration entry with the peer's. `listed` is its index, and `crc` the CRC-32C of its
+    /// payload on the peer. Returns `false` if the comparison must wait: the entry is not yet committed here, or the
+    /// two nodes are not leader and follower.
     ///
-    /// A node whose disk was set back unnoticed may have voted twice in one term. Then two logs have different entries under the
-    /// same index and term, and nothing else in the protocol tells them apart. Lists do, because they name each start of a node.
+    /// A node whose disk was rolled back unnoticed may have voted twice in one term. Two logs can then hold different
+    /// entries with the same index and term, which Raft itself cannot detect. Configuration entries reveal it, because
+    /// they record every start of a node.
     ///
     /// # Errors
-    /// On the follower, when its committed entry is another one.
+    /// On the follower, when its committed entry differs.
     pub fn compare_list(&mut self, peer: NodeId, listed: Index, crc: u32) -> Result<bool, StorageError> {
         let is_pair = if self.is_leader() { self.has_peer(peer) } else { self.leader() == Some(peer) };
         if listed > self.commit_index || !is_pair {
             return Ok(false);
         }
-        // The checksum is 0 where a greeting has none.
+        // 0 means that the peer's handshake had no checksum.
         if crc != 0 && list_crc(&self.storage, listed)?.is_some_and(|own| own != crc) {
             if !self.is_leader() {
                 self.check_uncommitted(listed)?;
             }
-            // No entry has this term. So a follower of any version finds that it has committed another one, and stops.
+            // No entry has term 0, so a follower of any version sees a conflict with a committed entry and stops.
             let (prev, entries) = (EntryId::new(Term(0), listed), Entries::default());
             self.send(peer, Message::AppendEntries { prev, entries, commit_index: Index(0) });
         }
         Ok(true)
     }
 
-    /// The last entry that can be common with a log that has `limit`: not behind it, and of no later term. All
-    /// entries of a term that the other log cannot have are skipped in one step.
+    /// The last entry that could match a log containing `limit`: neither its index nor its term is greater than that of
+    /// `limit`. This skips all conflicting terms in one round trip.
     fn last_id_not_after(&self, limit: EntryId) -> EntryId {
         let floor = self.storage.log_start();
         let mut index = limit.index.min(self.storage.last_index());
@@ -168,8 +173,8 @@ impl<S: Storage> Raft<S> {
         if let Role::Follower(follower) = &mut self.role {
             follower.is_full = is_full;
         }
-        // The leader names only what this node has acknowledged in this term. If the disk went back in time since,
-        // what stands there may be other entries, so only what this process has compared counts.
+        // The leader sends a commit index only up to what this node has acknowledged in this term. If the disk was
+        // rolled back since, the log may hold other entries there. So commit only what this process has compared.
         self.commit_index = self.commit_index.max(commit_index.min(self.verified_index));
         self.drop_overtaken_installation()?;
         self.check_space_again(from)?;
@@ -191,7 +196,7 @@ impl<S: Storage> Raft<S> {
             AppendOutcome::Rejected { prev_index, hint } => (prev_index, hint),
         };
         let (floor, snapshot) = (self.storage.log_start().index, self.storage.snapshot());
-        // The peer may end before this log begins.
+        // The peer's log may end before the first entry of this one.
         let candidate = if hint.index < floor { hint.index } else { self.last_id_not_after(hint).index };
         let Some(progress) = self.role.progress_mut(from) else { return };
         progress.last_contact = now;
@@ -208,7 +213,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// The peer says that its log equals this one up to there.
+    /// Handles the peer's acknowledgement that its log matches up to `match_index`.
     pub(super) fn handle_match(&mut self, now: Millis, from: NodeId, match_index: Index) {
         let (floor, last_index) = (self.storage.log_start().index, self.storage.last_index());
         let Some(progress) = self.role.progress_mut(from) else { return };
@@ -252,7 +257,8 @@ impl<S: Storage> Raft<S> {
         self.send(peer, Message::Heartbeat { commit_index, round, is_full, time, troubles });
     }
 
-    /// Sends every peer what it lacks, as far as its window allows, and the commit index when that is all there is.
+    /// Sends each peer the entries that it lacks, as far as flow control allows. A peer that gets no entries gets the
+    /// commit index when that is due.
     pub(super) fn replicate(&mut self, now: Millis) -> Result<(), StorageError> {
         for peer in self.peers.clone().iter().copied() {
             let mut sent = 0;
@@ -263,7 +269,7 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Sends one message to the peer. Returns whether there may be more to send.
+    /// Sends at most one message to the peer. Returns whether there may be more to send.
     fn replicate_to(&mut self, now: Millis, peer: NodeId, sent_already: bool) -> Result<bool, StorageError> {
         let (last_index, commit_index) = (self.storage.last_index(), self.commit_index);
         let (floor, pause) = (self.storage.log_start().index, self.config.commit_news_pause_ms);
@@ -288,11 +294,11 @@ impl<S: Storage> Raft<S> {
         if !is_due {
             return Ok(false);
         }
-        // A probe looks for the place where the logs meet; more than one entry would often be sent in vain.
+        // A probe is often rejected, so it carries only one entry.
         let bytes_max = if probing { 0 } else { APPEND_ENTRIES_BYTES_MAX };
         let entries = match self.outbox.last().map(|sent| &sent.message) {
             _ if !has_entries => Entries::default(),
-            // Usually all peers lack the same: it is read and checked once.
+            // Peers usually need the same entries: read and verify them only once.
             Some(Message::AppendEntries { entries, .. })
                 if !probing
                     && !entries.is_empty()
@@ -307,7 +313,7 @@ impl<S: Storage> Raft<S> {
         let prev = EntryId::new(term.expect("the log begins before what is sent"), next.prev());
         let last = if entries.is_empty() { prev.index } else { entries.last().index };
         let bytes = entries.as_bytes().len();
-        // A question must not look like news of the commit index, which nobody answers.
+        // An empty probe must not advance the follower's commit index, or the follower would not respond.
         let is_question = entries.is_empty() && (probing || nudged);
         let commit_index = if is_question { Index(0) } else { commit_index };
         self.send(peer, Message::AppendEntries { prev, entries, commit_index });
@@ -318,10 +324,10 @@ impl<S: Storage> Raft<S> {
         Ok(bytes > 0 && !probing)
     }
 
-    /// Entries from `from` on: as many as fit in `bytes_max`, and at least one.
+    /// Reads entries starting at `from`: as many as fit in `bytes_max`, and at least one.
     fn read_entries(&self, from: Index, bytes_max: usize) -> Result<Entries, StorageError> {
         let first = self.storage.entry(from)?;
-        // The others are likely to be of about the same size.
+        // Estimate the capacity from the size of the first entry.
         let count = usize::try_from(self.storage.last_index().0 - from.0 + 1).unwrap_or(usize::MAX);
         let mut entries = Entries::with_capacity(count.saturating_mul(first.bytes().len()).min(bytes_max));
         entries.push(first);
@@ -337,22 +343,22 @@ impl<S: Storage> Raft<S> {
         Ok(entries)
     }
 
-    /// Commits what a majority has made durable, provided that it includes an entry of the leader's own term: older
-    /// entries alone could still be replaced (paper, section 5.4.2 and figure 8). The leader counts itself only up to
-    /// its own last sync.
+    /// Advances the commit index to the last entry that is durable on a majority, if that entry is of the current term.
+    /// An entry of an earlier term could still be overwritten (paper, section 5.4.2 and figure 8). The leader counts
+    /// its own log only up to its last sync.
     pub(super) fn maybe_commit(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let reached = leader.reached(&self.members, self.synced_index, Progress::match_index);
         let is_own = self.storage.term(reached) == Some(self.hard_state.term);
         if reached > self.commit_index && is_own {
             self.commit_index = reached;
-            // The term's first entry is committed with any other of it.
+            // The first entry of the term is now committed, so reads no longer wait for it.
             leader.reads.release_unready(reached);
         }
     }
 
-    /// Whether this node leads and the entry that opened its term is committed, and with it all that its predecessors
-    /// left. Only then it knows how far the log is committed.
+    /// Whether this node is the leader and has committed an entry of its term. Only then is its commit index known to
+    /// cover everything that earlier leaders committed.
     #[must_use]
     pub fn has_committed_in_term(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if self.commit_index >= leader.noop_index)

@@ -1,6 +1,5 @@
-//! Pauses for a peer that refuses what it is sent: it is not asked again at once, and each time later. The more was
-//! sent in vain, the longer it is left alone: so a refusal that lasts costs the network next to nothing, whatever is
-//! refused.
+//! Exponential backoff for a peer that refuses entries or snapshots. The pause also grows with the number of bytes that
+//! were wasted, so a lasting refusal costs almost no bandwidth.
 
 use std::hash::{Hash, Hasher};
 
@@ -9,22 +8,22 @@ use crate::limits::{
 };
 use crate::util::time::Millis;
 
-/// Refusals in a row, and the rest after the last one.
+/// The number of consecutive refusals, and the pause after the last one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Backoff {
     count: u32,
     rest_until: Option<Millis>,
-    /// Bytes that were sent since the peer last took or refused some.
+    /// Bytes sent since the peer last accepted or refused data.
     in_vain: u64,
 }
 
 impl Backoff {
-    /// The peer is sent something that it may refuse.
+    /// Counts bytes that the peer may refuse.
     pub(super) fn on_sent(&mut self, bytes: usize) {
         self.in_vain += bytes as u64;
     }
 
-    /// One more.
+    /// Records a refusal and starts a pause.
     pub(super) fn add(&mut self, now: Millis) {
         let doubled = REFUSAL_PAUSE_MS_MIN << self.count.min(16);
         let cost = std::mem::take(&mut self.in_vain).saturating_mul(1000) / REFUSED_BYTES_PER_SECOND;
@@ -33,24 +32,24 @@ impl Backoff {
         self.count = self.count.saturating_add(1);
     }
 
-    /// Whether the peer is to be left alone.
+    /// Whether a pause is in effect.
     pub(super) fn is_resting(&self) -> bool {
         self.rest_until.is_some()
     }
 
-    /// Time has gone by.
+    /// Ends the pause if it has elapsed.
     pub(super) fn handle_time(&mut self, now: Millis) {
         self.rest_until = self.rest_until.filter(|until| now < *until);
     }
 
-    /// What made the peer refuse may be over: one more try is right, and may well be in vain.
+    /// Ends the pause early, because the cause may be gone. If the peer refuses again, the next pause is still longer.
     pub(super) fn try_again(&mut self) {
         self.rest_until = None;
     }
 }
 
 impl Hash for Backoff {
-    /// How long it goes on, and what it costs, is only a matter of time.
+    /// Omits the fields that affect only timing.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.is_resting().hash(hasher);
     }
@@ -60,7 +59,7 @@ impl Hash for Backoff {
 mod tests {
     use super::*;
 
-    /// How long the peer is left alone after each of some refusals.
+    /// The pause after each of 80 consecutive refusals of `bytes`.
     fn pauses(bytes: usize) -> Vec<u64> {
         let (mut backoff, mut now) = (Backoff::default(), Millis(7));
         let pause = |_| {
@@ -76,7 +75,7 @@ mod tests {
         (0..80).map(pause).collect()
     }
 
-    /// Pauses grow up to a bound, however often it goes on, and are long where much is sent in vain.
+    /// Pauses grow up to a limit, and are longer when many bytes were wasted.
     #[test]
     fn refusals_are_no_tight_loop() {
         let small = pauses(0);

@@ -1,4 +1,5 @@
-//! Elections: pre-vote, vote, and when a node asks for them (paper, section 5.2; thesis, sections 4.2.3 and 9.6).
+//! Leader election with pre-vote, and the leader's quorum check (paper, section 5.2; thesis, sections 4.2.3, 6.2 and
+//! 9.6).
 
 use std::collections::BTreeMap;
 
@@ -13,17 +14,18 @@ use crate::raft::types::{EntryId, Index, NodeId, Term};
 use crate::util::time::Millis;
 
 impl<S: Storage> Raft<S> {
-    // ---- asking ---------------------------------------------------------------------------------
+    // ---- candidate ------------------------------------------------------------------------------
 
-    /// Whether this node may stand for election: it is a member, and has room for the entry that a leader begins with.
-    /// One without a vote may, too: after a crash the newest log may be with one that was about to get it.
+    /// Whether this node is a member and has disk space for a leader's first entry. A learner may campaign too: after a
+    /// crash, the newest log may be on a learner that was about to be promoted.
     pub(super) fn may_campaign(&mut self) -> Result<bool, StorageError> {
         Ok(self.is_member() && self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Upkeep)?)
     }
 
     /// The election timer has fired.
     pub(super) fn handle_election_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
-        // Its requests leave when the disk is done with the vote. Beginning anew would drop them, again and again.
+        // The vote requests are still waiting for the sync. A new election would drop them, and on a slow disk that
+        // would repeat forever.
         if matches!(self.role, Role::Candidate(_)) && self.synced_term < self.term() {
             self.reset_election_deadline(now);
             return Ok(());
@@ -31,13 +33,13 @@ impl<S: Storage> Raft<S> {
         if self.may_campaign()? {
             return self.become_pre_candidate(now);
         }
-        // Somebody else has to. The leader that is not heard any more is none to ask.
+        // Another node has to campaign. Forget the silent leader, so that no more requests are sent to it.
         self.reset_election_deadline(now);
         self.become_follower(now, self.term(), None)
     }
 
-    /// Asks the others whether an election could be won, without changing the term: a node that was cut off comes
-    /// back without deposing anyone.
+    /// Asks the peers whether this node could win an election. The term does not change, so a node that was partitioned
+    /// does not depose the leader when it returns.
     fn become_pre_candidate(&mut self, now: Millis) -> Result<(), StorageError> {
         assert!(!self.is_leader(), "a leader does not campaign");
         self.reset_election_deadline(now);
@@ -49,8 +51,8 @@ impl<S: Storage> Raft<S> {
         self.maybe_end_election(now)
     }
 
-    /// Begins a term of its own. The requests wait for the sync, and so does the vote for itself: both promise a
-    /// durable term, vote and log.
+    /// Starts a new term. The vote requests and the node's own vote wait for the sync, because both depend on a durable
+    /// term, vote and log.
     pub(super) fn become_candidate(&mut self, now: Millis, transfer: bool) -> Result<(), StorageError> {
         assert!(!self.is_leader(), "a leader does not campaign");
         self.set_hard_state(self.term().next(), Some(self.config.id))?;
@@ -67,7 +69,7 @@ impl<S: Storage> Raft<S> {
         if let Role::Candidate(votes) = &mut self.role
             && votes.insert(self.config.id, true).is_none()
         {
-            // The requests leave now, and the others have disks, too.
+            // Restart the timer: the requests are sent only now, and the voters need time for their own syncs.
             self.reset_election_deadline(now);
             self.maybe_end_election(now)?;
         }
@@ -84,13 +86,14 @@ impl<S: Storage> Raft<S> {
             VoteResult::Pending => Ok(()),
             VoteResult::Won if is_pre_vote => self.become_candidate(now, false),
             VoteResult::Won => self.become_leader(now),
-            // The timer that was set when the election began goes on.
+            // The timer keeps running from the start of the election.
             VoteResult::Lost => self.become_follower(now, self.term(), None),
         }
     }
 
-    /// Takes office with an entry of its own term: only that can commit what earlier leaders left behind (paper, sections
-    /// 5.4.2 and 8). The first one of all founds the cluster. What is new of the members follows at once.
+    /// Becomes leader and appends an entry of the new term, without which entries of earlier terms cannot be committed
+    /// (paper, sections 5.4.2 and 8). For the first leader of a cluster, this entry is the initial configuration. Any
+    /// other leader appends a no-op, followed by any pending member updates.
     fn become_leader(&mut self, now: Millis) -> Result<(), StorageError> {
         assert_eq!(
             self.synced_term,
@@ -112,7 +115,7 @@ impl<S: Storage> Raft<S> {
             progress,
             heartbeat_deadline: now.after(self.members.heartbeat_interval_ms()),
             noop_index: next_index,
-            // By then it is known which of the others have space.
+            // By then, heartbeat responses have shown which peers have space.
             full_deadline: now.after(2 * self.members.heartbeat_interval_ms()),
             ..Leader::default()
         });
@@ -125,10 +128,10 @@ impl<S: Storage> Raft<S> {
         self.write_news(now)
     }
 
-    // ---- answering ------------------------------------------------------------------------------
+    // ---- voter ----------------------------------------------------------------------------------
 
-    /// Whether this node hears from a leader. It then helps nobody to replace it: a node that lost its own link to
-    /// the leader is no reason for an election (thesis, section 4.2.3).
+    /// Whether this node is the leader or has heard from it within the election timeout. If so, it grants no votes: one
+    /// node that lost its link to the leader is no reason for an election (thesis, section 4.2.3).
     pub(super) fn has_live_leader(&self, now: Millis) -> bool {
         match &self.role {
             Role::Leader(_) => true,
@@ -139,8 +142,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// The election restriction: a vote goes only to a log that holds everything this one does (paper, section
-    /// 5.4.1). Ids compare by term first.
+    /// The election restriction: the candidate's log must be at least as up to date as this one (paper, section 5.4.1).
+    /// [`EntryId`] compares by term first.
     fn is_up_to_date(&self, last: EntryId) -> bool {
         last >= self.last_id()
     }
@@ -150,13 +153,13 @@ impl<S: Storage> Raft<S> {
             || (campaign_term == self.term()
                 && self.leader().is_none()
                 && self.vote().is_none_or(|vote| vote == from));
-        // Whoever is asked votes, whatever it knows of its own membership or the candidate's: the candidate's log may be
-        // the one that says more.
+        // Membership is not checked, neither this node's nor the candidate's: the candidate's log may hold a newer
+        // configuration.
         let granted = vote_is_free && self.is_up_to_date(last) && !self.has_live_leader(now);
         self.send(from, Message::PreVoteResponse { campaign_term, granted });
     }
 
-    /// A refusal from a later term is how a node that missed elections learns of them.
+    /// A node that missed elections learns the current term from these responses.
     pub(super) fn handle_pre_vote_response(
         &mut self,
         now: Millis,
@@ -172,7 +175,7 @@ impl<S: Storage> Raft<S> {
         if let Role::PreCandidate(votes) = &mut self.role
             && awaited
         {
-            // The latest answer counts: a peer that heard from the leader may have lost it since.
+            // The latest response counts: a peer that refused may have lost its leader since.
             votes.insert(from, granted);
             self.maybe_end_election(now)?;
         }
@@ -194,7 +197,7 @@ impl<S: Storage> Raft<S> {
             if self.vote().is_none() {
                 self.set_hard_state(self.term(), Some(from))?;
             }
-            // The candidate deserves the time to win.
+            // Give the candidate time to win.
             self.reset_election_deadline(now);
         }
         self.send(from, Message::RequestVoteResponse { granted });
@@ -214,9 +217,9 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// A message that only the leader of the current term sends has come.
+    /// Accepts `from` as the leader of the current term. Called for every message that only a leader sends.
     pub(super) fn follow_leader(&mut self, now: Millis, from: NodeId) -> Result<(), StorageError> {
-        // Also a leader that has stepped down knows that nobody else can lead its term.
+        // A leader that has stepped down still knows that no other node can lead its term.
         let known = match &self.role {
             Role::Follower(Follower { leader: Some(leader), .. }) => Some(*leader),
             _ => (self.watermarks.led_term == Some(self.term())).then_some(self.config.id),
@@ -236,11 +239,13 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    // ---- staying in office ----------------------------------------------------------------------
+    // ---- leader ---------------------------------------------------------------------------------
 
-    /// Steps down when no majority has answered for an election timeout: somewhere else there may be a leader
-    /// already, and clients must not wait for this one (thesis, section 6.2). Otherwise sends a heartbeat when due.
-    /// After a long stall one heartbeat goes out, not all that were missed.
+    /// Runs the leader's periodic work when a heartbeat is due. After a long stall, missed heartbeats are not made up
+    /// for.
+    ///
+    /// The leader steps down if no majority has answered for an election timeout. There may be a new leader already,
+    /// and clients must not keep waiting for this one (thesis, section 6.2).
     pub(super) fn handle_leader_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
         let (timeout, interval) = (self.config.election_timeout_ms, self.members.heartbeat_interval_ms());
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };

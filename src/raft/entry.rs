@@ -1,13 +1,13 @@
-//! A log entry as bytes: the same bytes in a proposal, in a peer's frame and inside a record on disk.
+//! The encoding of a log entry. Proposals, peer frames and records on disk all use the same bytes.
 //!
 //! ```text
 //!  0        4        8               16              24   25   26     28       32
 //!  | crc    | len    | index         | term          |kind|flag|version| zero  | payload: len bytes |
-//!  ```
+//! ```
 //!
-//! All numbers are little-endian. `crc` is CRC-32C over everything after it, header and payload. It is computed once,
-//! where the entry is created, and checked wherever the bytes come back from a disk or a network; so a flipped bit
-//! anywhere on the way is found before the entry is stored, sent or applied.
+//! All numbers are little-endian. `crc` is the CRC-32C of everything after it, header and payload. It is computed once,
+//! when the entry is created, and verified whenever the bytes are read from a disk or the network. So corruption
+//! anywhere on the way is detected before the entry is stored, sent or applied.
 
 use std::fmt;
 
@@ -15,12 +15,12 @@ use crate::limits::{COUNTER_MAX, PAYLOAD_BYTES_MAX};
 use crate::raft::types::{EntryId, Index, Term};
 use crate::util::bytes::{u32_at, u64_at};
 
-/// Bytes in front of an entry's payload.
+/// The size of an entry's header, in bytes.
 pub const ENTRY_HEADER_BYTES: usize = 32;
 
 const VERSION: u16 = 1;
 
-/// What an entry is for.
+/// The kind of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum EntryKind {
@@ -28,20 +28,20 @@ pub enum EntryKind {
     NoOp = 1,
     /// A command for the state machine.
     Command = 2,
-    /// Who belongs to the cluster: see [`members`](crate::raft::members). The first leader begins the log with one.
+    /// A cluster configuration: see [`members`](crate::raft::members). The first entry of a log is of this kind.
     Configuration = 3,
 }
 
-/// A checked view of one entry's bytes.
+/// A validated view of one encoded entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Entry<'a> {
     bytes: &'a [u8],
 }
 
-/// Why bytes are no entry.
+/// Why bytes are not a valid entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EntryError {
-    /// Fewer bytes than the header, or than the header announces.
+    /// The bytes are shorter than the header, or than the length in the header.
     #[error("the entry ends early")]
     Truncated,
     /// The length field is over the limit.
@@ -50,18 +50,19 @@ pub enum EntryError {
     /// The checksum does not match.
     #[error("the entry's checksum does not match")]
     Checksum,
-    /// An unknown kind, version or flag, or an impossible index or term: written by a newer Keva, or no entry at all.
+    /// The kind, version or flag is unknown, or the index or term is out of range. A newer Keva wrote the entry, or the
+    /// bytes are not an entry.
     #[error("the entry has an unknown kind, flag or version")]
     Unknown,
-    /// The index does not follow the entry before, or the term goes back.
+    /// The index does not follow that of the previous entry, or the term decreases.
     #[error("the entry does not follow the one before it")]
     Order,
 }
 
-/// Appends the bytes of a new entry to `out`, and gives a view of them.
+/// Encodes a new entry at the end of `out`, and returns a view of it.
 ///
 /// # Panics
-/// When the payload is over [`PAYLOAD_BYTES_MAX`]: callers refuse it earlier.
+/// When the payload exceeds [`PAYLOAD_BYTES_MAX`]. Callers must reject such payloads earlier.
 pub fn encode_entry<'a>(id: EntryId, kind: EntryKind, payload: &[u8], out: &'a mut Vec<u8>) -> Entry<'a> {
     assert!(payload.len() <= PAYLOAD_BYTES_MAX, "a payload of {} bytes is over the limit", payload.len());
     let start = out.len();
@@ -79,11 +80,11 @@ pub fn encode_entry<'a>(id: EntryId, kind: EntryKind, payload: &[u8], out: &'a m
 }
 
 impl<'a> Entry<'a> {
-    /// Checks and takes the entry at the start of `bytes`. Bytes after it are left alone: [`Entry::bytes`] tells how
-    /// many belong to the entry.
+    /// Validates and returns the entry at the start of `bytes`. Trailing bytes are ignored: [`Entry::bytes`] gives the
+    /// entry's length.
     ///
     /// # Errors
-    /// When the bytes are no whole, undamaged entry of a known version.
+    /// When the entry is incomplete, corrupt or of an unknown version.
     pub fn decode(bytes: &'a [u8]) -> Result<Entry<'a>, EntryError> {
         if bytes.len() < ENTRY_HEADER_BYTES {
             return Err(EntryError::Truncated);
@@ -118,13 +119,13 @@ impl<'a> Entry<'a> {
         Term(u64_at(self.bytes, 16))
     }
 
-    /// Position and term.
+    /// The entry's term and index.
     #[must_use]
     pub fn id(self) -> EntryId {
         EntryId::new(self.term(), self.index())
     }
 
-    /// What the entry is for.
+    /// The entry's kind.
     #[must_use]
     pub fn kind(self) -> EntryKind {
         match self.bytes[24] {
@@ -134,7 +135,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The bytes that the proposer gave; empty for no-ops.
+    /// The payload. Empty for a no-op.
     #[must_use]
     pub fn payload(self) -> &'a [u8] {
         &self.bytes[ENTRY_HEADER_BYTES..]
@@ -159,8 +160,8 @@ impl fmt::Debug for Entry<'_> {
     }
 }
 
-/// Zero or more entries, one after the other: indexes without a gap, terms that never go back, every checksum right.
-/// Code that holds an `Entries` need not check any of that again.
+/// Zero or more encoded entries. Invariants: indexes are consecutive, terms never decrease, and all checksums are
+/// valid.
 #[derive(Clone, PartialEq, Eq, Default, Hash)]
 pub struct Entries {
     bytes: Vec<u8>,
@@ -168,10 +169,10 @@ pub struct Entries {
 }
 
 impl Entries {
-    /// Checks bytes that came from a peer.
+    /// Validates bytes that came from a peer.
     ///
     /// # Errors
-    /// At the first byte that does not belong to a valid sequence of entries.
+    /// At the first entry that is invalid or out of order.
     pub fn decode(bytes: Vec<u8>) -> Result<Entries, EntryError> {
         let mut last = EntryId::default();
         let mut rest = bytes.as_slice();
@@ -184,16 +185,16 @@ impl Entries {
         Ok(Entries { bytes, last })
     }
 
-    /// No entries yet, and room for so many bytes of them.
+    /// An empty batch with capacity for `bytes`.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> Entries {
         Entries { bytes: Vec::with_capacity(bytes), last: EntryId::default() }
     }
 
-    /// Adds an entry at the end.
+    /// Appends an entry.
     ///
     /// # Panics
-    /// When it does not follow the last one: the log that it was read from is broken.
+    /// When it does not follow the last one, which means that the log it came from is broken.
     pub fn push(&mut self, entry: Entry<'_>) {
         check_order(self.last, entry.id()).expect("entries of one log follow one another");
         self.last = entry.id();
@@ -214,31 +215,31 @@ impl Entries {
         })
     }
 
-    /// Whether there is no entry.
+    /// Whether there are no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// How many entries there are.
+    /// The number of entries.
     #[must_use]
     pub fn count(&self) -> u64 {
         if self.is_empty() { 0 } else { self.last.index.0 - self.first().index.0 + 1 }
     }
 
-    /// The first entry's id, `0@0` when empty.
+    /// The first entry's ID, or `0@0` if there are no entries.
     #[must_use]
     pub fn first(&self) -> EntryId {
         self.iter().next().map_or(EntryId::default(), Entry::id)
     }
 
-    /// The last entry's id, `0@0` when empty.
+    /// The last entry's ID, or `0@0` if there are no entries.
     #[must_use]
     pub fn last(&self) -> EntryId {
         self.last
     }
 
-    /// The bytes, as they go over a link.
+    /// The encoded entries, as they are sent to peers.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
@@ -275,7 +276,7 @@ mod tests {
         assert_eq!((entry.payload(), entry.bytes()), (b"hello".as_slice(), bytes.as_slice()));
     }
 
-    /// No single flipped bit and no cut goes unnoticed.
+    /// Every flipped bit and every truncation is detected.
     #[test]
     fn every_flipped_bit_and_every_cut_is_found() {
         let bytes = entry(3, 7, b"hello");
@@ -290,7 +291,7 @@ mod tests {
         assert_eq!(Entry::decode(&[0; 64]), Err(EntryError::Checksum), "zeros are no entry");
     }
 
-    /// A gap, a repetition or a falling term is refused where the bytes come in.
+    /// Decoding rejects a gap, a duplicate and a decreasing term.
     #[test]
     fn a_batch_is_contiguous() {
         let batch = |list: &[(u64, u64)]| {
@@ -312,7 +313,7 @@ mod tests {
         );
     }
 
-    /// Numbers that nothing can follow are refused, not added to.
+    /// Indexes and terms that could overflow are rejected.
     #[test]
     fn impossible_numbers_are_no_entry() {
         let batch =

@@ -1,7 +1,8 @@
-//! Which members the cluster cannot rely on when another one fails. Only the leader knows; its heartbeats tell the others.
+//! Which members the cluster cannot rely on if another member fails. The leader determines this and sends it in
+//! heartbeats.
 //!
-//! A member *counts* when it has answered within an election timeout, has what the log held a moment ago, and its disk takes
-//! more. Nothing here decides about safety: it is for operators, who must know whether they may stop the next node.
+//! A member is healthy if it has answered within an election timeout, keeps up with the log, and has disk space. Safety
+//! does not depend on this. It tells operators whether they can stop another node.
 
 use crate::raft::message::Trouble;
 use crate::raft::progress::Progress;
@@ -11,7 +12,7 @@ use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
 
 impl<S: Storage> Raft<S> {
-    /// On the leader: the members that do not count. Nothing elsewhere.
+    /// The unhealthy members. Empty unless this node is the leader.
     #[must_use]
     pub fn troubles(&self, now: Millis) -> Vec<Trouble> {
         let timeout = self.config.election_timeout_ms;
@@ -31,7 +32,7 @@ impl<S: Storage> Raft<S> {
         self.peers().map(of_peer).chain([own]).filter(|it| *it != Trouble::none(it.id)).collect()
     }
 
-    /// Whether a sync of this node's disk has gone on for an election timeout.
+    /// Whether a sync on this node has been running for an election timeout or longer.
     #[must_use]
     pub fn is_disk_stalled(&self, now: Millis) -> bool {
         self.sync_point.as_ref().is_some_and(|point| now - point.began >= self.config.election_timeout_ms)

@@ -1,10 +1,10 @@
-//! The part of the log that is on its way to somewhere: to a peer, or to being committed.
+//! Tracks log ranges that are in flight: sent to a peer but not acknowledged, or proposed but not committed.
 
 use std::collections::VecDeque;
 
 use crate::raft::types::Index;
 
-/// What was sent off and is not known to have arrived, oldest first: the last index of each piece, and its bytes.
+/// The batches in flight, oldest first, each with its last index and its size in bytes.
 #[derive(Clone, Debug, Default, Hash)]
 pub struct InFlight {
     pieces: VecDeque<(Index, usize)>,
@@ -12,25 +12,26 @@ pub struct InFlight {
 }
 
 impl InFlight {
-    /// How many pieces there are.
+    /// The number of batches.
     #[must_use]
     pub fn count(&self) -> usize {
         self.pieces.len()
     }
 
-    /// Bytes of all of them.
+    /// The total size of the batches, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Adds one behind all others.
+    /// Adds a batch that ends at `last`, after all others.
     pub fn add(&mut self, last: Index, bytes: usize) {
         self.pieces.push_back((last, bytes));
         self.bytes += bytes;
     }
 
-    /// What arrived up to `index` arrived with everything before it: links and the log keep the order.
+    /// Removes the batches that end at or before `index`. Acknowledgements are cumulative, because links and the log
+    /// preserve order.
     pub fn free_to(&mut self, index: Index) {
         while let Some((_, bytes)) = self.pieces.pop_front_if(|(last, _)| *last <= index) {
             self.bytes -= bytes;

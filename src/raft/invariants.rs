@@ -1,22 +1,22 @@
-//! What must be true of a node's protocol state at any time, and of two states that follow each other. The checks are cheap
-//! and stay on in release: a node that breaks one of them must stop before it lies.
+//! Invariants of a node's protocol state and of its transitions. The checks are cheap and stay enabled in release
+//! builds: a node that violates one must stop before it sends wrong information.
 
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
 use crate::raft::storage::Storage;
 use crate::raft::types::{HardState, Term};
 
-/// What never goes back.
+/// Earlier values of state that must never decrease.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Watermarks {
-    /// As of the last check.
+    /// Term, vote and commit index at the last check.
     hard_state: HardState,
-    /// The latest term that this node has led.
+    /// The latest term in which this process was the leader.
     pub(super) led_term: Option<Term>,
 }
 
 impl<S: Storage> Raft<S> {
-    /// To be called after each input.
+    /// Must be called after each input.
     pub(super) fn check_invariants(&mut self) {
         self.check_state();
         let before = self.watermarks.hard_state;

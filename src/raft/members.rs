@@ -1,11 +1,13 @@
-//! Who belongs to the cluster. One kind of log entry says it: the whole list, in force on a node as soon as it is
-//! written there, committed or not (thesis, section 4.1). Nothing else remembers it: when the log's end is cut off, or a
-//! snapshot takes its place, the list that is the newest then is in force again.
+//! The cluster configuration: which nodes are members, and which of them vote.
 //!
-//! Every entry has at most one voter more or less than the one before it. So any two majorities of neighbouring lists
-//! have a node in common, and nobody can be elected beside a leader whose list is about to be replaced.
+//! A configuration entry holds the complete configuration. It takes effect on a node as soon as it is in that node's
+//! log, committed or not (thesis, section 4.1). It is stored nowhere else: after a truncation or a snapshot
+//! installation, the newest remaining configuration applies.
 //!
-//! A member with a vote is a voter, one without a copy: it gets everything and counts for nothing.
+//! Consecutive configurations differ by at most one voter. So their majorities overlap, and the old and the new
+//! configuration cannot elect two leaders in one term.
+//!
+//! A member without a vote is a learner. It receives the log but does not count towards any majority.
 
 use std::collections::BTreeMap;
 
@@ -19,82 +21,86 @@ use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::storage::{Storage, StorageError};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
 
-/// How the list is written. Fields may be added: who does not know them leaves them out.
+/// The version of the configuration encoding. Fields may be added without changing it: older nodes ignore them.
 const VERSION: u8 = 1;
 
-/// The newest formats that this program knows: kinds of messages, entries and commands, and how the state is written in a
-/// snapshot. A program with a new one has a higher level, and uses it only in a cluster that has reached that level: when
-/// all members know it. So nodes can be upgraded one by one, in any order, and go back until the last one is new.
+/// The newest format level that this program supports. A level covers the kinds of messages, entries and commands, and
+/// the snapshot encoding.
+///
+/// A program that adds a format has a higher level, and uses the format only when all members support that level. So
+/// nodes can be upgraded one at a time in any order, and can be downgraded until the last one is upgraded.
 pub const LEVEL: u16 = 1;
-/// The formats of a new cluster.
+/// The format level of a new cluster.
 const LEVEL_FIRST: u16 = 1;
 
-/// The address of a node that was not told its own: it is where others see it.
+/// The placeholder for a node that was not told its own address. It is replaced by the address at which peers see the
+/// node.
 pub const ADDRESS_UNKNOWN: &str = "0.0.0.0";
 
-/// A node of the cluster.
+/// A member of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub struct Member {
-    /// Its number.
+    /// The node's ID.
     pub id: NodeId,
-    /// Its name, for people, and for whoever comes to take its place.
+    /// The node's name. A node that replaces this one has the same name.
     pub name: String,
-    /// Where it can be reached: an IP address or a host name.
+    /// An IP address or a host name.
     pub address: String,
     /// The port for other nodes.
     pub keva_port: u16,
     /// The port for clients.
     pub user_port: u16,
-    /// The base of its election timeout, in milliseconds.
+    /// The node's election timeout, in milliseconds.
     pub wait_time_ms: u64,
-    /// Whether it has a vote.
+    /// `true` for a voter, `false` for a learner.
     pub votes: bool,
-    /// Whether it gets one once it has everything.
+    /// Whether the node may be promoted to voter once it has caught up. `false` for a read-only node.
     pub may_vote: bool,
-    /// Its last process that the cluster has met. Started 0 times: nobody has met it yet, and its number only stands for it.
+    /// The node's latest process that the cluster knows of. Incarnation 0 means that the node was never contacted, and
+    /// that `id` is a placeholder.
     #[serde(rename = "life")]
     pub process_id: ProcessId,
-    /// The [`LEVEL`] of its program.
+    /// The [`LEVEL`] of the node's program.
     pub level_max: u16,
-    /// A new cluster was made of its data (`keva recover`), without the other members. They take no writes as long as it is
-    /// one of them: see [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
+    /// `keva recover` made a new cluster from this node's data. The other members accept no writes while it remains a
+    /// member: see [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_separate: bool,
 }
 
-/// All members, in the order of their numbers.
+/// The members of a cluster, with the cluster's identity.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct Configuration {
-    /// The cluster's number: drawn when it was founded.
+    /// The cluster's ID, chosen at random when it was founded.
     pub cluster: ClusterId,
     /// The cluster's name, if it has one.
     pub cluster_name: Option<String>,
-    /// The cluster that it was made of, after that had lost a majority for good.
+    /// The cluster from which this one was recovered, after that cluster had permanently lost its majority.
     pub before: Option<ClusterId>,
-    /// The formats that are used: see [`LEVEL`]. Never goes back.
+    /// The format level in use: see [`LEVEL`]. Never decreases.
     pub level: u16,
-    /// The members.
+    /// Sorted by ID, without duplicates.
     members: Vec<Member>,
 }
 
-/// What a node says of the cluster that its data belong to.
+/// What a node tells its peers about the cluster that its data belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Membership {
-    /// The cluster.
+    /// The cluster's ID.
     pub cluster: ClusterId,
     /// See [`Configuration::before`].
     pub before: Option<ClusterId>,
     /// See [`Configuration::level`].
     pub level: u16,
-    /// The newest committed entry that lists the node among the members; 0 as long as it waits for one.
+    /// The index of the newest committed configuration that includes the node, or 0 if there is none yet.
     pub listed: Index,
-    /// The CRC-32C of that list.
+    /// The CRC-32C of that configuration.
     #[serde(default)]
     pub list_crc: u32,
 }
 
 impl Membership {
-    /// Whether it is another cluster that began with the same data (`keva recover`).
+    /// Whether `other` is a different cluster that descends from the same data (`keva recover`).
     #[must_use]
     pub fn is_related(self, other: Membership) -> bool {
         let origins = |it: Membership| [Some(it.cluster), it.before];
@@ -104,19 +110,19 @@ impl Membership {
 }
 
 impl Member {
-    /// Address and ports, for people.
+    /// The address and ports, for messages.
     #[must_use]
     pub fn place(&self) -> String {
         format!("{}, keva_port {}, user_port {}", self.address, self.keva_port, self.user_port)
     }
 
-    /// Whether its number is that of its working directory.
+    /// Whether the node was ever contacted, so that `id` is its real ID and not a placeholder.
     #[must_use]
     pub fn is_met(&self) -> bool {
         self.process_id.incarnation > Incarnation(0)
     }
 
-    /// Whether it can be one.
+    /// Whether the ID, name, address and election timeout are valid.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         let waits = ELECTION_TIMEOUT_MS_MIN..=ELECTION_TIMEOUT_MS_MAX;
@@ -125,7 +131,7 @@ impl Member {
         self.id != NodeId(0) && has_texts && waits.contains(&self.wait_time_ms)
     }
 
-    /// Another node sees it there. Says whether that is news: it may have an address of its own.
+    /// Sets the address at which a peer sees the node, unless the address is already known. Returns whether it was set.
     pub fn see_at(&mut self, address: &str) -> bool {
         let is_news = self.address == ADDRESS_UNKNOWN;
         if is_news {
@@ -134,8 +140,8 @@ impl Member {
         is_news
     }
 
-    /// Whether it waits for another member to lose its vote, or for a second spare: see `plan`. Next to a sole voter it
-    /// waits for a third node.
+    /// Whether this is a spare: a learner that is promoted when a voter is removed or a second spare joins (see
+    /// `plan`). A learner next to a sole voter does not count as a spare: it waits for a third node.
     #[must_use]
     pub fn is_spare(&self, members: &[Member]) -> bool {
         let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
@@ -143,7 +149,7 @@ impl Member {
         !self.votes && self.may_vote && is_complete && voters.iter().all(|voter| voter.name != self.name)
     }
 
-    /// Whether it is where the other one is.
+    /// Whether both have the same address and peer port.
     #[must_use]
     pub fn has_address_of(&self, other: &Member) -> bool {
         (&self.address, self.keva_port) == (&other.address, other.keva_port)
@@ -151,21 +157,21 @@ impl Member {
 }
 
 impl Configuration {
-    /// The list of a new cluster with these members, in any order.
+    /// The configuration of a new cluster. The members may be in any order.
     #[must_use]
     pub fn new(cluster: ClusterId, cluster_name: Option<String>, members: Vec<Member>) -> Configuration {
         let new = Configuration { cluster, cluster_name, level: LEVEL_FIRST, ..Configuration::default() };
         new.with_members(members)
     }
 
-    /// The same cluster with these members, in any order.
+    /// This configuration with its members replaced by `members`, which may be in any order.
     #[must_use]
     pub fn with_members(&self, mut members: Vec<Member>) -> Configuration {
         members.sort_by_key(|member| member.id);
         Configuration { members, cluster_name: self.cluster_name.clone(), ..*self }
     }
 
-    /// The payload of its entry.
+    /// Encodes the configuration as the payload of an entry.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut payload = vec![VERSION];
@@ -173,10 +179,10 @@ impl Configuration {
         payload
     }
 
-    /// Reads the payload of an entry.
+    /// Decodes and validates the payload of a configuration entry.
     ///
     /// # Errors
-    /// With what is wrong. Never panics, whatever the bytes.
+    /// When the payload is invalid. Never panics, whatever the input.
     pub fn decode(payload: &[u8]) -> Result<Configuration, String> {
         let (version, body) = payload.split_first().ok_or("the list of members is empty")?;
         if *version != VERSION {
@@ -206,37 +212,37 @@ impl Configuration {
         Ok(())
     }
 
-    /// The members, in the order of their numbers.
+    /// The members, sorted by ID.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// The member with this number.
+    /// The member with this ID.
     #[must_use]
     pub fn get(&self, id: NodeId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// The numbers of those who vote.
+    /// The IDs of the voters.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> {
         self.members.iter().filter(|member| member.votes).map(|member| member.id)
     }
 
-    /// Whether this node has a vote.
+    /// Whether `id` is a voter.
     #[must_use]
     pub fn is_voter(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|member| member.votes)
     }
 
-    /// How often a leader says that it is alive, in milliseconds: often enough for the least patient member.
+    /// The heartbeat interval in milliseconds, derived from the shortest election timeout of any member.
     #[must_use]
     pub fn heartbeat_interval_ms(&self) -> u64 {
         let shortest = self.members.iter().map(|member| member.wait_time_ms).min().unwrap_or_default();
         (shortest / HEARTBEATS_PER_ELECTION_TIMEOUT).clamp(1, HEARTBEAT_INTERVAL_MS_MAX)
     }
 
-    /// The same list with this member in it, in place of an earlier one of its number.
+    /// This configuration with `member` added. It replaces a member with the same ID.
     #[must_use]
     pub(super) fn with(&self, member: Member) -> Configuration {
         let mut members = self.without(member.id).members;
@@ -244,7 +250,7 @@ impl Configuration {
         self.with_members(members)
     }
 
-    /// The same list without this member.
+    /// This configuration without the member `id`.
     #[must_use]
     pub(super) fn without(&self, id: NodeId) -> Configuration {
         let mut other = self.clone();
@@ -252,14 +258,15 @@ impl Configuration {
         other
     }
 
-    /// The same list with what its members have said of themselves since they were started. A directory keeps its name, unless
-    /// no other node knows it, and no member gives itself a vote. With the last one that knows newer formats, the cluster begins to use them.
+    /// This configuration with the members' own updates applied. An update cannot change a vote, and one that changes
+    /// the name is ignored unless the node is the only member. The format level rises when all members support a higher
+    /// one.
     #[must_use]
     pub(super) fn with_news(&self, news: &BTreeMap<NodeId, Member>) -> Configuration {
         let updated = |known: &Member| match news.get(&known.id) {
             Some(said) if said.name == known.name || self.members.len() == 1 => Member {
                 votes: known.votes,
-                // Only a later process of it can say that it is a member again.
+                // Only a later process of the node can clear this flag.
                 is_separate: said.is_separate || known.is_separate && said.process_id == known.process_id,
                 ..said.clone()
             },
@@ -270,14 +277,14 @@ impl Configuration {
         next
     }
 
-    /// The newest formats that all members know. One that nobody has met yet may know only the first.
+    /// The highest format level that all members support. A member that was never contacted may support only the first.
     #[must_use]
     pub(super) fn level_of_all(&self) -> u16 {
         let known = |member: &Member| if member.is_met() { member.level_max } else { LEVEL_FIRST };
         self.members.iter().map(known).min().unwrap_or(LEVEL_FIRST)
     }
 
-    /// How many nodes vote in one of the two lists and not in the other.
+    /// The number of nodes that are voters in exactly one of the two configurations.
     #[must_use]
     pub fn voters_apart(&self, other: &Configuration) -> usize {
         let missing = |one: &Configuration, other: &Configuration| {
@@ -287,11 +294,12 @@ impl Configuration {
     }
 }
 
-/// The newest entry up to `up_to`, which the log reaches, that lists the members. A snapshot begins with a copy of the one
-/// that was in force at its end. `None` where no cluster was founded yet.
+/// The newest configuration entry at or before `up_to`, which must not be before the start of the log. If the log has
+/// none, this is the entry at the start of the snapshot: a copy of the configuration at the snapshot's last index.
+/// `None` if no cluster was founded yet.
 ///
 /// # Errors
-/// When the disk gives back something else than was written.
+/// When the stored data is corrupt.
 pub fn configuration_entry<S: Storage>(storage: &S, up_to: Index) -> Result<Option<Entry<'_>>, StorageError> {
     if let Some(index) = storage.configuration_index(up_to) {
         return storage.entry(index).map(Some);
@@ -301,17 +309,17 @@ pub fn configuration_entry<S: Storage>(storage: &S, up_to: Index) -> Result<Opti
     Ok(first_entry(storage.read_snapshot(0, len)?))
 }
 
-/// The CRC-32C of the payload at `index`, if the log still has it: that tells the lists of a cluster from those that an older
-/// copy of a working directory has gone on with.
+/// The CRC-32C of the payload at `index`, if the log still has that entry. It distinguishes the cluster's
+/// configurations from those that a rolled-back node wrote at the same index.
 ///
 /// # Errors
-/// When the disk gives back something else than was written.
+/// When the stored data is corrupt.
 pub fn list_crc<S: Storage>(storage: &S, index: Index) -> Result<Option<u32>, StorageError> {
     let is_there = storage.log_start().index < index && index <= storage.last_index();
     if is_there { Ok(Some(crc32c::crc32c(storage.entry(index)?.payload()))) } else { Ok(None) }
 }
 
-/// The entry at the beginning of a snapshot that lists the members.
+/// The configuration entry at the start of a snapshot's content.
 #[must_use]
 pub fn first_entry(content: &[u8]) -> Option<Entry<'_>> {
     Entry::decode(content).ok().filter(|entry| entry.kind() == EntryKind::Configuration)

@@ -1,20 +1,22 @@
-//! How the list of members comes about and changes: see `members` for what it is, and `plan` for what it should be.
+//! Membership changes. `members` defines the configuration, and `plan` decides what the next one should be.
 //!
-//! # Founding
+//! # Founding a cluster
 //!
-//! New nodes that were started with the same file hold an ordinary election among the nodes of that file. Whoever wins
-//! begins the log with the list of them. A vote is given once in a term, and any two majorities have a node in common: so
-//! there is one such list that is ever committed, and whoever has begun a log of its own meanwhile gets the other one in
-//! its place.
+//! New nodes that were started with the same keva.toml hold an ordinary election among the nodes listed there. The
+//! winner writes them as the first log entry. Each node votes once per term and any two majorities overlap, so only one
+//! initial configuration is ever committed. On a node that wrote a different one, the leader's entry overwrites it.
 //!
-//! # Changes
+//! # Changing the configuration
 //!
-//! The leader writes the next list when an entry of its own term is committed - before that, another leader's list may be
-//! under way that it does not know of (erratum to thesis 4.1) - and when the present one is committed.
+//! The leader writes the next configuration only when the current one is committed, and when it has committed an entry
+//! of its own term. Before that, an uncommitted configuration of another leader may exist that it does not know of
+//! (erratum to the thesis, section 4.1).
 //!
-//! What members say of themselves - where they are, and which process it is that speaks - changes no majority. So it is
-//! written at once, also by a new leader: an older copy of a directory is noticed by what stands in the log, and the
-//! process that it forgets may end soon.
+//! # Member updates
+//!
+//! A member reports its own address and process ID. Such an update changes no majority, so even a new leader writes it
+//! at once. This is urgent because rollback detection relies on the process IDs in the log, and the process may end
+//! soon.
 
 use crate::limits::{JOIN_PAUSE_MS, NODES_MAX};
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entry, EntryKind};
@@ -30,8 +32,8 @@ use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
 
 impl<S: Storage> Raft<S> {
-    /// Goes by the newest list that log and snapshot hold; without one, by that with which this node may found a cluster. To
-    /// be called whenever that may be another one.
+    /// Loads the newest configuration from the log or snapshot, or uses the founders if there is none. Must be called
+    /// whenever that configuration may have changed.
     pub(super) fn look_up_members(&mut self) -> Result<(), StorageError> {
         let entry = configuration_entry(&self.storage, self.storage.last_index())?;
         self.members_index = entry.map_or(Index(0), Entry::index);
@@ -53,9 +55,10 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// A new node may found a cluster with these members, itself among them, if they elect it; `None`: with nobody. Means
-    /// nothing once there is a cluster. Majorities are counted over all members, also those that are not there: so
-    /// everybody who founds must have a list of the same length.
+    /// Sets the initial configuration, including this node, with which it founds a cluster if it is elected. With
+    /// `None`, it founds no cluster. Has no effect once the log or snapshot holds a configuration.
+    ///
+    /// Majorities are counted over all founders, reachable or not, so all founders must use lists of the same length.
     ///
     /// # Errors
     /// When storage fails.
@@ -76,8 +79,8 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// A member, or this node, says this of itself since it was started. Whoever leads has it written down. What an earlier
-    /// start has said may come late, and an older copy of its directory says nothing that counts.
+    /// Records what a member, possibly this node, reports about itself. The leader writes it into the configuration.
+    /// Reports from an earlier process or from a rolled-back directory are ignored.
     ///
     /// # Errors
     /// When storage fails.
@@ -91,16 +94,18 @@ impl<S: Storage> Raft<S> {
         self.write_news(now)
     }
 
-    /// The member as it was met last.
+    /// The latest information about a member, including an update that is not yet in the configuration.
     #[must_use]
     pub fn last_met(&self, id: NodeId) -> Option<&Member> {
         let written = self.members.get(id)?;
         Some(self.news.get(&id).unwrap_or(written))
     }
 
-    /// A new cluster was made of this member's data, without the others. They must not go on as if nothing had happened:
-    /// clients may use the new one. So the list says it, where a majority of the members keeps it, also those that do not
-    /// reach that member, and after they were started again. It is over when the member is removed or replaced.
+    /// Records that `keva recover` made a new cluster from this member's data, without the other members.
+    ///
+    /// The others must stop accepting writes, because clients may be using the new cluster. The fact is written into
+    /// the configuration, so it survives restarts and reaches nodes that cannot contact that member. It holds until the
+    /// member is removed or replaced.
     ///
     /// # Errors
     /// When storage fails.
@@ -114,15 +119,15 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// The members of whose data new clusters were made. A leader of an older version does not write that down, but this node
-    /// may know it.
+    /// The members whose data was used for a new cluster. Includes those that only this node knows of, because a leader
+    /// of an older version does not write this into the configuration.
     pub fn separated(&self) -> impl Iterator<Item = &Member> {
         let is_known = |id| self.news.get(&id).is_some_and(|member| member.is_separate);
         self.members.members().iter().filter(move |member| member.is_separate || is_known(member.id))
     }
 
-    /// Members that were started elsewhere since they were written into the list, or of whose data a new cluster was made
-    /// since; as many as fit into a message. The receiver has their names.
+    /// The members that have changed address or were separated since the configuration was written, as many as fit in a
+    /// message. Names are left out, because the receiver has them.
     pub(super) fn moved(&self) -> Vec<Member> {
         let has_moved = |member: &&Member| {
             self.members.get(member.id).is_some_and(|written| {
@@ -134,7 +139,8 @@ impl<S: Storage> Raft<S> {
         self.news.values().filter(has_moved).take(NODES_MAX).map(nameless).collect()
     }
 
-    /// On the leader: writes what is new of the members, if anything is. While a successor gets the end of the log, it waits.
+    /// On the leader: writes pending member updates into the configuration. Postponed during a leadership transfer,
+    /// whose target must catch up with the log.
     pub(super) fn write_news(&mut self, now: Millis) -> Result<(), StorageError> {
         let next = self.members.with_news(&self.news);
         if next == self.members || !self.is_leader() || self.is_transferring() {
@@ -143,7 +149,7 @@ impl<S: Storage> Raft<S> {
         self.change_members(now, &next)
     }
 
-    /// On the leader: a new node wants to join. It may have to ask again.
+    /// On the leader: registers a new node's request to join. The node may have to repeat it.
     ///
     /// # Errors
     /// With the reason why it cannot join.
@@ -159,14 +165,14 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// On the leader: the member of this name is to go, with its place. To be said again until it is gone, also to the next
-    /// leader: one that is to go itself hands over first.
+    /// On the leader: requests the removal of the member called `name`. The caller must repeat the request until the
+    /// member is gone, even across leader changes. A leader that is to be removed transfers leadership first.
     ///
     /// # Errors
-    /// With the reason why it stays.
+    /// With the reason why the member cannot be removed.
     pub fn remove(&mut self, now: Millis, name: &str) -> Result<(), RemoveError> {
         let is_named = |id: NodeId| self.members.get(id).is_some_and(|member| member.name == name);
-        // Said once more when it was done already: that must not meet the next one of this name.
+        // Do not record a duplicate of a completed request: it would remove the next member of this name.
         if self.members.members().iter().all(|member| member.name != name) {
             return Ok(());
         }
@@ -187,9 +193,9 @@ impl<S: Storage> Raft<S> {
         if is_refused { Err(RemoveError::IsNeeded) } else { Ok(()) }
     }
 
-    /// Whether a majority of the others has been heard since then, and has space for what is written. That they were there
-    /// before says nothing: one may have just died, and then this one is needed. So it is while another one lacks entries, unless
-    /// it is silent itself.
+    /// Whether a majority of the remaining voters has responded after `since` and has disk space. Earlier responses do
+    /// not count, because a voter may have just failed. These voters must also keep up with the log, unless the member
+    /// to be removed is silent itself.
     fn can_do_without(&self, now: Millis, name: &str, since: Millis) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let voters = self.members.members().iter().filter(|member| member.votes);
@@ -205,31 +211,33 @@ impl<S: Storage> Raft<S> {
         rest.iter().filter(is_there).count() >= majority(rest.len())
     }
 
-    /// What the leader knows of a member. It hears itself, and nobody who may have forgotten something.
+    /// The health of a member as the leader sees it. The leader itself is always healthy, and a rolled-back peer never
+    /// is.
     fn peer_health(&self, now: Millis, id: NodeId) -> PeerHealth {
         let Role::Leader(leader) = &self.role else { return PeerHealth::default() };
         if id == self.config.id {
             return PeerHealth { silent_ms: 0, is_silent: false, is_heard: true, keeps_up: true };
         }
         let progress = leader.progress.get(&id);
-        // Nobody answers under a number that was only drawn.
+        // The ID of a member that was never contacted is a placeholder, under which no node responds.
         let is_somebody = self.members.get(id).is_some_and(Member::is_met);
         let progress = progress.filter(|_| is_somebody && !self.suspects.contains(&id));
         let silent_ms = progress.map_or(u64::MAX, |progress| now - progress.last_contact);
         let is_silent = silent_ms >= self.config.election_timeout_ms;
-        // The time of the last contact begins with the office.
+        // A new leader initializes `last_contact` before any response, so require an acknowledgement too.
         let is_heard = !is_silent && progress.is_some_and(|progress| progress.match_index() > Index(0));
         let keeps_up = is_heard && progress.is_some_and(Progress::keeps_up);
         PeerHealth { silent_ms, is_silent, is_heard, keeps_up }
     }
 
-    /// Writes the next list of members, if one is due and may be written.
+    /// Writes the next configuration, if a change is due and allowed.
     pub(super) fn advance_plan(&mut self, now: Millis) -> Result<(), StorageError> {
-        // The disk may have been full.
+        // An earlier attempt may have failed on a full disk.
         self.write_news(now)?;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
         let applicants = std::mem::take(&mut leader.applicants);
-        // The operator has been told that it is not done, or has given up. A refusal answers a repetition of the request.
+        // Forget old requests: the operator has received the refusal or has given up. Until then, a stored refusal
+        // answers duplicates.
         let timeout = self.config.election_timeout_ms;
         leader.removals.retain(|_, (since, _)| now - *since < timeout + timeout.max(2 * JOIN_PAUSE_MS));
         let removals = leader.removals.clone();
@@ -248,7 +256,7 @@ impl<S: Storage> Raft<S> {
             None => next_configuration(&self.members, peer_health, applicants.into_values()),
         };
         match next {
-            // A copy that had the newest log, and whose voter is there after all.
+            // This leader is a learner that had the newest log, and the voter that it was to replace is back.
             Some(next) if next.get(self.config.id).is_none() => self.transfer_leadership(now, None),
             Some(next) => self.change_members(now, &next)?,
             None => {}
@@ -256,8 +264,8 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// The next list when an operator has removed a node. While a new directory takes the place of an earlier one, both go at
-    /// once, of which one has a vote: whoever stayed would be a reason for the other one to join again.
+    /// The configuration without the members called `name`. During a replacement there are two, at most one of them a
+    /// voter. Both are removed at once, because the one that remained would cause the other to join again.
     fn without_named(&mut self, name: &str) -> Configuration {
         let is_to_go = |member: &&Member| member.name == name && member.id != self.config.id;
         let gone: Vec<NodeId> =
@@ -269,10 +277,10 @@ impl<S: Storage> Raft<S> {
         next
     }
 
-    /// The newest list that is committed, as far as this node knows, with its index and the CRC-32C of its payload.
+    /// The newest configuration known to be committed, with its index and the CRC-32C of its payload.
     ///
     /// # Errors
-    /// When the disk gives back something else than was written.
+    /// When the stored data is corrupt.
     pub fn settled_configuration(&self) -> Result<Option<(Index, u32, Configuration)>, StorageError> {
         let entry = configuration_entry(&self.storage, self.commit_index)?;
         let read = |entry: Entry<'_>| {
@@ -285,7 +293,7 @@ impl<S: Storage> Raft<S> {
     fn change_members(&mut self, now: Millis, next: &Configuration) -> Result<(), StorageError> {
         let is_step = next.voters_apart(&self.members) <= 1 && next.get(self.config.id).is_some();
         assert!(is_step, "the next list of members is more than a step away: {next:?}");
-        // What nobody could read again would stop the cluster for good.
+        // An entry that no node can decode would stop the cluster permanently.
         if let Err(reason) = next.check() {
             log::error!("the members stay as they are: the next list {reason}");
             return Ok(());
@@ -295,7 +303,7 @@ impl<S: Storage> Raft<S> {
             return Ok(());
         }
         let changes = describe(&self.members, next);
-        // A start alone is no news for people.
+        // A mere restart is not worth a log line.
         if !changes.is_empty() {
             log::info!("the members change: {changes}");
         }
@@ -303,21 +311,21 @@ impl<S: Storage> Raft<S> {
         self.look_up_members()?;
         let next_index = self.storage.last_index().next();
         let Role::Leader(Leader { progress, removals, .. }) = &mut self.role else { return Ok(()) };
-        // The next one of that name is another node, and who was needed may not be any more.
+        // A later member of the same name is a different node, and a refused removal may be possible now.
         let is_there = |name: &str| self.members.members().iter().any(|member| member.name == name);
         removals.retain(|name, (_, is_refused)| !*is_refused && is_there(name));
         progress.retain(|peer, _| self.peers.contains(peer));
         for peer in self.peers.iter() {
             progress.entry(*peer).or_insert_with(|| Progress::new(next_index, now));
         }
-        // A majority that became smaller may have what the larger one lacked.
+        // A smaller majority may already have acknowledged more entries and read rounds.
         self.maybe_commit();
         self.confirm_reads();
         Ok(())
     }
 }
 
-/// Who comes, goes, moves, and gets a vote.
+/// Describes for the log which members are added, promoted, moved or removed.
 fn describe(before: &Configuration, after: &Configuration) -> String {
     let change = |member: &Member| {
         let Member { name, id, votes, .. } = member;

@@ -1,4 +1,4 @@
-//! What nodes say to one another, by the names of the Raft paper and thesis.
+//! The messages between nodes. They have the names used in the Raft paper and thesis.
 
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -8,12 +8,13 @@ use crate::raft::storage::SnapshotMeta;
 use crate::raft::types::{EntryId, Index, NodeId, ProcessId, Term, counter};
 use crate::util::time::LogicalTime;
 
-/// Names a round of heartbeats: an ack with this number answers a heartbeat sent after every read with a number up to
-/// it was registered. Counts up within a leadership; never taken from a request.
+/// The number of a heartbeat round. A response to round N confirms the reads of all rounds up to N, because those
+/// arrived before the heartbeat was sent. The leader counts rounds up within its term, and never takes the number from
+/// a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct ReadRound(#[serde(deserialize_with = "counter")] pub u64);
 
-/// The asking node's own name for a group of reads. Only ever compared for equality, by the node that chose it.
+/// The requesting node's ID for a batch of reads. Only that node interprets it, and only by testing for equality.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct ReadContext(pub u64);
 
@@ -26,77 +27,79 @@ pub struct Envelope {
     pub to: NodeId,
     /// The sender's current term.
     pub term: Term,
-    /// What is said.
+    /// The message itself.
     pub message: Message,
 }
 
-/// Everything that goes over a peer link after the greeting.
+/// Everything that is sent on a peer link after the handshake.
 ///
-/// What the protocol says to itself is handled in `Raft::step`, everything else in `Replica::handle_envelope`. A new
-/// kind of message needs a new [`LEVEL`](crate::raft::members::LEVEL), a new field a default for nodes that do not send it;
-/// the compiler asks for the rest.
+/// `Raft::step` handles the protocol's messages, and `Replica::handle_envelope` handles the rest. A new variant needs a
+/// new [`LEVEL`](crate::raft::members::LEVEL). A new field needs a default for nodes that do not send it. The compiler
+/// points out the other places to change.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum Message {
-    /// Would you vote for me in `campaign_term`? Changes nothing on the receiver (thesis, section 9.6).
+    /// Asks whether the receiver would vote for the sender in `campaign_term`. Changes neither the receiver's term nor
+    /// its vote (thesis, section 9.6).
     PreVote {
-        /// The term after the sender's.
+        /// The sender's term plus one.
         campaign_term: Term,
         /// The sender's last log entry.
         last: EntryId,
-        /// Members that it has met elsewhere than the list says: without a leader nobody writes that down.
+        /// Members that the sender has seen at another address than the configuration gives. Without a leader, the
+        /// configuration cannot be updated.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         moved: Vec<Member>,
     },
     /// Answers [`Message::PreVote`].
     PreVoteResponse {
-        /// The term that was asked about.
+        /// The request's term.
         campaign_term: Term,
-        /// Whether a real vote would be given.
+        /// Whether the sender would grant a real vote.
         granted: bool,
     },
-    /// Vote for me in the envelope's term (paper, section 5.2).
+    /// Requests a vote in the envelope's term (paper, section 5.2).
     RequestVote {
         /// The candidate's last log entry, durable on the candidate.
         last: EntryId,
-        /// The old leader asked for this election: a voter that hears from a leader votes all the same (thesis,
+        /// The election is part of a leadership transfer, so voters respond even if they have a live leader (thesis,
         /// section 4.2.3).
         transfer: bool,
     },
     /// Answers [`Message::RequestVote`].
     RequestVoteResponse {
-        /// Whether the vote is given.
+        /// Whether the vote is granted.
         granted: bool,
     },
-    /// Log entries behind `prev`, or just news of the commit index (paper, section 5.3).
+    /// Carries the log entries after `prev`, or only the commit index (paper, section 5.3).
     AppendEntries {
-        /// The entry before the first one carried.
+        /// The entry immediately before `entries`.
         prev: EntryId,
-        /// What follows `prev`. On a link the bytes travel behind the message, not in it.
+        /// The entries. On a link, their bytes follow the serialized message.
         #[serde(skip)]
         entries: Entries,
-        /// The leader's commit index; 0 without entries, when an answer is wanted.
+        /// The leader's commit index. 0 in a probe without entries, so that the receiver responds.
         commit_index: Index,
     },
-    /// Answers [`Message::AppendEntries`], unless that brought only news of the commit index.
+    /// Answers [`Message::AppendEntries`], unless that only advanced the commit index.
     AppendEntriesResponse {
-        /// What became of it.
+        /// Whether the entries were accepted.
         outcome: AppendOutcome,
     },
-    /// I am still the leader.
+    /// Asserts the sender's leadership.
     Heartbeat {
-        /// What the receiver has of the committed entries: never beyond what it is known to hold.
+        /// The leader's commit index, limited to the receiver's match index.
         commit_index: Index,
-        /// To be echoed.
+        /// Echoed in the response.
         round: ReadRound,
-        /// The leader's disk is full: new writes would be refused.
+        /// The leader's disk is full, so it would refuse new writes.
         #[serde(default)]
         is_full: bool,
-        /// The leader's logical time, for who applies the entries; 0 as long as the leader must not use its own. The
-        /// protocol leaves it at 0, and looks at it nowhere.
+        /// The leader's logical time, or 0 while the leader may not use its clock yet. `Replica` sets and reads this
+        /// field; `Raft` leaves it at 0.
         #[serde(default, deserialize_with = "logical_time")]
         time: LogicalTime,
-        /// The members that do not count, so that every node can say what the next failure would do. The protocol leaves it
-        /// empty, too.
+        /// The unhealthy members, so that every node can report the effect of another failure. `Replica` sets and reads
+        /// this field; `Raft` leaves it empty.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         troubles: Vec<Trouble>,
     },
@@ -107,22 +110,23 @@ pub enum Message {
         /// The sender's disk is full.
         #[serde(default)]
         is_full: bool,
-        /// As in [`Message::PreVote`]: the leader may be new to one that has moved, and does not hear from it.
+        /// As in [`Message::PreVote`]. A member that has moved may not know the new leader, and the leader cannot reach
+        /// it at its old address.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         moved: Vec<Member>,
-        /// How large a state the sender has memory for, in bytes. The protocol leaves it out, and looks at it nowhere.
+        /// The largest state that fits in the sender's memory, in bytes. `Raft` neither sets nor reads this field.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         state_max: Option<u64>,
     },
-    /// A part of the leader's newest snapshot, for a peer that lacks entries which the log has no more (paper, section
-    /// 7). Without a chunk it asks how far the peer is.
+    /// A chunk of the leader's newest snapshot, for a peer that needs compacted entries (paper, section 7). An empty
+    /// chunk is a probe for the peer's offset.
     InstallSnapshot {
-        /// Which snapshot.
+        /// Identifies the snapshot.
         snapshot: SnapshotMeta,
-        /// Where the chunk belongs.
+        /// The chunk's position in the snapshot, in bytes.
         #[serde(deserialize_with = "counter")]
         offset: u64,
-        /// The content from there on. On a link the bytes travel behind the message, not in it.
+        /// The content. On a link, its bytes follow the serialized message.
         #[serde(skip)]
         chunk: Vec<u8>,
     },
@@ -130,79 +134,82 @@ pub enum Message {
     InstallSnapshotResponse {
         /// The request's snapshot.
         snapshot: SnapshotMeta,
-        /// What became of it.
+        /// The receiver's progress, or its refusal.
         outcome: SnapshotOutcome,
     },
-    /// Your disk is an older copy of one that the sender has met, or lacks what you acknowledged to the sender: you may
-    /// have forgotten what you promised, and must start over.
+    /// The receiver's disk was rolled back: it is older than a state that the sender has seen, or lacks entries that it
+    /// acknowledged. The receiver may have forgotten votes or entries, and must start over.
     RolledBack,
-    /// The cluster has met this process of yours. If yours does not come after it, your working directory is an older copy.
+    /// Names a process of the receiver that the cluster has seen. If the receiver's current process cannot follow it,
+    /// the working directory was rolled back.
     StartKnown {
-        /// The one that was known before those that have greeted the sender's process; the default when there was none.
+        /// The process that was known before any that have connected to the sender's current process. The default value
+        /// if there was none.
         #[serde(rename = "life")]
         process_id: ProcessId,
     },
-    /// Another working directory has your place in the cluster: start over.
+    /// Another working directory has replaced the receiver in the cluster. The receiver must start over.
     Replaced,
-    /// You were removed from the cluster.
+    /// The receiver was removed from the cluster.
     Removed,
-    /// Which index must be applied before the reads of `context` may be answered (thesis, section 6.4)?
+    /// Asks the leader which index must be applied before the reads of `context` may be answered (thesis, section 6.4).
     ReadIndex {
-        /// To be echoed.
+        /// Echoed in the response.
         context: ReadContext,
     },
-    /// Answers [`Message::ReadIndex`] once the leader is sure of being the leader.
+    /// Answers [`Message::ReadIndex`] once the leader has confirmed its leadership.
     ReadIndexResponse {
         /// The request's context.
         context: ReadContext,
-        /// Apply up to here, then answer.
+        /// The reads may be answered once this index is applied.
         index: Index,
     },
-    /// Start an election at once: the leader hands its office over (thesis, section 3.10).
+    /// Tells the target of a leadership transfer to start an election at once (thesis, section 3.10).
     TimeoutNow,
-    /// Proposals of the sender's clients for the leader, in order.
+    /// Forwards proposals from the sender's clients to the leader, in order.
     Forward {
-        /// The proposals' payloads. On a link the bytes travel behind the message, not in it.
+        /// The payloads. On a link, their bytes follow the serialized message.
         #[serde(skip)]
         payloads: Vec<Vec<u8>>,
     },
-    /// A client of the sender wants the leader of the envelope's term to hand its office over. Means nothing in any
-    /// other term, so that it never deposes a later leader.
+    /// Forwards a client's request for a leadership transfer. It is valid only in the envelope's term, so it never
+    /// deposes a later leader.
     #[serde(rename = "HandOver")]
     TransferLeader {
-        /// Who is to take over; `None`: whoever is fit.
+        /// The target, or `None` for any suitable voter.
         to: Option<NodeId>,
     },
-    /// Answers [`Message::TransferLeader`] when nothing comes of it. Otherwise the next leader is the answer.
+    /// Reports that [`Message::TransferLeader`] failed. There is no response on success: the sender sees the new
+    /// leader.
     #[serde(rename = "HandOverResponse")]
     TransferLeaderResponse {
-        /// The request's.
+        /// The request's target.
         to: Option<NodeId>,
-        /// Why not.
+        /// Why the request failed.
         error: TransferError,
     },
-    /// A client of the sender wants the leader to remove the member of this name. Repeated until it is gone.
+    /// Forwards a client's request to remove a member. The sender repeats it until the member is gone.
     Remove {
-        /// The member.
+        /// The member's name.
         name: String,
     },
-    /// Answers [`Message::Remove`] when nothing comes of it.
+    /// Reports that [`Message::Remove`] failed.
     RemoveResponse {
-        /// The request's.
+        /// The name in the request.
         name: String,
-        /// Why not.
+        /// Why the request failed.
         error: RemoveError,
     },
-    /// A new node wants to belong to the cluster. Who does not lead passes it on.
+    /// A new node asks to join the cluster. A follower forwards the request to the leader.
     Join {
-        /// What it says of itself.
+        /// The new node's description of itself.
         member: Box<Member>,
     },
-    /// Answers [`Message::Join`] when nothing comes of it, the way that it came.
+    /// Reports that [`Message::Join`] failed. It returns along the path of the request.
     JoinResponse {
         /// The new node.
         id: NodeId,
-        /// Why not.
+        /// Why the request failed.
         error: JoinError,
     },
 }
@@ -211,20 +218,21 @@ fn logical_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<LogicalTim
     counter(deserializer).map(LogicalTime)
 }
 
-/// Why a member does not count: see [`Raft::troubles`](crate::raft::raft::Raft::troubles).
+/// Why a member is unhealthy: see [`Raft::troubles`](crate::raft::raft::Raft::troubles).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub struct Trouble {
     /// The member.
     pub id: NodeId,
-    /// It has not answered for so many milliseconds, which is an election timeout or more.
+    /// Milliseconds since its last response, if that is an election timeout or more.
     pub silent_ms: Option<u64>,
-    /// It lacks so many entries, and writes would have to wait for it. Of the leader: its disk has not stored them.
+    /// The number of entries that it lacks, if writes would have to wait for it. For the leader: the entries that its
+    /// stalled disk has not synced.
     pub lag: Option<u64>,
-    /// Its disk has no space for more data. It still takes entries, as long as its reserve lasts.
+    /// Its disk has no space for more data. It still accepts entries while its reserve lasts.
     pub is_full: bool,
-    /// It has refused what the leader sent last.
+    /// It refused what the leader last sent.
     pub refuses: bool,
-    /// It has no memory for more data, so no node takes any.
+    /// It has no memory for more data, so no node accepts more.
     pub is_out_of_memory: bool,
 }
 
@@ -236,98 +244,99 @@ impl Trouble {
     }
 }
 
-/// Why a leader stays in office although it was asked to hand it over.
+/// Why a leadership transfer failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum TransferError {
-    /// It is being handed over already, to another node.
+    /// A transfer to another node is in progress.
     Busy,
-    /// The node that is to take over was not heard from lately, or lacks too much; or this is so of all nodes.
+    /// The target has not responded recently or lags too far. Without a named target, this is true of all voters.
     NoSuccessor,
-    /// The other node did not take over within an election timeout. It may still do so, if it gets the word late.
+    /// The target did not become leader within an election timeout. It still may, if TimeoutNow arrives late.
     GivenUp,
 }
 
-/// Why a member stays.
+/// Why a member cannot be removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum RemoveError {
-    /// There is none of this name.
+    /// No member has this name.
     NotFound,
-    /// Too few of the others are there to go on without it.
+    /// Too few of the other voters are available to continue without it.
     IsNeeded,
-    /// Nobody else votes.
+    /// It is the only voter.
     VotesAlone,
 }
 
 /// Why a new node cannot join.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum JoinError {
-    /// No leader is known that could decide.
+    /// No leader is known.
     NoLeader,
     /// A member of the same name is alive.
     NameInUse,
-    /// There are as many members as there may be.
+    /// The cluster has the maximum number of members.
     Full,
-    /// It has met nodes of different clusters, and does not know which one is meant.
+    /// The node has reached nodes of different clusters, and cannot tell which one to join.
     TwoClusters,
-    /// An operator has removed it while it joined.
+    /// An operator removed the node while it was joining.
     Removed,
-    /// Its program does not know the formats that the cluster uses.
+    /// The node's program does not support the cluster's format level.
     TooOld,
-    /// Nobody has answered. Never sent.
+    /// No node has responded. Used locally and never sent.
     Unanswered,
 }
 
-/// What became of an InstallSnapshot.
+/// The result of an InstallSnapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum SnapshotOutcome {
-    /// The receiver has everything before this offset and waits for the rest.
+    /// The follower has all bytes before `next_offset`, and waits for the rest.
     Receiving {
-        /// Send from here on.
+        /// The offset from which the leader should continue.
         #[serde(deserialize_with = "counter")]
         next_offset: u64,
     },
-    /// The receiver's log equals the sender's up to here, durably: the snapshot is installed, or was not needed.
+    /// The snapshot was installed or was not needed. The follower's durable log matches the leader's up to
+    /// `match_index`.
     Installed {
-        /// At least the snapshot's last entry.
+        /// At least the snapshot's last index.
         match_index: Index,
     },
-    /// It cannot be taken at the moment: the disk is full, or what arrived is not what was sent.
+    /// The follower cannot accept the snapshot now: its disk is full, or the content failed verification.
     Refused,
 }
 
-/// What became of an AppendEntries.
+/// The result of an AppendEntries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum AppendOutcome {
-    /// The receiver's log equals the sender's up to here, durably.
+    /// The follower's durable log matches the leader's up to `match_index`.
     Accepted {
-        /// `prev` plus the entries of the message; never the receiver's own last index (which may be another
-        /// leader's tail).
+        /// The index of `prev` plus the number of entries accepted. This is not the follower's last index, because its
+        /// log may continue with entries from another leader.
         match_index: Index,
     },
-    /// The receiver does not have `prev`.
+    /// The follower's log does not contain `prev`.
     Rejected {
-        /// The message's `prev` index, so that a late answer is told from a fresh one.
+        /// The index of the request's `prev`, by which the leader recognizes a stale response.
         prev_index: Index,
-        /// The receiver's last entry that may still be common: the largest one whose index is not above `prev` and
-        /// whose term is not above `prev`'s.
+        /// The follower's last entry that may still match: neither its index nor its term is greater than that of
+        /// `prev`.
         hint: EntryId,
     },
 }
 
-/// What a kind of message has to do with disks and terms.
+/// How a message relates to terms and to durable state.
 #[derive(PartialEq, Eq)]
 enum Class {
-    /// The receiver may rely on something that the sender must have made durable before (paper, section 5.1: "updated on
-    /// stable storage before responding"), in this term.
+    /// Like `OfTerm`, but the receiver relies on state that the sender must sync first (paper, section 5.1: "updated on
+    /// stable storage before responding").
     Promise,
-    /// It means something in its term only, and begins it where it is not known yet.
+    /// Valid only in its term. A receiver with a lower term moves to that term.
     OfTerm,
-    /// It changes no term by itself, and says the same in any (thesis, section 9.6).
+    /// Valid in any term, and does not by itself change the receiver's term (thesis, section 9.6).
     Timeless,
 }
 
 impl Message {
-    /// Exhaustive on purpose: a new kind has to answer the question.
+    /// Deliberately exhaustive, so that every new variant has to be classified.
     fn class(&self) -> Class {
         match self {
             // The candidate's term, its vote for itself, and the log that it advertises.
@@ -338,9 +347,9 @@ impl Message {
             Message::AppendEntriesResponse { .. } => Class::Promise,
             // Everything that the snapshot covers.
             Message::InstallSnapshotResponse { .. } => Class::Promise,
-            // A leader counts itself only after its own sync, so its entries may travel earlier. A heartbeat's answer only
-            // says that no newer term is known. The rest is between clients' nodes and the leader, and becomes a promise
-            // only through the log.
+            // The leader counts itself only after its own sync, so it may send entries earlier. A heartbeat response
+            // says only that the sender knows no higher term. The remaining messages pass requests between followers
+            // and the leader, and have lasting effects only through the log.
             Message::AppendEntries { .. }
             | Message::Heartbeat { .. }
             | Message::HeartbeatResponse { .. }
@@ -364,18 +373,19 @@ impl Message {
         }
     }
 
-    /// Whether it says the same in any term.
+    /// Whether the message is valid in any term.
     pub(super) fn stands_outside_terms(&self) -> bool {
         self.class() == Class::Timeless
     }
 
-    /// Whether it leaves only after a sync.
+    /// Whether the message may be sent only after a sync.
     #[must_use]
     pub fn requires_sync(&self) -> bool {
         self.class() == Class::Promise
     }
 
-    /// Whether only a leader says this.
+    /// Whether the message is an AppendEntries, a heartbeat or a snapshot chunk. These show that the sender is the
+    /// leader.
     pub(super) fn is_from_leader(&self) -> bool {
         matches!(
             self,

@@ -1,74 +1,78 @@
 //! The Raft protocol, as a synchronous state machine without clock, sockets, files or threads.
 //!
-//! # What it does
+//! A few nodes keep the same log of commands. Each node applies the log in order and reaches the same state. A command
+//! that is durable on a majority is not lost as long as a majority of the disks survives.
 //!
-//! A few nodes keep the same log of commands. Applying the log in order gives each of them the same state, and a
-//! command that a majority has made durable is never lost while a majority of the disks survives. References are to
-//! the Raft paper (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", extended version) and
-//! to Ongaro's thesis ("Consensus: Bridging Theory and Practice").
+//! "Paper" is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (extended version). "Thesis"
+//! is Ongaro, "Consensus: Bridging Theory and Practice". Start reading at [`Raft`](raft::Raft).
 //!
-//! # One write
+//! # Writes
 //!
-//! 1. [`propose`](raft::Raft::propose) appends the command to the leader's log. It is written, not yet durable.
-//! 2. [`drain_immediate`](raft::Raft::drain_immediate) gives everything new to each peer in AppendEntries
-//!    (paper, section 5.3), so that the peers' disks work at the same time as the leader's.
-//! 3. [`sync`](raft::Raft::sync) makes the leader's copy durable. Only now it counts (thesis, section 10.2.1).
-//! 4. A follower checks that its log holds the entry before the first new one, appends, syncs, and only then
-//!    acknowledges up to the last entry that it compared.
-//! 5. When a majority has an entry *of the leader's own term*, that entry and everything before it is committed
-//!    (section 5.4.2). The news goes out at the end of the same turn, and each node applies it.
+//! 1. [`propose`](raft::Raft::propose) appends the command to the leader's log. It is written, but not yet durable.
+//! 2. [`drain_immediate`](raft::Raft::drain_immediate) sends the new entries to each peer in AppendEntries (paper,
+//!    section 5.3), so the peers' disks work in parallel with the leader's.
+//! 3. [`sync`](raft::Raft::sync) makes the entries durable on the leader. Only then does the leader count itself
+//!    towards the majority (thesis, section 10.2.1).
+//! 4. A follower checks that its log contains the entry before the first new one, appends and syncs. Then it
+//!    acknowledges the last entry that it has compared.
+//! 5. When a majority has an entry *of the leader's current term*, that entry and all before it are committed (paper,
+//!    section 5.4.2). The leader sends out the new commit index, and each node applies the entries.
 //!
-//! # One election
+//! # Elections
 //!
-//! A follower that hears nothing for a random time in [T, 2T) first asks whether it could win (PreVote; thesis,
-//! section 9.6): a node that was cut off does not come back with a higher term and depose a working leader. Voters
-//! that hear from a leader refuse (thesis, section 4.2.3). With a majority of promises it starts a new term, votes for
-//! itself, syncs, and asks for votes. A vote goes to the first asker whose log is at least as complete (sections 5.2
-//! and 5.4.1), and leaves the voter after its sync. The winner appends an empty entry, because only an entry of its
-//! own term tells it what is committed (section 8). A leader that no majority has answered for T steps down (thesis,
-//! section 6.2).
+//! 1. A follower hears nothing from a leader for a random time in [T, 2T), where T is the election timeout.
+//! 2. It asks whether it could win (PreVote; thesis, section 9.6). This keeps a node that was partitioned from
+//!    returning with a higher term and deposing a working leader. Voters that have a live leader refuse (thesis,
+//!    section 4.2.3).
+//! 3. With pre-votes from a majority, it starts a new term, votes for itself, syncs, and requests votes.
+//! 4. A voter grants its vote to the first candidate whose log is at least as up to date as its own (paper, sections
+//!    5.2 and 5.4.1). It syncs the vote before it replies.
+//! 5. The winner appends a no-op entry, because only an entry of its own term tells it what is committed (paper,
+//!    section 8).
 //!
-//! Two hints make this fast without making it less safe: the network layer says when the leader's process has ended,
-//! so that nobody waits for T; and a leader that is about to stop tells its best follower to campaign at once (thesis,
-//! section 3.10).
+//! A leader steps down when no majority has answered it for T (thesis, section 6.2).
 //!
-//! # One read
+//! Two shortcuts make failover faster and do not affect safety. The network layer reports when the leader's process has
+//! ended, so followers need not wait for T. A leader that is shutting down tells its most up-to-date follower to
+//! campaign at once (thesis, section 3.10).
 //!
-//! No log entry is written. The leader notes its commit index, makes sure with one round of heartbeats that it is
-//! still the leader, and the asking node (which may be a follower) answers once it has applied that index. With
-//! three voters, a follower's question takes the place of the round: see `read_index` and section 6.4 of the thesis.
+//! # Reads
 //!
-//! # One crash
+//! A read writes no log entry. The leader records its commit index and confirms its leadership with one round of
+//! heartbeats. The node that serves the read, leader or follower, answers once it has applied that index. With three
+//! voters, a follower's request replaces the heartbeat round: see `read_index` and the thesis, section 6.4.
 //!
-//! What was synced is there after a restart: term, vote and log (paper, figure 2). What was not synced was not
-//! promised to anyone, because everything that another node may rely on leaves only through
-//! [`Synced`](raft::Synced); [`Message::requires_sync`](message::Message::requires_sync) says which messages those are.
+//! # Crashes
 //!
-//! # One snapshot
+//! The synced term, vote and log survive a restart (paper, figure 2). Other nodes never depend on unsynced state,
+//! because every message that they may rely on is released only through [`Synced`](raft::Synced).
+//! [`Message::requires_sync`](message::Message::requires_sync) says which messages those are.
 //!
-//! Who applies the entries also takes the snapshots, and hands them to the [`Storage`](storage::Storage), which may
-//! then forget the beginning of its log. A peer that needs more than is left gets the leader's newest snapshot in parts
-//! (paper, section 7). It keeps its log until the snapshot is whole and durable; then
-//! [`Synced::restore`](raft::Synced::restore) says that the state must be read from it. What is committed never goes
-//! back.
+//! # Snapshots
 //!
-//! # One lost disk
+//! The layer that applies entries also takes snapshots. It writes them to the [`Storage`](storage::Storage), which may
+//! then compact the log. A peer that needs compacted entries receives the leader's newest snapshot in chunks (paper,
+//! section 7). The peer keeps its log until the snapshot is complete and durable. Then
+//! [`Synced::restore`](raft::Synced::restore) tells the caller to load the state from it. The commit index never
+//! decreases.
 //!
-//! A node is its working directory. One that comes back on an empty disk is a new node with another number: nobody takes
-//! it for the old one, whose promises bind it no more. It joins, and when it has everything, it takes the place of the lost
-//! one of its name: see [`members`] and [`plan`].
+//! # Lost disks
 //!
-//! # One full disk
+//! A node ID identifies a working directory. A node that restarts on an empty disk gets a new ID, so the cluster does
+//! not expect it to remember the votes and entries of the old one. It joins as a learner, catches up, and then replaces
+//! the lost member of the same name: see [`members`] and [`plan`].
 //!
-//! Data that grows is refused first, while there is a reserve for what the protocol needs, and for making space. A full
-//! leader hands over to a peer with room. A follower without any room ignores entries, and says when there is room
-//! again: see `room`.
+//! # Full disks
 //!
-//! # What this leaves out
+//! Writes that grow the data are refused first. A reserve remains for the protocol's own entries and for writes that
+//! free space. A leader with a full disk transfers leadership to a peer that has space. A follower with no space at all
+//! ignores entries, and tells the leader when it has space again: see `out_of_space`.
 //!
-//! - Leases for reads: they would trust clocks.
-//! - Advancing the commit index by what votes tell: an election is followed by the new leader's own entry anyway.
-//! - Joint consensus: the members change one by one.
+//! # Not implemented
+//!
+//! - Lease-based reads: they would depend on clocks.
+//! - Advancing the commit index from vote messages: the new leader's no-op entry does that right after the election.
+//! - Joint consensus: voters are added and removed one at a time.
 //! - Witnesses.
 
 mod append;

@@ -1,9 +1,10 @@
-//! A follower whose disk has no space for what the leader sends (see "One full disk" in the module's text).
+//! What happens when a follower has no disk space for the leader's entries or snapshot.
 //!
-//! It takes what fits, and says nothing to the rest. To heartbeats it answers that it is full, so that the leader
-//! leaves it alone for a while. With each heartbeat it looks whether there is space, and says so at once when there is.
-//! Until then it does not hear of what is committed, and can neither answer for the present state nor learn what became
-//! of a write. What was deleted meanwhile need not fit: see [`Raft::spare_full_peer`].
+//! The follower appends what fits and does not acknowledge the rest. Its heartbeat responses say that it is full, so
+//! the leader backs off. On each heartbeat, the follower checks for space, and tells the leader as soon as it has some.
+//!
+//! Until then, its commit index does not advance, so it can neither serve linearizable reads nor learn the outcome of a
+//! write. It does not need space for data that was deleted in the meantime: see [`Raft::maybe_snapshot_full_peer`].
 
 use crate::raft::message::{AppendOutcome, Message};
 use crate::raft::progress::Progress;
@@ -11,23 +12,23 @@ use crate::raft::raft::Raft;
 use crate::raft::storage::{Purpose, Storage, StorageError};
 use crate::raft::types::{Index, NodeId};
 
-/// What found no space.
+/// What did not fit on the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub(super) enum OutOfSpace {
-    /// So many bytes of entries; with 0, a file for the log.
+    /// This many bytes of entries. 0 stands for a new log file.
     Entries(usize),
-    /// The leader's snapshot. It is the leader that tries again.
+    /// The leader's snapshot. The leader is responsible for retrying.
     Snapshot,
 }
 
 impl<S: Storage> Raft<S> {
-    /// Whether this node has no space for what the leader sends, so that it does not hear of what is committed.
+    /// Whether this node has no space for what the leader sends, so that its commit index cannot advance.
     #[must_use]
     pub fn falls_behind(&self) -> bool {
         self.lack.is_some()
     }
 
-    /// Whether this node has space for so many bytes of entries from the leader.
+    /// Whether this node has space for `bytes` of entries from the leader.
     ///
     /// # Errors
     /// When storage fails.
@@ -35,19 +36,19 @@ impl<S: Storage> Raft<S> {
         Ok(self.lack.is_none() && self.storage.reserve(bytes, Purpose::Upkeep)?)
     }
 
-    /// What the others are told.
+    /// Whether this node reports itself as full to the leader.
     pub(super) fn is_full(&self) -> bool {
         self.storage.is_full() || self.lack.is_some()
     }
 
-    /// Whether the leader's entries, `bytes` of them, can be stored.
+    /// Reserves space for `bytes` of the leader's entries and records the result. Returns whether they fit.
     pub(super) fn has_room(&mut self, bytes: usize) -> Result<bool, StorageError> {
         let has_room = self.storage.reserve(bytes, Purpose::Upkeep)?;
         self.note_out_of_space((!has_room).then_some(OutOfSpace::Entries(bytes)));
         Ok(has_room)
     }
 
-    /// Says so in the log when it changes.
+    /// Records what does not fit, if anything. Logs when the node runs out of space and when it has space again.
     pub(super) fn note_out_of_space(&mut self, lack: Option<OutOfSpace>) {
         match (self.lack, lack) {
             (None, Some(_)) => log::warn!(
@@ -59,11 +60,11 @@ impl<S: Storage> Raft<S> {
         self.lack = lack;
     }
 
-    /// When there is space again, the leader hears of it by an answer to a question that it did not ask.
+    /// If there is space again, sends an unsolicited acknowledgement, which ends the leader's backoff.
     pub(super) fn check_space_again(&mut self, leader: NodeId) -> Result<(), StorageError> {
         if let Some(OutOfSpace::Entries(bytes)) = self.lack
             && self.has_room(bytes)?
-            // Before this leader's entries were compared, there is nothing to say.
+            // There is nothing to acknowledge before the log was compared with this leader's.
             && self.verified_index > Index(0)
         {
             let outcome = AppendOutcome::Accepted { match_index: self.verified_index };
@@ -72,16 +73,15 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// On the leader: a peer has refused what comes next for want of space. When the newest snapshot is smaller than the
-    /// entries that the peer lacks of it, because much was deleted meanwhile, it gets that instead; so it does when those
-    /// are gone.
+    /// On the leader: switches a peer that is out of space to the newest snapshot if that is smaller than the missing
+    /// entries that it covers, for example after many deletions. Does the same if those entries are compacted.
     pub(super) fn spare_full_peer(&mut self, peer: NodeId) -> Result<(), StorageError> {
         let refuses =
             |it: &&mut Progress| it.is_full == Some(true) && it.is_resting() && !it.is_sending_snapshot();
         let Some(progress) = self.role.progress_mut(peer).filter(refuses) else { return Ok(()) };
         let Some(snapshot) = self.storage.snapshot() else { return Ok(()) };
         let (mut bytes, mut index) = (0, progress.next_index());
-        // Each of its answers leads here.
+        // This runs for every heartbeat response, so do not repeat the same comparison.
         let looked_at = Some((index, snapshot));
         if progress.spared == looked_at {
             return Ok(());

@@ -1,22 +1,25 @@
-//! What the network layer knows about peers and tells the protocol: connections, lost processes, older disks.
+//! Notifications from the network layer about peers: new connections, ended processes and rolled-back disks.
 //!
-//! # Disks that went back in time
+//! # Rolled-back disks
 //!
-//! A node whose disk was replaced by an older copy of it does not know that. It may vote a second time in a term, and
-//! it may vote for somebody who lacks what it had acknowledged. Others know in one of two ways. The last process that they
-//! have met, or that the list of members names, is not the past of the one that they meet then. Or, when the copy was made
-//! during the last start, a leader finds that the node denies an entry that it acknowledged to this leader. From then on
-//! they take nothing from it, and tell it so. It starts over: under another number, as a new node that has promised
-//! nothing and gets everything from the others. The old number never speaks again.
+//! A node cannot tell that its disk was replaced by an older copy. It may then vote twice in one term, or vote for a
+//! candidate that lacks entries that it had acknowledged. Its peers detect the rollback in one of two ways:
 //!
-//! What nobody can help with is what happens before anybody notices, and a roll-back that nobody notices:
+//! - The node's process ID cannot follow the last one that they saw, or the one in the configuration.
+//! - The node rejects an entry that it had acknowledged to the current leader. This detects a copy that was made during
+//!   the node's last run.
 //!
-//! - to a copy from before the last start, when those who wrote with the process that was rolled back are away, and the
-//!   others neither met it nor got the list that names it;
-//! - to a copy from when the node voted alone: it serves until another one reaches it, and after that, too, when it is from
-//!   the run in which the others came;
-//! - to a copy from during the last start, when the leader to which the lost entries were acknowledged leads no more,
-//!   or when it is only a vote that was lost.
+//! The peers then ignore the node's messages and reply with [`Message::RolledBack`]. The node starts over with a new ID
+//! and no state, and receives all data from the cluster. The old ID is never used again.
+//!
+//! Not covered: whatever happens between the rollback and its detection. These rollbacks are not detected:
+//!
+//! - The copy is from before the last start, the nodes that wrote entries with the forgotten process are down, and the
+//!   other nodes have seen neither that process nor a configuration that names it.
+//! - The copy is from a time when the node was the sole voter. The node serves clients until a peer reaches it, and
+//!   even after that if the copy is from the run in which the peers joined.
+//! - The copy is from the last run, and either only a vote was lost, or the leader that received the lost
+//!   acknowledgements is no longer the leader.
 
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
@@ -27,7 +30,7 @@ use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
 
 impl<S: Storage> Raft<S> {
-    /// A new connection to the peer stands. What was on its way on an earlier one may be lost.
+    /// Reports a new connection to the peer. Messages in flight on an earlier connection may be lost.
     pub fn handle_peer_connected(&mut self, peer: NodeId) {
         if self.suspects.contains(&peer) {
             return self.send(peer, Message::RolledBack);
@@ -37,14 +40,16 @@ impl<S: Storage> Raft<S> {
             progress.start_catching_up(self.storage.last_index());
             self.send_heartbeat(peer);
         }
-        // The network may be back just now: no reason to wait before asking again. Others may do so at the same moment.
+        // The network may have just recovered, so retry the pre-vote now. Other nodes may do the same, so keep the
+        // following timeouts short too.
         if matches!(self.role, Role::PreCandidate(_)) {
             (self.election_deadline, self.hurry) = (Millis(0), Some(0));
         }
     }
 
-    /// A client of the peer waits: it must hear soon how far the log is committed. And the peer follows this leader: what it
-    /// passes on may be long, and its answers come behind that.
+    /// Reports that the peer forwarded a client request. Its client is waiting, so the peer gets the commit index
+    /// without delay. The request also counts as contact, because the peer's responses may be queued after large
+    /// requests.
     pub fn handle_question(&mut self, now: Millis, peer: NodeId) {
         if let Some(progress) = self.role.progress_mut(peer) {
             progress.last_contact = now;
@@ -52,8 +57,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// The peer's process has ended, as far as the network can tell. If it was the leader there is no reason to wait
-    /// for the election timeout. Only a hint: being wrong costs an election, never safety.
+    /// Reports that the peer's process appears to have ended. If it was the leader, this node campaigns without waiting
+    /// for the election timeout. This is only a hint: a wrong report can cause an election, but cannot affect safety.
     pub fn handle_peer_lost(&mut self, now: Millis, peer: NodeId) {
         if matches!(&self.role, Role::Follower(follower) if follower.leader == Some(peer)) {
             self.role = Role::Follower(Follower::of(None));
@@ -62,8 +67,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// An older copy of the peer's disk was put in its place. Must be called before any message of the peer's process on
-    /// that disk is taken, and no message of the one before may be taken afterwards.
+    /// Reports that the peer's disk was replaced by an older copy. Must be called before any message from the peer's
+    /// new process is passed in. No message from its previous process may be passed in afterwards.
     pub fn handle_peer_rolled_back(&mut self, now: Millis, peer: NodeId) {
         log::error!(
             "the disk of {peer} went back in time: an older copy was put in its place, and it must start over"
@@ -71,20 +76,20 @@ impl<S: Storage> Raft<S> {
         self.suspect(now, peer);
     }
 
-    /// On the leader: the peer denies an entry up to `matched`, which it had acknowledged.
+    /// On the leader: the peer rejected an entry at or before `matched`, which it had acknowledged.
     ///
-    /// A sound peer is never accused:
+    /// This never happens to a peer whose disk is intact:
     ///
-    /// - The denial and the acknowledgement are of this leader's present term: messages of other terms go by, and every
-    ///   process of a leader has its own terms.
-    /// - In one term a peer's log changes only by what its leader sends, and that leader's log only grows. So what the
-    ///   peer has once acknowledged it has until the term ends, and the denial was sent after the acknowledgement.
-    /// - It was not sent before it and overtaken by it, by two copies of it, or by a new connection. A peer sends over
-    ///   one link at a time, both are promises that wait for the sync in one queue, and a link keeps the order. When a
-    ///   newer link from the peer is greeted, the older one ends with all that it has brought and nobody has looked at.
-    /// - Only a denial that comes on a new connection, before the peer has confirmed there what it had, is taken for a
-    ///   loss: without one it is the same process, which has what it had.
-    /// - A node that knows that it has lost something has started over, under another number.
+    /// - The acknowledgement and the rejection are both of the current term. Messages of other terms are ignored, and a
+    ///   restarted leader never leads the same term again.
+    /// - Within a term, only the leader changes the peer's log, and the leader's log only grows. So the peer keeps
+    ///   every entry that it has acknowledged until the term ends.
+    /// - The rejection is not an older message that was overtaken by the acknowledgement or a duplicate of it. Both
+    ///   wait for the sync in the same queue, the peer sends on one link at a time, and a link preserves order. When a
+    ///   new link completes its handshake, the old link is closed and its unprocessed messages are dropped.
+    /// - A rejection counts as data loss only on a new connection, before the peer has confirmed its log there. Without
+    ///   a new connection, the peer is still the same process and has lost nothing.
+    /// - A node that knows that it lost data has already started over with a new ID.
     pub(super) fn handle_peer_forgot(&mut self, now: Millis, peer: NodeId, matched: Index) {
         log::error!(
             "{peer} lost entries that it had acknowledged, up to {matched}: its disk went back in time, and it must start over"
@@ -93,7 +98,7 @@ impl<S: Storage> Raft<S> {
         self.send(peer, Message::RolledBack);
     }
 
-    /// From here on nothing that the peer says counts, nor anything that it has said.
+    /// Ignores the peer from now on, and discards its votes and acknowledgements.
     fn suspect(&mut self, now: Millis, peer: NodeId) {
         self.suspects.insert(peer);
         let next_index = self.storage.last_index().next();
@@ -102,7 +107,7 @@ impl<S: Storage> Raft<S> {
                 votes.remove(&peer);
             }
             Role::Leader(leader) => {
-                // It could not take over.
+                // The peer could not become leader.
                 leader.transfer.take_if(|transfer| transfer.to == peer);
                 if let Some(progress) = leader.progress.get_mut(&peer) {
                     *progress = Progress::new(next_index, now);
@@ -112,7 +117,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// This node's disk is an older copy, as others know. Sets it aside.
+    /// Handles the report that this node's own disk is an older copy: makes the storage start over, and returns the
+    /// error that stops the node.
     pub fn handle_rolled_back(&mut self) -> StorageError {
         self.storage.start_over(
             "the others know more of this node than its disk does: an older copy of the working directory was put in its place"

@@ -1,49 +1,50 @@
-//! What the list of members should be next, as pure functions of the present one and of what the leader sees: one step at a
-//! time, so that no two neighbouring lists differ by more than one voter.
+//! Pure functions that choose the next configuration from the current one and the health of the members. Each step adds
+//! or removes at most one voter.
 //!
-//! The first of these that applies is the next step:
+//! The first rule that applies gives the next step:
 //!
-//! 1. A copy has the name of a voter: its directory was lost, or its host replaced. Is that voter heard again, the copy
-//!    goes. Is it silent, and has the copy everything, the voter goes.
-//! 2. A copy that has everything gets a vote, unless its operator does not want that, or it is to be a spare (see below).
-//! 3. A new node becomes a copy.
+//! 1. A learner has the same name as a voter, because the voter's directory was lost or its host was replaced. If the
+//!    voter responds again, the learner is removed. If the voter is silent and the learner has caught up, the voter is
+//!    removed.
+//! 2. A learner that has caught up is promoted to voter, unless it is a read-only node or has to remain a spare.
+//! 3. A node that asks to join is added as a learner.
+//!
+//! A member is never removed only because it is silent: small hosts are often switched off for days.
 //!
 //! # Spares
 //!
-//! Four voters survive the loss of one, as three do, and need three of them instead of two. So a fourth vote would only do
-//! harm: after one failure, the loss of the newcomer would stop a cluster that the others could carry on. That is why the
-//! number of voters becomes odd, and stays so:
+//! Four voters survive one failure, as three do, but need three nodes for a majority instead of two. So a fourth voter
+//! only does harm: after one failure, losing the new node would stop a cluster that the other two could have kept
+//! running. The plan therefore keeps the number of voters odd:
 //!
-//! - Where it is even, the next copy that has everything gets a vote. That takes no more nodes for a majority than before.
-//! - Where it is odd, two copies get theirs, one after the other, and only while every voter has everything itself: then
-//!   the voters from before are a majority of the new list without them. Until then they are spares.
+//! - If the number is even, the next learner that has caught up is promoted. The size of a majority stays the same.
+//! - If the number is odd, two learners are promoted one after the other, and only while all voters are caught up. The
+//!   old voters then form a majority of the new configuration on their own. Until then, the learners are spares.
 //!
-//! An even number remains where a voter is removed and no spare is there, or where an earlier version made it.
-//!
-//! Nobody goes for being silent alone: small hosts are switched off for days.
+//! The number stays even if a voter is removed and there is no spare, or if an earlier version of Keva made it even.
 
 use crate::limits::{ADDRESS_SILENCE_MS, NODES_MAX};
 use crate::raft::members::{Configuration, Member};
 use crate::raft::message::JoinError;
 use crate::raft::types::NodeId;
 
-/// What a leader knows of a member at the moment.
+/// The current health of a member, as the leader sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeerHealth {
-    /// Milliseconds since it was heard last, or since the leader began to listen.
+    /// Milliseconds since the member last responded, or since the leader began to track it.
     pub silent_ms: u64,
-    /// That is an election timeout or more.
+    /// Whether `silent_ms` is an election timeout or more.
     pub is_silent: bool,
-    /// It was heard within an election timeout, and by this leader.
+    /// Whether the member has responded to this leader within an election timeout.
     pub is_heard: bool,
-    /// It is heard, and has everything, but for what was written a moment ago.
+    /// Whether the member responds, and has all but the most recent entries.
     pub keeps_up: bool,
 }
 
-/// Why a new node cannot join `current`, if it cannot.
+/// Checks whether a new node may join `current`.
 ///
 /// # Errors
-/// With the reason.
+/// With the reason why it may not.
 pub fn check_applicant(
     current: &Configuration,
     peer_health: impl Fn(NodeId) -> PeerHealth,
@@ -55,7 +56,8 @@ pub fn check_applicant(
     let mut names: Vec<&str> = current.members().iter().map(|member| member.name.as_str()).collect();
     let is_in_use = |member: &Member| {
         let PeerHealth { silent_ms, is_silent, .. } = peer_health(member.id);
-        // A voter keeps its place until its successor has everything, a copy loses it at once: it may just be starting again.
+        // A voter stays until its replacement has caught up. A learner would be removed at once, so wait longer: it may
+        // only be restarting.
         let is_gone = member.votes || silent_ms >= ADDRESS_SILENCE_MS || applicant.has_address_of(member);
         !is_silent || !is_gone
     };
@@ -70,7 +72,7 @@ pub fn check_applicant(
     if is_new_name && names.len() >= NODES_MAX { Err(JoinError::Full) } else { Ok(()) }
 }
 
-/// The next list, if the present one is not as it should be.
+/// The next configuration, or `None` if no change is due.
 #[must_use]
 pub fn next_configuration(
     current: &Configuration,
@@ -102,7 +104,7 @@ pub fn next_configuration(
     let is_welcome =
         |it: &Member| current.get(it.id).is_none() && check_applicant(current, &peer_health, it).is_ok();
     let applicant = applicants.into_iter().find(is_welcome)?;
-    // An earlier directory of the same name that never got a vote.
+    // The applicant replaces a learner of the same name.
     let earlier = copies().find(|copy| copy.name == applicant.name).map(|copy| copy.id);
     let rest = earlier.map_or_else(|| current.clone(), |id| current.without(id));
     Some(rest.with(Member { votes: false, ..applicant }))
@@ -125,8 +127,8 @@ mod tests {
     const GONE: PeerHealth = PeerHealth { silent_ms: ADDRESS_SILENCE_MS, ..SILENT };
     const PRESENCES: [PeerHealth; 5] = [READY, BUSY, NEW_OFFICE, SILENT, GONE];
 
-    /// `a` is a voter called a, `+b` a copy called b, `+b!` one for good. One with an apostrophe has the same name, and is
-    /// elsewhere.
+    /// `a` is a voter called a, `+b` a learner called b, and `+b!` a read-only node. An apostrophe gives the same name
+    /// a different address.
     fn member(id: u64, text: &str) -> Member {
         let name = text.trim_matches(['+', '\'', '!']);
         Member {
@@ -156,14 +158,14 @@ mod tests {
         configuration.members().iter().map(text).collect::<Vec<String>>().join(" ")
     }
 
-    /// Each line of the plan, and what it waits for. Node 1 leads.
+    /// Each rule of the plan, with its preconditions. Node 1 is the leader.
     #[test]
     fn steps() {
         let rows: [(&str, &[PeerHealth], &str, &str); 27] = [
             ("a b c", &[READY, GONE, GONE], "", "nothing"),
             ("a b c", &[READY, READY, READY], "d", "a1 b2 c3 +d9"),
             ("a b c +d", &[READY, READY, READY, BUSY], "", "nothing"),
-            // A spare, alone or as long as a voter is missing.
+            // A spare waits for a second spare, and for all voters to keep up.
             ("a b c +d", &[READY, READY, READY, READY], "", "nothing"),
             ("a b c +d +e", &[READY, READY, READY, READY, BUSY], "", "nothing"),
             ("a b c +d +e", &[READY, READY, GONE, READY, READY], "", "nothing"),
@@ -173,22 +175,22 @@ mod tests {
             ("a b c +d", &[READY, READY, READY, BUSY], "e", "a1 b2 c3 +d4 +e9"),
             ("a b c +d!", &[READY, READY, READY, READY], "", "nothing"),
             ("a +b! +c", &[READY, READY, READY], "", "nothing"),
-            // Two voters would need both.
+            // With two voters, the failure of either would stop the cluster.
             ("a +b", &[READY, READY], "", "nothing"),
             ("a +b +c", &[READY, READY, BUSY], "", "nothing"),
             ("a +b +c", &[READY, READY, READY], "", "a1 b2 +c3"),
             ("a b +c", &[READY, READY, READY], "", "a1 b2 c3"),
-            // A successor at the same place, and one that is elsewhere.
+            // A replacement at the same address, and at a different one.
             ("a b c +c", &[READY, READY, SILENT, READY], "", "a1 b2 +c4"),
             ("a b c +c", &[READY, READY, GONE, BUSY], "", "nothing"),
             ("a b c +c'", &[READY, READY, SILENT, READY], "", "nothing"),
             ("a b c +c'", &[READY, READY, GONE, READY], "", "a1 b2 +c4"),
             ("a b c +c'", &[READY, READY, BUSY, READY], "", "a1 b2 c3"),
-            // A new leader has not listened for long enough.
+            // A new leader has not waited long enough to call the voter silent.
             ("a b c +c", &[READY, READY, NEW_OFFICE, READY], "", "nothing"),
             ("a b c", &[READY, READY, GONE], "c", "a1 b2 c3 +c9"),
             ("a b c +c", &[READY, READY, GONE, SILENT], "c", "a1 b2 c3 +c9"),
-            // A copy that is started again keeps its place, unless another one is there.
+            // A restarting learner stays a member, unless the applicant has its address.
             ("a b c +d!", &[READY, READY, READY, SILENT], "d!", "a1 b2 c3 +d9"),
             ("a b c +d'", &[READY, READY, READY, SILENT], "d", "nothing"),
             ("a b c +d'", &[READY, READY, READY, GONE], "d", "a1 b2 c3 +d9"),
@@ -202,7 +204,7 @@ mod tests {
         }
     }
 
-    /// What has changed is written once, and nobody's vote with it.
+    /// An update is applied once, and changes neither name nor vote.
     #[test]
     fn news() {
         let process_id = ProcessId { incarnation: Incarnation(2), process: 2 };
@@ -216,7 +218,7 @@ mod tests {
         assert_eq!(next.with_news(&news), next);
     }
 
-    /// Newer formats are used once everybody knows them, and for good.
+    /// The level rises once all members support it, and never falls.
     #[test]
     fn levels() {
         let unmet = Member { process_id: ProcessId::default(), level_max: 9, ..member(3, "+c") };
@@ -243,8 +245,8 @@ mod tests {
         assert_eq!(check("a b c d e f g h i", SILENT, "c"), Ok(()), "a place becomes free");
     }
 
-    /// No step is longer than one voter, the leader stays, and there is an end to it. The voters that carried the cluster can
-    /// go on without any newcomer; a sole voter alone needs one of two.
+    /// Each step changes at most one voter, the leader remains a voter, and the plan terminates. The original live
+    /// voters remain a majority without the new ones, except that a sole voter needs one of its two new peers.
     #[test]
     fn steps_are_small() {
         for members in ["a", "a +b +c", "a b c +c", "a b c +c +b'", "a b +c +d +b", "a b c +d +e"] {

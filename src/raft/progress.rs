@@ -1,19 +1,23 @@
-//! What a leader knows of one peer's log, and how fast it may send.
+//! The leader's view of one peer's log, and flow control for that peer.
 //!
 //! ```text
-//!              match_index        next_index            last_index of the leader
-//!   ... known to be equal |  sent, not answered  |  not sent yet  |
-//!
-//!   Probe      one message at a time, with at most one entry, until the logs are known to meet
-//!   Replicate  message after message without waiting, within a window of messages and bytes
-//!   Snapshot   the leader's log does not reach back to where the logs meet: no entries, but its snapshot in parts
+//!                match_index              next_index      leader's last_index
+//!    ... known to match | sent, not acknowledged | not sent yet |
 //! ```
 //!
-//! A rejection or a new connection leads back to Probe. A rejection that leads behind the beginning of the leader's log
-//! leads to Snapshot, and what the peer accepts from there on to Replicate. `match_index < next_index` always. A peer
-//! that has no space for what comes next says nothing to a probe and that it is full to heartbeats, and it refuses a
-//! snapshot: either way it is left alone for a while, see `backoff`. `match_index` goes back only when the peer turns
-//! out to have lost what it acknowledged; then it starts over.
+//! How the leader sends depends on the [`ProgressMode`]:
+//!
+//! | from | event | to |
+//! |---|---|---|
+//! | Probe | the peer accepts | Replicate |
+//! | Replicate | the peer rejects or reconnects, or the next entry is compacted | Probe |
+//! | Probe, Replicate | a rejection shows that the peer needs compacted entries | Snapshot |
+//! | Probe, Replicate | the peer is out of space, and the snapshot is smaller than the entries | Snapshot |
+//! | Snapshot | the peer acknowledges an index from which the leader's log can continue | Replicate |
+//! | Snapshot | the peer reconnects, and `match_index > 0` | Probe |
+//!
+//! A peer that is out of space ignores probes, reports a full disk in heartbeat responses, and refuses snapshots. The
+//! leader then pauses: see `backoff`.
 
 use crate::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MESSAGES_MAX};
 use crate::raft::backoff::Backoff;
@@ -24,39 +28,44 @@ use crate::raft::storage::SnapshotMeta;
 use crate::raft::types::Index;
 use crate::util::time::Millis;
 
-/// A leader's view of one peer.
+/// The leader's replication state for one peer. It lasts for one term.
 #[derive(Clone, Debug, Hash)]
 pub struct Progress {
     match_index: Index,
     next_index: Index,
     mode: Mode,
-    /// The commit index that the peer was last told.
+    /// The highest commit index sent to the peer on this connection. It can exceed `match_index`.
     pub(super) commit_sent: Index,
-    /// When it was last sent entries, or a commit index.
+    /// When the last AppendEntries was sent.
     pub(super) sent_at: Millis,
-    /// It has passed on a request of its clients since the last periodic heartbeat.
+    /// The peer has forwarded a client request since the last periodic heartbeat, so it gets the commit index without
+    /// delay.
     pub(super) is_asking: bool,
-    /// The latest heartbeat round that the peer answered.
+    /// The latest heartbeat round that the peer has answered. Never above the latest round sent.
     pub(super) round_acked: ReadRound,
-    /// When the peer last answered anything; the start of the leadership before that.
+    /// When the peer last responded. Until its first response, this is when the leader began to track it.
     pub last_contact: Millis,
-    /// The peer's disk is full, as it said last.
+    /// Whether the peer's disk is full, according to its latest heartbeat response. `None` before the first one.
     pub(super) is_full: Option<bool>,
-    /// Something was sent to or accepted by the peer since the last periodic heartbeat, or that it was not is noted.
+    /// Since the last periodic heartbeat, something was sent or acknowledged, or a stalled snapshot was already
+    /// counted. A heartbeat response while this is `false` suggests that messages were lost.
     moved: bool,
-    /// An empty message is due, even though the window may be full, to find out what became of those in flight.
+    /// An empty AppendEntries is due, even if the window is full, to find out whether the messages in flight were lost.
     pub(super) nudge: bool,
-    /// There is a new connection, and the peer has not said since that it has what it acknowledged.
+    /// The peer has reconnected and has not yet confirmed `match_index`. Only then can a rejection mean that it lost
+    /// data.
     is_unsure: bool,
-    /// When the peer last took a part of the snapshot that it is being sent, or of what follows one that it took, until
-    /// all of that is on its way.
+    /// When the peer last accepted a snapshot chunk, or entries that follow the snapshot. Reset to `None` once the
+    /// whole log has been sent. See [`Raft::is_sending_snapshot`](crate::raft::raft::Raft::is_sending_snapshot).
     pub(super) snapshot_taken_at: Option<Millis>,
     backoff: Backoff,
-    /// Of a full peer: from where on it lacks entries that are no longer than this snapshot.
+    /// For a peer that is out of space: the `next_index` and the snapshot for which the missing entries were last found
+    /// to be no larger than the snapshot.
     pub(super) spared: Option<(Index, SnapshotMeta)>,
-    /// What the log held at the beginning or at some heartbeat, and when that was: how long the peer takes for that says whether it keeps up.
+    /// A recent time, and the leader's last index at that time. The peer keeps up if it reaches the index within an
+    /// election timeout. Renewed at the first periodic heartbeat after it is reached or overdue.
     goal: (Millis, Index),
-    /// The peer took less than an election timeout for the last goal, and not longer yet for the present one.
+    /// Whether the peer reached the previous `target` within an election timeout.
     was_in_time: bool,
 }
 
@@ -67,19 +76,19 @@ enum Mode {
     Snapshot(Sending),
 }
 
-/// What a rejection means.
+/// How the leader interprets a rejected AppendEntries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Rejection {
-    /// It answers something that is not the latest try: nothing.
+    /// The rejection does not answer the latest attempt, and is ignored.
     Late,
-    /// The next try is further back.
+    /// The leader probes again at a lower index.
     Retry,
-    /// The peer has lost what it had acknowledged, with the connection before this one, and starts over.
+    /// The peer lost entries that it had acknowledged on an earlier connection, and must start over.
     Lost,
 }
 
 impl Progress {
-    /// A peer of which nothing is known but that it exists: the logs may meet right before `next_index`.
+    /// The progress of a peer whose log is unknown. The first probe tests the entry before `next_index`.
     pub(super) fn new(next_index: Index, now: Millis) -> Progress {
         Progress {
             match_index: Index(0),
@@ -97,50 +106,50 @@ impl Progress {
             snapshot_taken_at: None,
             backoff: Backoff::default(),
             spared: None,
-            // Even where the log is empty, the peer has to acknowledge something.
+            // Even if the log is empty, the peer has to acknowledge an entry.
             goal: (now, next_index.prev().max(Index(1))),
             was_in_time: false,
         }
     }
 
-    /// The peer's log is known to equal the leader's up to here, durably.
+    /// The last index up to which the peer's durable log is known to match the leader's.
     #[must_use]
     pub fn match_index(&self) -> Index {
         self.match_index
     }
 
-    /// The next entry to send.
+    /// The index of the next entry to send.
     #[must_use]
     pub fn next_index(&self) -> Index {
         self.next_index
     }
 
-    /// Whether the peer has what the log held a moment ago, so that writes would not have to wait for it (thesis, section
-    /// 4.2.1).
+    /// Whether the peer has recently caught up with the log, so that writes would not have to wait for it (thesis,
+    /// section 4.2.1).
     #[must_use]
     pub fn keeps_up(&self) -> bool {
         self.was_in_time || self.match_index >= self.goal.1
     }
 
-    /// Whether messages go out without waiting for answers.
+    /// Whether entries are pipelined: sent without waiting for responses.
     #[must_use]
     pub fn is_replicating(&self) -> bool {
         matches!(self.mode, Mode::Replicate { .. })
     }
 
-    /// Whether the peer is brought up to date with a snapshot.
+    /// Whether the peer is being sent a snapshot.
     #[must_use]
     pub fn is_sending_snapshot(&self) -> bool {
         matches!(self.mode, Mode::Snapshot(_))
     }
 
-    /// Whether the peer has lately refused what comes next.
+    /// Whether sending is paused because the peer recently refused data.
     #[must_use]
     pub fn is_resting(&self) -> bool {
         self.backoff.is_resting()
     }
 
-    /// Whether nothing may be sent until the peer answers, or its rest is over.
+    /// Whether sending must wait for a response or for the end of the backoff.
     #[must_use]
     pub fn is_paused(&self) -> bool {
         let awaits_answer = match &self.mode {
@@ -153,18 +162,19 @@ impl Progress {
         awaits_answer || self.is_resting()
     }
 
-    /// When the peer is to be told that the log is committed up to there, even without entries.
+    /// When to send `commit_index` to the peer even without entries. `None` if it was sent already, or if the peer is
+    /// not in Replicate mode.
     pub(super) fn commit_news_at(&self, commit_index: Index, pause: u64) -> Option<Millis> {
         let is_news = self.is_replicating() && self.commit_sent < commit_index;
         is_news.then(|| if self.is_asking { self.sent_at } else { self.sent_at.after(pause) })
     }
 
-    /// A message with the entries up to `last` (the one before `next_index` when it had none) goes out.
+    /// Records an AppendEntries that ends at `last`. For a message without entries, `last` is `next_index - 1`.
     pub(super) fn on_sent(&mut self, last: Index, entry_bytes: usize) {
         self.moved = true;
         self.backoff.on_sent(entry_bytes);
         match &mut self.mode {
-            // The probe's entry is sent again unless the peer says that it has it.
+            // `next_index` stays, so the probe's entry is sent again unless the peer acknowledges it.
             Mode::Probe { sent } => *sent = true,
             Mode::Replicate { in_flight } if entry_bytes > 0 => {
                 in_flight.add(last, entry_bytes);
@@ -175,8 +185,9 @@ impl Progress {
         }
     }
 
-    /// The peer has everything up to `index`; the leader's log reaches back to `floor`. Returns whether that is news.
-    /// If not, it says that there is space for more.
+    /// Handles an acknowledgement up to `index`. `floor` is the index before the leader's first entry. Returns whether
+    /// `match_index` advanced. Any acknowledgement ends a backoff pause, because it may signal that the peer has space
+    /// again.
     pub(super) fn on_accepted(&mut self, now: Millis, index: Index, floor: Index) -> bool {
         self.backoff.try_again();
         if index < self.match_index {
@@ -206,22 +217,23 @@ impl Progress {
         news
     }
 
-    /// The peer does not have the entry at `prev_index`; the logs may meet at `candidate`.
+    /// Handles the peer's rejection of the entry at `prev_index`. `candidate` is the last index at which the logs may
+    /// match.
     pub(super) fn on_rejected(&mut self, prev_index: Index, candidate: Index) -> Rejection {
         let is_latest_probe = matches!(self.mode, Mode::Probe { .. }) && prev_index == self.next_index.prev();
         let mut rejection = Rejection::Retry;
         match &self.mode {
-            // Nothing comes before the first entry.
+            // Every log matches at index 0.
             _ if prev_index == Index(0) => return Rejection::Late,
             Mode::Snapshot(_) => return Rejection::Late,
             Mode::Probe { .. } if !is_latest_probe => return Rejection::Late,
             Mode::Replicate { .. } if prev_index <= self.match_index => return Rejection::Late,
             Mode::Replicate { .. } => self.next_index = self.match_index.next(),
             Mode::Probe { .. } => {
-                // A peer that has the matched entry names none before it, whatever it is asked for: see
-                // [`Raft::handle_peer_forgot`](crate::raft::raft::Raft::handle_peer_forgot).
+                // A peer that still has the entry at `match_index` neither rejects it nor hints at an earlier one: see
+                // `Raft::handle_lost_entries`.
                 if prev_index <= self.match_index || candidate < self.match_index {
-                    // Only another process can have lost anything, and it has another connection.
+                    // Only a restarted process can have lost entries, and it uses a new connection.
                     if std::mem::take(&mut self.is_unsure) {
                         rejection = Rejection::Lost;
                     }
@@ -234,14 +246,15 @@ impl Progress {
         rejection
     }
 
-    /// The leader's log begins later than the next entry to send. If the peer has the first one that is left, it needs
-    /// no snapshot.
+    /// Switches to Probe mode at `next_index`. If the entries to send were compacted, a probe at the start of the log
+    /// shows whether the peer needs a snapshot.
     pub(super) fn probe_at(&mut self, next_index: Index) {
         self.next_index = next_index;
         self.mode = Mode::Probe { sent: false };
     }
 
-    /// A periodic heartbeat goes out; the log ends with `last_index`. An election timeout has `timeout` milliseconds.
+    /// Records a periodic heartbeat. `last_index` is the leader's, and `timeout` is the election timeout in
+    /// milliseconds.
     pub(super) fn on_heartbeat_sent(&mut self, now: Millis, last_index: Index, timeout: u64) {
         (self.moved, self.is_asking) = (false, false);
         self.backoff.handle_time(now);
@@ -253,9 +266,9 @@ impl Progress {
         }
     }
 
-    /// A heartbeat was answered. A peer that answers heartbeats but, for a whole interval, no appends may have lost
-    /// them: one more message goes out, even when the window is full. Its answer tells. Or it is full, and has no space
-    /// for the probe's entry.
+    /// Handles a heartbeat response. If the peer has acknowledged no entries for a whole interval, they may be lost, so
+    /// one more message is sent even if the window is full. If a full peer ignores a probe, it has no space for the
+    /// entry, and the leader backs off.
     pub(super) fn on_heartbeat_answered(&mut self, now: Millis, is_full: bool) {
         self.is_full = Some(is_full);
         match &mut self.mode {
@@ -268,7 +281,7 @@ impl Progress {
             Mode::Probe { .. } => {}
             Mode::Replicate { in_flight } => self.nudge = !self.moved && in_flight.count() > 0,
             Mode::Snapshot(sending) if !self.moved => {
-                // Once in an interval: reads send heartbeats, too.
+                // Count at most once per interval: reads trigger heartbeats too.
                 self.moved = true;
                 sending.on_silence();
             }
@@ -278,14 +291,14 @@ impl Progress {
 
     // ---- snapshots ------------------------------------------------------------------------------
 
-    /// The peer denied having what the leader's log begins behind, or has no space for the entries: only a snapshot helps.
+    /// Switches to Snapshot mode, because the peer needs compacted entries or has no space for the entries.
     pub(super) fn start_snapshot(&mut self, snapshot: SnapshotMeta) {
         self.backoff.try_again();
         self.mode = Mode::Snapshot(Sending::new(snapshot));
     }
 
-    /// Offset and length of the part of `newest` that may be sent at the moment. When that is another snapshot than
-    /// before, it begins from the start.
+    /// The offset and length of the chunk of `newest` that may be sent now. If `newest` is not the snapshot that was
+    /// being sent, sending restarts from the beginning.
     pub(super) fn next_snapshot_part(&mut self, newest: SnapshotMeta) -> Option<(u64, usize)> {
         let Mode::Snapshot(sending) = &mut self.mode else { return None };
         if sending.snapshot != newest {
@@ -324,20 +337,20 @@ impl Progress {
         }
     }
 
-    /// The peer was away, however briefly: it counts again when it has what the log holds now.
+    /// The peer was disconnected, however briefly. It keeps up again once it has reached `last_index`.
     pub(super) fn start_catching_up(&mut self, last_index: Index) {
         (self.was_in_time, self.goal.1) = (false, last_index);
     }
 
-    /// What was on its way to the peer may be lost, and what made it refuse may be over.
+    /// Handles a new connection. Messages in flight may be lost, and the reason for a backoff may be gone.
     pub(super) fn on_reconnected(&mut self) {
         self.backoff.try_again();
         match &mut self.mode {
-            // An answerless probe keeps its position: nothing was learned about it.
+            // An unanswered probe revealed nothing, so repeat it at the same index.
             Mode::Probe { sent } => *sent = false,
             Mode::Replicate { .. } => self.probe_at(self.match_index.next()),
             Mode::Snapshot(sending) if self.match_index == Index(0) => sending.ask_again(),
-            // It may have lost what it acknowledged. What it says of its log tells, and then the snapshot goes on.
+            // The peer may have lost acknowledged entries. Probe its log first; the snapshot resumes afterwards.
             Mode::Snapshot(_) => self.probe_at(self.match_index.next()),
         }
         self.nudge = false;
@@ -358,7 +371,7 @@ mod tests {
         progress
     }
 
-    /// The window closes at its bounds, stale answers leave it closed, an answer frees all before it.
+    /// The window closes at either limit. A stale acknowledgement leaves it closed, and a new one opens it.
     #[test]
     fn the_window_is_bounded_in_messages_and_bytes() {
         let mut by_count = replicating(1);
@@ -379,7 +392,7 @@ mod tests {
         assert!(!by_bytes.is_paused());
     }
 
-    /// Late answers never move the peer back behind what is known.
+    /// Late responses never decrease `match_index` or `next_index`.
     #[test]
     fn late_answers_change_nothing() {
         let mut progress = replicating(10);
@@ -389,7 +402,7 @@ mod tests {
         assert_eq!((progress.match_index(), progress.next_index()), (Index(10), Index(11)));
     }
 
-    /// A peer that denies what it acknowledged starts over: it counts for nothing, and gets everything again.
+    /// When a peer rejects an entry that it had acknowledged, its progress is reset and it is sent everything again.
     #[test]
     fn a_peer_that_lost_entries_starts_over() {
         let mut progress = replicating(10);
@@ -408,8 +421,7 @@ mod tests {
         assert_eq!((progress.match_index(), progress.next_index()), (Index(2), Index(3)));
     }
 
-    /// A denial that comes late, where links do not keep the order, is no loss: the peer has confirmed on this
-    /// connection what it had.
+    /// A reordered rejection does not count as data loss if the peer has confirmed its log on this connection.
     #[test]
     fn nothing_is_lost_without_a_new_connection() {
         let mut progress = replicating(9);
@@ -421,8 +433,8 @@ mod tests {
         assert_eq!((progress.match_index(), progress.next_index()), (Index(0), Index(3)));
     }
 
-    /// So it is when the leader's log does not reach back to what the peer acknowledged, and the probe asks for a later
-    /// entry. A peer that has what it acknowledged only lacks that one.
+    /// Data loss is detected even if the acknowledged entry is compacted and the probe tests a later one. A peer that
+    /// only lacks the later entry has lost nothing.
     #[test]
     fn a_lost_entry_shows_behind_the_beginning_of_the_log() {
         for (candidate, rejection) in [(9, Rejection::Lost), (10, Rejection::Retry), (11, Rejection::Retry)] {
@@ -434,8 +446,8 @@ mod tests {
         }
     }
 
-    /// No entries travel while the snapshot does; whatever the peer accepts at or behind the beginning of
-    /// the leader's log ends it, be it the snapshot or an earlier append.
+    /// Snapshot mode ends with any acknowledgement at or after the start of the leader's log, whether it answers the
+    /// snapshot or an earlier AppendEntries.
     #[test]
     fn a_snapshot_ends_when_the_logs_meet() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 100, crc: 1 };
@@ -451,7 +463,7 @@ mod tests {
         }
     }
 
-    /// Reads send heartbeats, too, and their answers say nothing about a slow link: the snapshot is not sent twice.
+    /// Responses to the heartbeats that reads trigger do not count as stalled intervals, so chunks are not sent twice.
     #[test]
     fn reads_do_not_hurry_a_snapshot() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 1 << 30, crc: 1 };
@@ -464,7 +476,7 @@ mod tests {
         assert_eq!(progress.next_snapshot_part(snapshot), Some((0, SNAPSHOT_CHUNK_BYTES)));
     }
 
-    /// A peer that took a snapshot needs what follows it, until all of that is on its way.
+    /// After a snapshot, the peer counts as catching up until the rest of the log has been sent.
     #[test]
     fn what_follows_a_snapshot_is_still_needed() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 100, crc: 1 };
@@ -488,8 +500,8 @@ mod tests {
         assert_eq!(progress.snapshot_taken_at, None);
     }
 
-    /// With a new connection a peer that had acknowledged something is asked for its log first. That it takes
-    /// a snapshot is not forgotten meanwhile.
+    /// After a reconnect, a peer that had acknowledged entries is probed first. It still counts as receiving a
+    /// snapshot.
     #[test]
     fn a_new_connection_asks_for_the_log_first() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 1 << 30, crc: 1 };
@@ -509,7 +521,7 @@ mod tests {
         }
     }
 
-    /// A refused snapshot is asked about again after a rest, and one whose answer is lost as well.
+    /// A snapshot is probed again after a lost response, and after the backoff that follows a refusal.
     #[test]
     fn a_snapshot_is_tried_again() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 100, crc: 1 };

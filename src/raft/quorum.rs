@@ -1,17 +1,17 @@
-//! Majorities: the three questions that Raft asks about a set of voters, as pure functions.
+//! Majority calculations, as pure functions.
 
 use std::collections::BTreeMap;
 
 use crate::raft::types::NodeId;
 
-/// How an election stands.
+/// The state of an election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VoteResult {
-    /// A majority said yes.
+    /// A majority granted its vote.
     Won,
-    /// Enough said no that a majority cannot come together any more.
+    /// So many voters refused that a majority is no longer possible.
     Lost,
-    /// Neither yet.
+    /// Not decided yet.
     Pending,
 }
 
@@ -24,16 +24,16 @@ pub fn majority(voters: usize) -> usize {
 /// The largest value that a majority has reached, given each voter's value.
 ///
 /// # Panics
-/// Without voters: no set of nodes has a majority then.
+/// When `values` is empty.
 #[must_use]
 pub fn reached_by_majority<T: Ord + Copy>(values: &mut [T]) -> T {
     assert!(!values.is_empty(), "a quorum of nobody has no meaning");
     values.sort_unstable();
-    // Descending, the majority-th value; everything before it is at least as large.
+    // This value and those after it are exactly a majority.
     values[values.len() - majority(values.len())]
 }
 
-/// How the election among `voters` stands with these votes. Votes of others do not count.
+/// Tallies `votes`. Votes from nodes that are not in `voters` do not count.
 #[must_use]
 pub fn vote_result(voters: impl Iterator<Item = NodeId>, votes: &BTreeMap<NodeId, bool>) -> VoteResult {
     let votes: Vec<Option<&bool>> = voters.map(|voter| votes.get(&voter)).collect();

@@ -1,7 +1,14 @@
-//! The core: one node's protocol state, what goes in and what comes out. Its parts are in the files beside this one:
-//! elections in `election`, replication in `append`, snapshots in `snapshot`, reads in `read_index`, handing over in
-//! `transfer`, followers with full disks in `room`, who belongs to the cluster in `members` and `membership`, what is known
-//! of peers' processes and disks in `peers`, which members count in `health`, what callers may read in `view`.
+//! [`Raft`]: the protocol state of one node, with its inputs and outputs.
+//!
+//! | subject | files |
+//! |---|---|
+//! | elections, leadership transfer | `election`, `election_timer`, `transfer` |
+//! | log replication | `append`, `progress`, `durability` |
+//! | snapshots | `snapshot`, `sending` |
+//! | linearizable reads | `read_index`, `read_queue` |
+//! | membership | `members`, `membership`, `plan` |
+//! | failures of peers and disks | `peers`, `out_of_space`, `health` |
+//! | accessors, invariants | `view`, `invariants` |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,45 +25,46 @@ use crate::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
-/// What a node must be told to take part.
+/// The settings of one node.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node.
+    /// This node's ID.
     pub id: NodeId,
-    /// T in milliseconds: a follower campaigns when it has heard nothing for a random time in [T, 2T).
+    /// The election timeout T, in milliseconds. A follower campaigns after a random time in [T, 2T) without a leader.
     pub election_timeout_ms: u64,
-    /// The commit index alone leaves for a peer at the earliest so many milliseconds after it was last sent entries: the next
-    /// ones may take it along. Not for a peer whose own clients wait.
+    /// How long after the last AppendEntries the leader waits before it sends one that carries only the commit index,
+    /// in milliseconds. The next entries may carry the index instead. The delay does not apply to a peer whose clients
+    /// are waiting.
     pub commit_news_pause_ms: u64,
-    /// Seed of the random time-outs.
+    /// The seed for the randomized timeouts.
     pub seed: u64,
-    /// The cluster that this node may found: see [`Raft::set_founders`].
+    /// The initial configuration, if this node may found a cluster: see [`Raft::set_founders`].
     pub founders: Option<Configuration>,
 }
 
-/// Why a payload was not proposed. In every case nothing was appended.
+/// Why a proposal failed. In every case, nothing was appended.
 #[derive(Debug)]
 pub enum ProposeError {
     /// This node is not the leader.
     NotLeader,
-    /// This node is handing its leadership over. Ask again when that has ended, either way.
+    /// A leadership transfer is in progress. Retry when it has succeeded or failed.
     Transferring,
-    /// The disk is too full for it.
+    /// The disk has no space for the entry.
     DiskFull,
     /// The log could not be written.
     Storage(StorageError),
 }
 
-/// What may leave the node only because a sync has completed.
+/// The output of [`Raft::sync`].
 #[must_use]
 #[derive(Default, Debug)]
 pub struct Synced {
-    /// Promises: votes, requests for votes, acknowledged entries. All of the current term.
+    /// Messages that had to wait for the sync: vote requests, votes and acknowledgements. All are of the current term.
     pub messages: Vec<Envelope>,
-    /// Confirmed reads: answer the reads of the context once the index is applied.
+    /// Confirmed reads. The reads of a context may be answered once its index is applied.
     pub reads: Vec<(ReadContext, Index)>,
-    /// A snapshot of the leader was installed: the state must be read from it again. It is the storage's newest, and
-    /// its last entry is committed.
+    /// Set when a snapshot from the leader was installed: the caller must reload the state machine from it. It is the
+    /// storage's newest snapshot, and its last entry is committed.
     pub restore: Option<SnapshotMeta>,
 }
 
@@ -71,15 +79,15 @@ pub(super) struct SyncPoint {
     messages: Vec<Envelope>,
 }
 
-/// One node's side of the protocol. It owns its storage and does nothing by itself:
+/// The Raft state machine of one node. It owns its storage and acts only when it is called:
 ///
-/// - in: [`step`](Raft::step), [`propose`](Raft::propose), [`read_index`](Raft::read_index),
-///   [`handle_deadline`](Raft::handle_deadline) and the hints about peers;
-/// - when to call again: [`next_deadline`](Raft::next_deadline);
-/// - out, before the sync: [`drain_immediate`](Raft::drain_immediate);
-/// - the sync and what it sets free: [`sync`](Raft::sync).
+/// - Input: [`step`](Raft::step), [`propose`](Raft::propose), [`read_index`](Raft::read_index),
+///   [`handle_deadline`](Raft::handle_deadline), and the `handle_peer_*` notifications.
+/// - Timer: [`next_deadline`](Raft::next_deadline).
+/// - Output that may be sent before the sync: [`drain_immediate`](Raft::drain_immediate).
+/// - The sync, and the output that waited for it: [`sync`](Raft::sync).
 ///
-/// One turn takes any number of inputs, then drains, syncs once, and drains again.
+/// In each turn, the caller passes any number of inputs, drains, syncs once, and drains again.
 #[derive(Clone, Debug)]
 pub struct Raft<S: Storage> {
     pub(super) config: Config,
@@ -128,11 +136,11 @@ pub struct Raft<S: Storage> {
 }
 
 impl<S: Storage> Raft<S> {
-    /// Starts as a follower on what the storage holds. Nobody leads as far as this node knows, so it asks for votes
-    /// after a short pause; pre-vote and the stickiness of the others keep that from disturbing a leader.
+    /// Starts as a follower from the stored state. No leader is known, so the node campaigns after a short delay. This
+    /// does not disturb a working leader, because nodes that have a live leader refuse the pre-vote.
     ///
     /// # Errors
-    /// When the hard state and the log contradict each other: files were lost or mixed up.
+    /// When the hard state and the log contradict each other, which means that files were lost or mixed up.
     pub fn new(config: Config, storage: S, now: Millis) -> Result<Raft<S>, StorageError> {
         let hard_state = storage.hard_state();
         let (snapshot, last_index) = (snapshot_id(&storage), storage.last_index());
@@ -183,14 +191,16 @@ impl<S: Storage> Raft<S> {
         Ok(raft)
     }
 
-    /// Takes a message from a peer. Those meant for others change nothing. The sender may be no member that this node
-    /// knows of: it may have joined while this node was away. What it says counts nowhere before it is one.
+    /// Processes a message from a peer. Messages addressed to another node are ignored.
+    ///
+    /// The sender need not be in this node's configuration: it may have joined while this node was down. It does not
+    /// count towards any majority until it is in the configuration.
     ///
     /// # Errors
     /// When storage fails, and [`StorageError::Refused`] when the leader contradicts a committed entry.
     ///
     /// # Panics
-    /// When two nodes lead one term.
+    /// When two nodes claim to lead the same term.
     pub fn step(&mut self, now: Millis, envelope: Envelope) -> Result<(), StorageError> {
         let Envelope { from, to, term, message } = envelope;
         if to != self.config.id || from == self.config.id {
@@ -242,7 +252,7 @@ impl<S: Storage> Raft<S> {
                 let reason = "another working directory has this node's place in the cluster";
                 return Err(self.storage.start_over(reason.into()));
             }
-            // Askers bound their contexts below the limit; one that does not loses the surplus.
+            // Senders stay below the limit on pending contexts. Requests beyond it are dropped.
             Message::ReadIndex { context } => {
                 self.handle_question(now, from);
                 self.register_read(from, context);
@@ -251,7 +261,7 @@ impl<S: Storage> Raft<S> {
                 self.handle_read_index_response(from, context, index);
             }
             Message::TimeoutNow => self.handle_timeout_now(now, from)?,
-            // Between the replicas of two nodes; not the protocol's.
+            // Not part of the protocol: `Replica` handles these.
             Message::Forward { .. }
             | Message::TransferLeader { .. }
             | Message::TransferLeaderResponse { .. }
@@ -266,7 +276,7 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Whether a message is of the current term, which may begin with it.
+    /// Steps down into the message's term if that is newer. Returns whether the message is to be processed.
     fn enter_term(
         &mut self,
         now: Millis,
@@ -287,8 +297,8 @@ impl<S: Storage> Raft<S> {
         Ok(true)
     }
 
-    /// A message of an earlier term changes nothing here. A leader of that term must learn that it is none any more:
-    /// without an answer, a node whose term ran ahead could never be reached by it.
+    /// A message from an earlier term changes no state. A stale leader or candidate gets a reply, from which it learns
+    /// the current term. Without the reply, a leader could never reach a node whose term has run ahead.
     fn handle_stale(&mut self, from: NodeId, message: &Message) {
         match message {
             message if message.is_from_leader() => {
@@ -303,8 +313,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Appends a command to the leader's log. It is readable at once, durable after the next sync, and certain when
-    /// it is committed.
+    /// Appends a command to the leader's log. The entry is readable at once and durable after the next sync. It can
+    /// still be lost until it is committed.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -321,7 +331,7 @@ impl<S: Storage> Raft<S> {
         self.append_own(EntryKind::Command, payload).map_err(ProposeError::Storage)
     }
 
-    /// Does what is due at `now`: campaigns, sends heartbeats, gives up a leadership that nobody confirms.
+    /// Runs the timers that are due at `now`: the node campaigns, sends heartbeats, or steps down without a quorum.
     ///
     /// # Errors
     /// When storage fails.
@@ -335,8 +345,8 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// When [`handle_deadline`](Raft::handle_deadline) is due. The start of time when a sync has left work behind. What
-    /// waits for the end of a sync is none: whoever does the sync says when it is over.
+    /// When the next turn is due: see [`handle_deadline`](Raft::handle_deadline). `Millis(0)` if there is output to
+    /// collect or a sync to start. A running sync sets no deadline, because the storage wakes the caller when it ends.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
         let must_sync = !self.outbox_after_sync.is_empty() || self.storage.is_dirty();
@@ -356,8 +366,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Gives out the messages that need not wait for the sync. On a leader these are all new entries, for every peer:
-    /// they travel while the leader's own disk works.
+    /// Appends to `out` the messages that need not wait for the sync. On the leader, these include the new entries for
+    /// every peer, so replication overlaps with the leader's own disk write.
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -369,9 +379,11 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Begins to make everything written durable, unless an earlier sync goes on, and lets go what a sync that is over
-    /// has made certain. With nothing written, that is what was promised since. An election that is won here leaves a
-    /// new entry to sync: see [`next_deadline`](Raft::next_deadline).
+    /// Starts a sync unless one is running, and returns the output that completed syncs have released. If nothing is
+    /// waiting to be written, held messages are released at once.
+    ///
+    /// The call can win an election, which appends an entry that needs another sync: see
+    /// [`next_deadline`](Raft::next_deadline).
     ///
     /// # Errors
     /// When the disk fails.
@@ -390,9 +402,10 @@ impl<S: Storage> Raft<S> {
             }
             messages.append(&mut self.pass_sync_point()?);
         }
-        // A term that has ended takes its promises with it: they may speak of entries that a later message has removed.
+        // Drop held messages of earlier terms: they may refer to entries that have been truncated since.
         messages.retain(|envelope| envelope.term == self.term());
-        // So does a candidacy: a leader of the same term may have replaced the log that its requests advertise.
+        // Drop the vote requests of an ended candidacy: a leader of the same term may have replaced the log that they
+        // describe.
         if !matches!(self.role, Role::Candidate(_)) {
             messages.retain(|envelope| !matches!(envelope.message, Message::RequestVote { .. }));
         }
@@ -424,7 +437,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Makes the commit index durable, so that the next start need not ask the others how far the log is certain.
+    /// Makes the commit index durable, so that after a restart the node knows it without asking its peers.
     ///
     /// # Errors
     /// When the disk fails.
@@ -433,10 +446,10 @@ impl<S: Storage> Raft<S> {
         self.storage.sync()
     }
 
-    // ---- shared by the parts --------------------------------------------------------------------
+    // ---- helpers --------------------------------------------------------------------------------
 
-    /// The one door out, also for what replicas say to one another: files a message by whether it must wait for the
-    /// sync (paper, section 5.1).
+    /// Queues a message. All outgoing messages pass through here, including those of `Replica`. A message that depends
+    /// on durable state is held until the next sync completes (paper, section 5.1).
     pub fn send(&mut self, to: NodeId, message: Message) {
         let queue = if message.requires_sync() { &mut self.outbox_after_sync } else { &mut self.outbox };
         queue.push(Envelope { from: self.config.id, to, term: self.hard_state.term, message });
@@ -454,7 +467,7 @@ impl<S: Storage> Raft<S> {
         Ok(id)
     }
 
-    /// Term and vote are one record. The commit index goes along as far as it is durable here.
+    /// Writes term and vote atomically. The record also gets the commit index, limited to what is durable locally.
     pub(super) fn set_hard_state(&mut self, term: Term, vote: Option<NodeId>) -> Result<(), StorageError> {
         if term > self.term() {
             self.verified_index = Index(0);
@@ -463,8 +476,8 @@ impl<S: Storage> Raft<S> {
         self.storage.set_hard_state(self.hard_state)
     }
 
-    /// Follows `leader`, or nobody yet, in `term`. The election timer keeps running: a message of a later term is by
-    /// itself no reason to wait longer. Only a leader has none, and starts one.
+    /// Becomes a follower in `term`. The election timer keeps running, because a higher term alone is no reason to
+    /// postpone an election. Only a former leader, whose timer was not running, restarts it.
     pub(super) fn become_follower(
         &mut self,
         now: Millis,

@@ -1,15 +1,15 @@
-//! Linearizable reads without writing to the log (thesis, section 6.4), by counting.
+//! Linearizable reads without a log entry (ReadIndex; thesis, section 6.4).
 //!
 //! A read may be answered from the state at the leader's commit index, provided that the leader was still the leader
-//! after the read arrived. It makes sure with one round of heartbeats: a read takes the number of the next round, and
-//! is confirmed when a majority has answered that round or a later one. So an answer confirms only reads that were
-//! registered before its heartbeat was sent, and a late answer confirms nothing newer.
+//! after the read arrived. The leader confirms this with numbered heartbeat rounds. A read is assigned the next round,
+//! and is confirmed when a majority has answered that round or a later one. So a response confirms only reads that
+//! arrived before its heartbeat was sent.
 //!
-//! A follower's question is such an answer in itself: the follower was in the leader's term after its reads arrived. So where
-//! the two are a majority, as with three voters, no round is needed.
+//! A follower's ReadIndex request counts as that follower's confirmation, because it shows that the follower was in the
+//! leader's term after its reads arrived. If the two nodes form a majority, as with three voters, no round is needed.
 //!
-//! Until the leader has committed an entry of its own term it does not know how far the log is committed (paper,
-//! section 8), and reads wait.
+//! Reads wait until the leader has committed an entry of its own term, because its commit index may be too low before
+//! that (paper, section 8).
 
 use crate::limits::READ_CONTEXTS_MAX;
 use crate::raft::message::{Message, ReadContext};
@@ -20,11 +20,11 @@ use crate::raft::storage::Storage;
 use crate::raft::types::{Index, NodeId};
 
 impl<S: Storage> Raft<S> {
-    /// Asks up to which index the state must be applied before the reads named by `context` may be answered. The
-    /// answer comes in [`Synced::reads`](crate::raft::raft::Synced), or never when the role, the term or the leader
-    /// changes or the link to the leader breaks; ask again then, under a new context.
+    /// Requests the index that must be applied before the reads of `context` may be answered. The result arrives in
+    /// [`Synced::reads`](crate::raft::raft::Synced). It may never arrive if the role, term or leader changes, or if the
+    /// link to the leader breaks. The caller must then retry with a new context.
     ///
-    /// Returns `false`, having done nothing, when no leader is known or too many contexts wait.
+    /// Returns `false` and does nothing if no leader is known or too many contexts are pending.
     pub fn read_index(&mut self, context: ReadContext) -> bool {
         match (&self.role, self.leader()) {
             (Role::Leader(_), _) => self.register_read(self.config.id, context),
@@ -42,7 +42,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether there was room for it.
+    /// Confirms or queues a read. Returns `false` if this node is not the leader, or if `from` has too many pending
+    /// reads.
     pub(super) fn register_read(&mut self, from: NodeId, context: ReadContext) -> bool {
         let index = self.has_committed_in_term().then_some(self.commit_index);
         if let Some(index) = index
@@ -59,7 +60,7 @@ impl<S: Storage> Raft<S> {
         has_room
     }
 
-    /// Whether this node and that one are a majority of the voters.
+    /// Whether this node and `other` form a majority of the voters.
     fn is_majority_with(&self, other: NodeId) -> bool {
         let together = self.members.voters().filter(|voter| [self.config.id, other].contains(voter));
         together.count() >= majority(self.members.voters().count())
@@ -73,7 +74,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Hands out every read whose round a majority has answered.
+    /// Releases every read whose round a majority has answered.
     pub(super) fn confirm_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let confirmed = leader.reached(&self.members, leader.reads.round, |progress| progress.round_acked);
@@ -82,13 +83,13 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Sends a new round for the reads that came since the last one.
+    /// Starts a heartbeat round if reads have arrived since the last one.
     pub(super) fn maybe_start_read_round(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.reads.needs_round() {
             leader.reads.round.0 += 1;
             self.broadcast_heartbeat();
-            // A node that is alone has its majority at once.
+            // A sole voter is a majority by itself.
             self.confirm_reads();
         }
     }

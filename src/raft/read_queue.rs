@@ -1,60 +1,61 @@
-//! The reads that wait on the leader: see `read_index` for the protocol.
+//! The reads that are pending on the leader. `read_index` describes the protocol.
 
 use std::collections::VecDeque;
 
 use crate::raft::message::{ReadContext, ReadRound};
 use crate::raft::types::{Index, NodeId};
 
-/// A leader's reads that are not confirmed yet.
+/// The leader's unconfirmed reads.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct ReadQueue {
-    /// The latest round that was sent.
+    /// The latest heartbeat round that was sent. Starts at 0 in each term, and only increases.
     pub(super) round: ReadRound,
-    /// Waiting for the first commit of the term.
+    /// Reads that wait for the first commit of the term.
     unready: Vec<(NodeId, ReadContext)>,
-    /// Waiting for their round, in the order of rounds.
+    /// Reads that wait for a majority to answer their round. Sorted by round, and never beyond `round + 1`.
     queue: VecDeque<Read>,
 }
 
-/// A read that waits for its round.
+/// A read that waits for its heartbeat round.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Read {
     round: ReadRound,
-    /// The node that asked.
+    /// The node that requested the read.
     pub(super) from: NodeId,
-    /// The asker's name for it.
+    /// That node's ID for the request.
     pub(super) context: ReadContext,
-    /// What must be applied before it is answered.
+    /// The index that must be applied before the read is answered.
     pub(super) index: Index,
 }
 
 impl ReadQueue {
-    /// How many of this node's reads wait.
+    /// The number of pending reads from `node`.
     pub(super) fn waiting_from(&self, node: NodeId) -> usize {
         self.unready.iter().filter(|(from, _)| *from == node).count()
             + self.queue.iter().filter(|read| read.from == node).count()
     }
 
-    /// Whether a new round must be sent for the newest reads.
+    /// Whether a read waits for a round that was not sent yet.
     pub(super) fn needs_round(&self) -> bool {
         self.queue.back().is_some_and(|read| read.round > self.round)
     }
 
-    /// Takes in a read. Once its index is known, it waits for the next round.
+    /// Adds a read. With an `index`, it waits for the next round. Without one, it waits for the first commit of the
+    /// term.
     pub(super) fn add(&mut self, from: NodeId, context: ReadContext, index: Option<Index>) {
         let Some(index) = index else { return self.unready.push((from, context)) };
         let round = ReadRound(self.round.0 + 1);
         self.queue.push_back(Read { round, from, context, index });
     }
 
-    /// Gives those their index that waited for it.
+    /// Assigns `index` to the reads that waited for the first commit of the term.
     pub(super) fn release_unready(&mut self, index: Index) {
         for (from, context) in std::mem::take(&mut self.unready) {
             self.add(from, context, Some(index));
         }
     }
 
-    /// Removes the reads whose round is confirmed.
+    /// Removes and returns the reads of all rounds up to `confirmed`.
     pub(super) fn take_confirmed(&mut self, confirmed: ReadRound) -> Vec<Read> {
         std::iter::from_fn(|| self.queue.pop_front_if(|read| read.round <= confirmed)).collect()
     }

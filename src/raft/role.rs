@@ -1,4 +1,4 @@
-//! The four roles, each with the state that belongs to it, so that none of it survives a change of role.
+//! The four roles. Each holds its own state, so a change of role discards that state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,23 +13,23 @@ use crate::util::time::Millis;
 #[derive(Clone, Debug, Hash)]
 pub(super) enum Role {
     Follower(Follower),
-    /// With the promises so far.
+    /// Holds the pre-vote responses received so far.
     PreCandidate(BTreeMap<NodeId, bool>),
-    /// With the votes so far.
+    /// Holds the votes received so far. The candidate's own vote is added only when it is durable.
     Candidate(BTreeMap<NodeId, bool>),
     Leader(Leader),
 }
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Follower {
-    /// Who leads this term, once a message of the leader has come.
+    /// The leader of the current term, if known. Never this node.
     pub(super) leader: Option<NodeId>,
-    /// The leader's disk is full, as it said last.
+    /// Whether the leader's disk is full, according to its latest heartbeat.
     pub(super) is_full: bool,
 }
 
 impl Follower {
-    /// Follows `leader`, of which nothing else is known.
+    /// A new follower of `leader`.
     pub(super) fn of(leader: Option<NodeId>) -> Follower {
         Follower { leader, is_full: false }
     }
@@ -39,26 +39,27 @@ impl Follower {
 pub(super) struct Leader {
     pub(super) progress: BTreeMap<NodeId, Progress>,
     pub(super) reads: ReadQueue,
-    /// New nodes that want to join, since the last heartbeat.
+    /// Nodes that have asked to join since the last periodic heartbeat.
     pub(super) applicants: BTreeMap<NodeId, Member>,
-    /// Names of members that are to go, and when an operator said so first. Whether that was refused: the same wish may still
-    /// come once more, and must not be granted later.
+    /// Recent requests to remove a member, by name: when the request first arrived, and whether it was refused. A
+    /// refusal is remembered because a duplicate of the request may still arrive and must not be granted.
     pub(super) removals: BTreeMap<String, (Millis, bool)>,
-    /// Those that went for that reason. One that was still getting the data may not know that it was a member.
+    /// The members that this leader removed on request. One that was still catching up may not know that it had been a
+    /// member, and asks to join again.
     pub(super) removed: BTreeSet<NodeId>,
     pub(super) heartbeat_deadline: Millis,
-    /// The entry that began the leadership.
+    /// The index of the first entry of this leader's term.
     pub(super) noop_index: Index,
     pub(super) transfer: Option<Transfer>,
-    /// A write found no space here. There may be some for smaller ones, so that the disk does not count as full.
+    /// A proposal was refused for lack of space. Smaller ones may still fit, so the disk does not count as full.
     pub(super) has_refused: bool,
-    /// With a full disk: not before this time does the leader look for a successor again.
+    /// The earliest time for the next attempt to transfer leadership because of a full disk.
     pub(super) full_deadline: Millis,
 }
 
 impl Leader {
-    /// The largest value that a majority of the voters has reached. `own` is the leader's, who may be none of them. With it
-    /// committed entries, confirmed reads and contact times are all the same computation.
+    /// The largest value that a majority of the voters has reached. `own` is the leader's value, which counts only if
+    /// the leader is a voter. The commit index, the confirmed read round and the quorum check all use this.
     pub(super) fn reached<T: Ord + Copy>(
         &self,
         members: &Configuration,
@@ -71,18 +72,18 @@ impl Leader {
     }
 }
 
-/// Leadership is being handed over.
+/// A leadership transfer in progress. Proposals are refused while it lasts.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Transfer {
     pub(super) to: NodeId,
-    /// Given up then.
+    /// When the transfer is abandoned.
     pub(super) deadline: Millis,
-    /// TimeoutNow was sent.
+    /// Whether TimeoutNow was sent.
     pub(super) told: bool,
 }
 
 impl Role {
-    /// On a leader: what it knows of this peer.
+    /// The progress of `peer`, if this node is the leader.
     pub(super) fn progress_mut(&mut self, peer: NodeId) -> Option<&mut Progress> {
         let Role::Leader(leader) = self else { return None };
         leader.progress.get_mut(&peer)

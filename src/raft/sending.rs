@@ -1,36 +1,36 @@
-//! How far a leader is in sending its newest snapshot to one peer (paper, section 7).
+//! The leader's state for sending its newest snapshot to one peer (paper, section 7).
 //!
-//! The leader first asks, with an empty part: the peer may have the snapshot, or a part of it from an earlier
-//! connection, or may have no space for it, or may be gone. Only after an answer does content travel, part after part
-//! within a window.
+//! The leader first probes with an empty chunk. The peer may be down, may be out of space, or may already have some or
+//! all of the snapshot. After the peer has responded, the leader streams chunks, with a limit on the bytes in flight.
 
 use crate::limits::{HEARTBEATS_PER_ELECTION_TIMEOUT, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IN_FLIGHT_BYTES_MAX};
 use crate::raft::storage::SnapshotMeta;
 
-/// A snapshot on its way to one peer.
+/// A snapshot that is being sent to one peer.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Sending {
     pub(super) snapshot: SnapshotMeta,
     stage: Stage,
-    /// Heartbeats that the peer answered in a row while it said nothing about the snapshot.
+    /// Consecutive heartbeat intervals in which the peer answered heartbeats but reported no snapshot progress.
     silent: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 enum Stage {
-    /// How far is the peer?
+    /// The peer's offset is unknown. `sent`: a probe is in flight.
     Ask { asked: bool },
-    /// The peer has everything before `acked`; everything before `sent` is on its way.
+    /// The peer has all bytes before `acked`, and the bytes from there to `sent` are in flight. Invariant: `acked <=
+    /// sent <= snapshot.bytes`.
     Stream { acked: u64, sent: u64 },
 }
 
 impl Sending {
-    /// Nothing is known of the peer.
+    /// Starts with a probe.
     pub(super) fn new(snapshot: SnapshotMeta) -> Sending {
         Sending { snapshot, stage: Stage::Ask { asked: false }, silent: 0 }
     }
 
-    /// Offset and length of what may be sent at the moment; a length of 0 asks how far the peer is.
+    /// The offset and length of the chunk that may be sent now. A length of 0 is a probe.
     pub(super) fn next_part(&self) -> Option<(u64, usize)> {
         match self.stage {
             Stage::Ask { asked } => (!asked).then_some((0, 0)),
@@ -43,7 +43,7 @@ impl Sending {
         }
     }
 
-    /// The part that [`Sending::next_part`] named goes out.
+    /// Records that the chunk returned by [`SnapshotSender::next_chunk`] was sent.
     pub(super) fn on_sent(&mut self, len: usize) {
         self.silent = 0;
         match &mut self.stage {
@@ -52,9 +52,11 @@ impl Sending {
         }
     }
 
-    /// The peer waits for what begins at `next_offset`. Returns whether that is news. An offset that was passed
-    /// already means that the peer has lost what it had. One that no part begins at means nothing, and neither does any
-    /// before the peer is asked: it answers parts that were on their way when it refused, or fell silent.
+    /// Handles the peer's request for the bytes from `next_offset`. Returns whether the state changed.
+    ///
+    /// An offset below `acked` means that the peer lost data. An offset that is not the start of a chunk is ignored. So
+    /// is any response before the probe is sent: it belongs to chunks that were in flight when the peer refused or went
+    /// silent.
     pub(super) fn on_receiving(&mut self, next_offset: u64) -> bool {
         let is_start = next_offset.is_multiple_of(SNAPSHOT_CHUNK_BYTES as u64);
         if !is_start || next_offset >= self.snapshot.bytes {
@@ -71,17 +73,18 @@ impl Sending {
         true
     }
 
-    /// The peer cannot take it at the moment. Returns whether that is news: parts on their way are refused as well.
+    /// Handles a refusal. Returns `false` for a repeated one, since the peer also refuses the chunks that were in
+    /// flight.
     pub(super) fn on_refused(&mut self) -> bool {
         let is_news = self.stage != Stage::Ask { asked: false };
         self.ask_again();
         is_news
     }
 
-    /// For a whole interval the peer answered heartbeats and said nothing about the snapshot. A question may be lost,
-    /// or its answer. Parts may just take their time: what is on its way would all be sent once more after another
-    /// question, and a link that is slow already must not carry everything twice. So it takes an election timeout to
-    /// ask again.
+    /// Called when the peer answered heartbeats for a whole interval but reported no snapshot progress.
+    ///
+    /// A probe or its response may be lost, so a probe is repeated at once. Chunks may only be slow, and a new probe
+    /// would make the slow link carry them twice. So a stream falls back to probing only after an election timeout.
     pub(super) fn on_silence(&mut self) {
         self.silent += 1;
         let is_long = u64::from(self.silent) >= HEARTBEATS_PER_ELECTION_TIMEOUT;
@@ -90,7 +93,7 @@ impl Sending {
         }
     }
 
-    /// Whatever was known of the peer may be wrong.
+    /// Forgets the peer's offset and probes again.
     pub(super) fn ask_again(&mut self) {
         self.silent = 0;
         self.stage = Stage::Ask { asked: false };
@@ -118,7 +121,7 @@ mod tests {
         std::iter::from_fn(next).collect()
     }
 
-    /// Nothing of the content travels before an answer; then a window of it; an answer opens the window.
+    /// No content is sent before the probe is answered. After that, each acknowledgement moves the window.
     #[test]
     fn the_window_is_bounded() {
         let mut sending = sending(10 * CHUNK + 1);
@@ -135,7 +138,7 @@ mod tests {
         assert_eq!(send_all(&mut sending), [(10 * CHUNK, 1)], "the last part is short");
     }
 
-    /// What the peer says decides where to go on, and nonsense does not.
+    /// Sending resumes at the offset that the peer requests. Invalid offsets are ignored.
     #[test]
     fn the_peer_says_where_to_go_on() {
         let mut sending = sending(6 * CHUNK);
@@ -151,7 +154,7 @@ mod tests {
         assert_eq!(send_all(&mut sending)[0].0, 0);
     }
 
-    /// Parts that take their time are not sent twice; lost ones are, after an election timeout.
+    /// Slow chunks are not sent twice. Lost chunks are sent again after an election timeout.
     #[test]
     fn slow_parts_are_not_sent_twice() {
         let mut sending = sending(6 * CHUNK);
@@ -176,7 +179,7 @@ mod tests {
         assert_eq!(send_all(&mut sending)[0].0, CHUNK);
     }
 
-    /// What was on its way when the peer refused starts nothing anew.
+    /// Responses to chunks that were in flight when the peer refused do not restart the stream.
     #[test]
     fn a_refusal_ends_what_is_on_its_way() {
         let mut sending = sending(6 * CHUNK);

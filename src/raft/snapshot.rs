@@ -1,7 +1,7 @@
-//! InstallSnapshot, on both sides (paper, section 7): for a peer that lacks entries which the leader's log has no more.
+//! Both sides of InstallSnapshot (paper, section 7), for a peer that needs entries that the leader has compacted.
 //!
-//! The follower writes the parts into a draft beside its log and changes nothing else until the draft is whole, read
-//! back and found right. Then the snapshot becomes durable in one step, and only after that the leader hears of it.
+//! The follower writes the chunks to a draft and changes nothing else until the draft is complete, read back and
+//! verified. Then it makes the snapshot durable atomically, and only then acknowledges it.
 
 use crate::raft::message::{Message, SnapshotOutcome};
 use crate::raft::out_of_space::OutOfSpace;
@@ -14,7 +14,8 @@ use crate::util::time::Millis;
 impl<S: Storage> Raft<S> {
     // ---- follower -------------------------------------------------------------------------------
 
-    /// Takes a part of the leader's snapshot. Without a part it only says how far it is, and whether there is space.
+    /// Handles a chunk of the leader's snapshot. An empty chunk is a probe: the response gives the next offset, or says
+    /// that there is no space.
     pub(super) fn handle_install_snapshot(
         &mut self,
         from: NodeId,
@@ -40,7 +41,7 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Without an outcome, the disk is still at it: the sender hears of it later.
+    /// Sends `outcome` to the leader. `None` means that the disk is still busy, and defers the response.
     fn answer_installation(
         &mut self,
         from: NodeId,
@@ -53,7 +54,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Goes on with the leader's snapshot when the disk has done its part.
+    /// Sends the deferred response, and installs a complete snapshot, once the disk has caught up.
     pub(super) fn advance_installation(&mut self) -> Result<(), StorageError> {
         let Some(from) = self.owes_snapshot_answer.take() else { return Ok(()) };
         let Some(snapshot) = self.receiving() else { return Ok(()) };
@@ -62,8 +63,9 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// How far this log is known to equal the leader's, when that makes the snapshot unnecessary: what is committed
-    /// never goes back, and a log that has the snapshot's last entry has everything before it (figure 13, rule 6).
+    /// If the snapshot is not needed, returns the index up to which the log is known to match the leader's. It is not
+    /// needed if its last entry is already committed here, or if the log contains that entry (paper, figure 13, rule
+    /// 6).
     fn match_without_snapshot(&mut self, snapshot: SnapshotMeta) -> Option<Index> {
         let last = snapshot.last;
         if last.index <= self.commit_index {
@@ -72,7 +74,7 @@ impl<S: Storage> Raft<S> {
         if self.storage.term(last.index) != Some(last.term) {
             return None;
         }
-        // A snapshot covers only what is committed.
+        // A snapshot covers only committed entries.
         self.commit_index = last.index;
         self.verified_index = self.verified_index.max(last.index);
         Some(last.index)
@@ -86,15 +88,15 @@ impl<S: Storage> Raft<S> {
         chunk: &[u8],
     ) -> Result<Option<SnapshotOutcome>, StorageError> {
         if self.receiving() != Some(snapshot) {
-            // Only the question or a first part begins anything: others are late, or what came before them was lost.
+            // Only a probe or the first chunk starts a draft. Any other chunk is late, or its predecessors were lost.
             if offset > 0 {
                 return Ok(Some(SnapshotOutcome::Receiving { next_offset: 0 }));
             }
-            // This node's own one makes space, and is not given up for one that has found none.
+            // This node's own snapshot will free space. Do not abandon it for one that did not fit before.
             if self.lack == Some(OutOfSpace::Snapshot) && self.storage.snapshot_draft().is_some() {
                 return Ok(Some(SnapshotOutcome::Refused));
             }
-            // Where there is no space, that is said before any content travels.
+            // Reserve the space now, so that a refusal comes before any content is sent.
             let has_space = self.storage.begin_snapshot(snapshot.last, snapshot.bytes)?;
             self.note_out_of_space((!has_space).then_some(OutOfSpace::Snapshot));
             if !has_space {
@@ -112,8 +114,8 @@ impl<S: Storage> Raft<S> {
         self.advance_receive(from, snapshot)
     }
 
-    /// What to say about the draft of the leader's snapshot. `None` while the disk is at it: so the leader sends no more
-    /// than the disk can take.
+    /// The response for the current state of the draft. Installs the draft if it is complete. Returns `None` while the
+    /// disk is busy, which keeps the leader from sending faster than the disk can write.
     fn advance_receive(
         &mut self,
         from: NodeId,
@@ -129,7 +131,7 @@ impl<S: Storage> Raft<S> {
         self.install(from, snapshot)
     }
 
-    /// The leader's snapshot, if it is what the storage's draft is of.
+    /// The leader's snapshot, if the storage's draft still belongs to it.
     fn receiving(&self) -> Option<SnapshotMeta> {
         let draft = self.storage.snapshot_draft()?;
         self.installing.filter(|snapshot| (draft.last, draft.bytes) == (snapshot.last, snapshot.bytes))
@@ -144,8 +146,8 @@ impl<S: Storage> Raft<S> {
         from: NodeId,
         snapshot: SnapshotMeta,
     ) -> Result<Option<SnapshotOutcome>, StorageError> {
-        // The log will begin in a new file, and the last one may have been taken since the draft was begun. Without the
-        // draft this node can take a snapshot of its own, which makes space.
+        // The log will restart in a new file, and the space for it may have been used up since the draft began.
+        // Dropping the draft lets this node take its own snapshot, which frees space.
         if !self.has_room(0)? {
             self.drop_installation()?;
             return Ok(Some(SnapshotOutcome::Refused));
@@ -173,7 +175,7 @@ impl<S: Storage> Raft<S> {
         Ok(Some(SnapshotOutcome::Installed { match_index: index }))
     }
 
-    /// Forgets an unfinished snapshot that the log has overtaken, or that no leader will finish.
+    /// Discards a partly received snapshot that is obsolete, or that no leader will finish.
     pub(super) fn drop_installation(&mut self) -> Result<(), StorageError> {
         if self.is_receiving_snapshot() {
             self.storage.drop_snapshot_draft()?;
@@ -182,7 +184,7 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// To be called when the commit index may have moved.
+    /// Must be called when the commit index may have advanced.
     pub(super) fn drop_overtaken_installation(&mut self) -> Result<(), StorageError> {
         match self.installing {
             Some(snapshot) if snapshot.last.index <= self.commit_index => self.drop_installation(),
@@ -190,8 +192,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether the storage's draft is a snapshot that a leader has begun to send. A snapshot of this node's own would
-    /// throw it away, and has to wait. It ends when it is whole, when the log has overtaken it, or when a leader sends
+    /// Whether the storage's draft is a partly received snapshot. A local snapshot would discard that draft, so it has
+    /// to wait. Receiving ends when the snapshot is complete, when the commit index passes it, or when a leader sends
     /// entries instead.
     #[must_use]
     pub fn is_receiving_snapshot(&self) -> bool {
@@ -200,7 +202,7 @@ impl<S: Storage> Raft<S> {
 
     // ---- leader ---------------------------------------------------------------------------------
 
-    /// Sends the peer the next part of the newest snapshot. Returns whether there may be more to send.
+    /// Sends the next chunk of the newest snapshot to the peer. Returns whether there may be more to send.
     pub(super) fn send_snapshot_part(&mut self, peer: NodeId) -> Result<bool, StorageError> {
         let newest = self.storage.snapshot().expect("a log without its beginning has a snapshot of it");
         let Some(progress) = self.role.progress_mut(peer) else { return Ok(false) };
@@ -221,7 +223,7 @@ impl<S: Storage> Raft<S> {
         let Some(progress) = self.role.progress_mut(from) else { return };
         progress.last_contact = now;
         match outcome {
-            // Whichever snapshot that was: what reconnects the logs is welcome.
+            // The match index is valid regardless of which snapshot the response is for.
             SnapshotOutcome::Installed { match_index } => self.handle_match(now, from, match_index),
             SnapshotOutcome::Receiving { next_offset } => {
                 progress.on_snapshot_receiving(now, snapshot, next_offset);
@@ -230,14 +232,14 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether some peer is being sent the newest snapshot, or entries that it still lacks behind one, and has taken
-    /// some of it within two election timeouts. A newer snapshot would make it start over: the one that it is sent
-    /// would be replaced, and the entries that follow it would be removed.
+    /// Whether a peer is catching up from the newest snapshot, or from the entries after it, and has made progress
+    /// within two election timeouts. A new snapshot would force that peer to restart, because it replaces the old one
+    /// and compacts those entries.
     #[must_use]
     pub fn is_sending_snapshot(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let recent = 2 * self.config.election_timeout_ms;
-        // The next heartbeat is never far: near enough to the present time.
+        // The next heartbeat is always close, so its deadline serves as the current time.
         let takes = |at: Millis| leader.heartbeat_deadline - at < recent;
         leader.progress.values().any(|progress| progress.snapshot_taken_at.is_some_and(takes))
     }

@@ -1,4 +1,4 @@
-//! What the protocol and its node need from a disk.
+//! The storage interface that the protocol and the node require.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::types::{EntryId, HardState, Index, ProcessId, Term, counter};
 use crate::util::histogram::Histogram;
 
-/// Names a snapshot, and says how to check it. Equal on all nodes that took it at the same entry.
+/// Identifies a snapshot and allows verifying it. Equal on all nodes that took a snapshot at the same entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct SnapshotMeta {
     /// The last entry that it covers.
@@ -26,55 +26,55 @@ pub struct SnapshotMeta {
 pub struct SnapshotDraft {
     /// The last entry that it will cover.
     pub last: EntryId,
-    /// How long its content will be.
+    /// The final length of its content, in bytes.
     pub bytes: u64,
-    /// How much of it is there.
+    /// The number of bytes written so far.
     pub written: u64,
 }
 
-/// How far [`Storage::finish_snapshot`] got.
+/// The result of [`Storage::finish_snapshot`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotProgress {
-    /// The disk is at it. More calls are needed.
+    /// The disk is still busy. Call again later.
     More,
-    /// The snapshot is durable, read back and found right, and the newest one.
+    /// The snapshot is durable and verified, and is now the newest one.
     Done(SnapshotMeta),
-    /// What was read back is not what was written, or not what the caller expected. The draft is gone; everything else
-    /// is as before.
+    /// The content that was read back differs from what was written or expected. The draft was discarded, and nothing
+    /// else has changed.
     Damaged,
 }
 
-/// What entries are appended for, when space is short.
+/// Why entries are appended. It decides whether they may use the reserved disk space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// They make the data grow. The reserve stays untouched.
+    /// The entries grow the data. They may not use the reserve.
     Growth,
-    /// They make it smaller, or the protocol cannot do without them. They may use the reserve.
+    /// The entries shrink the data, or the protocol needs them. They may use the reserve.
     Upkeep,
 }
 
-/// What a helper calls when it is done with what it was given.
+/// The callback that a background thread calls when it has finished a job.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
-/// What a storage has written, and how long the disk took to make it durable.
+/// Storage statistics, for metrics.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StorageUse {
-    /// Bytes of the entries that were appended to the log, without what the files add to them.
+    /// Bytes of entries appended to the log, without file overhead.
     pub log_bytes: u64,
-    /// Bytes of snapshots' content that were written.
+    /// Bytes of snapshot content written.
     pub snapshot_bytes: u64,
-    /// How long the turns' syncs took. Slices of a snapshot are synced apart from them.
+    /// The durations of log syncs. Snapshots are synced separately and are not included.
     pub syncs: Histogram,
-    /// How much room there is now, if the system tells.
+    /// The current disk space, if the operating system reports it.
     pub space: Option<DiskSpace>,
 }
 
 /// The size of the disk that holds the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DiskSpace {
-    /// All of it.
+    /// The total size, in bytes.
     pub bytes: u64,
-    /// What this process may still use.
+    /// The bytes still available to this process.
     pub free_bytes: u64,
 }
 
@@ -87,54 +87,54 @@ pub struct DiskSpace {
 ///                       log_start                                       last_index
 /// ```
 ///
-/// The log always reaches back to the snapshot: `log_start.index <= snapshot.last.index <= last_index`.
+/// There is never a gap between snapshot and log: `log_start.index <= snapshot.last.index <= last_index`.
 ///
-/// "Written" and "durable" are two things. Everything written is visible to the readers below at once, and is durable
-/// only after [`Storage::sync`]. An error from any method is fatal: after a failed write or sync nobody knows what the
-/// disk holds, so the process stops and recovers from what is really there.
+/// Writes are visible to the read methods at once, but are durable only after [`Storage::sync`]. Every error is fatal:
+/// after a failed write or sync, the contents of the disk are unknown, so the process stops and recovers from the
+/// files.
 pub trait Storage {
     /// The hard state as last written.
     fn hard_state(&self) -> HardState;
 
-    /// Writes the hard state: all of it or, after a crash before the next sync, nothing of it. It becomes durable
-    /// before any entry that is appended later, so that no log ever ends in a term that its hard state does not know.
+    /// Writes the hard state atomically. It becomes durable before any entry that is appended later, so the log never
+    /// ends in a higher term than the hard state's.
     ///
     /// # Errors
     /// When the disk fails.
     fn set_hard_state(&mut self, hard_state: HardState) -> Result<(), StorageError>;
 
-    /// What is here lacks something that was promised to be kept, for the `reason` given. Notes durably that the next
-    /// start must be that of a new node, and returns the error that ends this process.
+    /// Records durably that this node has lost data and must restart as a new node. Returns the error that ends this
+    /// process, with `reason` as its text.
     fn start_over(&mut self, reason: String) -> StorageError {
         StorageError::StartOver(reason)
     }
 
-    /// The entry before the first one in the log: `0@0` in a log from the beginning.
+    /// The entry before the first one in the log, or `0@0` if the log was never compacted.
     fn log_start(&self) -> EntryId;
 
     /// The last entry's index, or that of [`Storage::log_start`] when the log is empty.
     fn last_index(&self) -> Index;
 
-    /// The term of the entry at `index`; known from [`Storage::log_start`] to the last index.
+    /// The term of the entry at `index`. Available from [`Storage::log_start`] to the last index.
     fn term(&self, index: Index) -> Option<Term>;
 
-    /// Reads an entry, checking it again.
+    /// Reads an entry and verifies its checksum.
     ///
     /// # Errors
-    /// When the disk gives back something else than was written.
+    /// When the stored data is corrupt.
     ///
     /// # Panics
     /// When there is no such entry.
     fn entry(&self, index: Index) -> Result<Entry<'_>, StorageError>;
 
-    /// The last entry of the log, up to `up_to`, that lists the members.
+    /// The index of the log's last configuration entry at or before `up_to`.
     fn configuration_index(&self, up_to: Index) -> Option<Index> {
         let indexes = (self.log_start().index.0 + 1..=up_to.min(self.last_index()).0).rev().map(Index);
         let is_one = |index: &Index| self.entry(*index).is_ok_and(|it| it.kind() == EntryKind::Configuration);
         indexes.into_iter().find(is_one)
     }
 
-    /// Writes an entry behind the last one.
+    /// Appends an entry to the log.
     ///
     /// # Errors
     /// When the disk fails or is full.
@@ -143,37 +143,39 @@ pub trait Storage {
     /// When the entry does not follow the last one.
     fn append(&mut self, entry: Entry<'_>) -> Result<(), StorageError>;
 
-    /// Removes every entry behind `last_kept`. After the next sync they never come back.
+    /// Removes all entries after `last_kept`. The removal is durable after the next sync.
     ///
     /// # Errors
     /// When the disk fails.
     fn truncate_suffix(&mut self, last_kept: Index) -> Result<(), StorageError>;
 
-    /// Makes sure that entries of `bytes` in all can be appended. `false`: the disk is full, and nothing was changed.
-    /// Space that comes back is seen by later calls.
+    /// Reserves space for `bytes` of entries. Returns `false`, and changes nothing, if the disk is full. Later calls
+    /// notice when space has been freed.
     ///
     /// # Errors
     /// When the disk fails.
     fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<bool, StorageError>;
 
-    /// Whether entries for growth are refused for want of space, as far as is known.
+    /// Whether entries with [`Purpose::Growth`] are known to be refused for lack of space.
     fn is_full(&self) -> bool;
 
-    /// The newest whole snapshot.
+    /// The newest complete snapshot.
     fn snapshot(&self) -> Option<SnapshotMeta>;
 
-    /// A part of the newest snapshot's content, checked. At most
-    /// [`SNAPSHOT_CHUNK_BYTES`](crate::limits::SNAPSHOT_CHUNK_BYTES), from a multiple of it on.
+    /// Reads and verifies a chunk of the newest snapshot. `len` is at most
+    /// [`SNAPSHOT_CHUNK_BYTES`](crate::limits::SNAPSHOT_CHUNK_BYTES), and `offset` is a multiple of that size.
     ///
     /// # Errors
-    /// When the disk gives back something else than was written.
+    /// When the stored data is corrupt.
     ///
     /// # Panics
-    /// When there is no such part.
+    /// When there is no such chunk.
     fn read_snapshot(&self, offset: u64, len: usize) -> Result<&[u8], StorageError>;
 
-    /// Begins to write a snapshot of `bytes` that covers everything up to `last`. An unfinished one is dropped.
-    /// `false`: the disk has no space for it; growth is refused then until a later try succeeds.
+    /// Starts a draft for a snapshot of `bytes` that covers the log up to `last`. An existing draft is discarded.
+    ///
+    /// Returns `false` if the disk has no space for it. [`Purpose::Growth`] is then refused until a later attempt
+    /// succeeds.
     ///
     /// # Errors
     /// When the disk fails.
@@ -182,17 +184,17 @@ pub trait Storage {
     /// The snapshot that is being written.
     fn snapshot_draft(&self) -> Option<SnapshotDraft>;
 
-    /// Writes the next part of the draft. Made durable by and by, so that no sync is long. Nobody waits for that:
-    /// [`Storage::is_writing_snapshot`] says when there is time for more.
+    /// Appends to the draft without waiting for the disk. The draft is synced incrementally, so that no single sync
+    /// takes long. [`Storage::is_writing_snapshot`] tells when to append more.
     ///
     /// # Errors
     /// When the disk fails.
     ///
     /// # Panics
-    /// Without a draft, or behind its end.
+    /// When there is no draft, or the bytes exceed its length.
     fn append_snapshot(&mut self, bytes: &[u8]) -> Result<(), StorageError>;
 
-    /// Whether the disk is still at what was last given to the draft. More of it would only fill the memory.
+    /// Whether the disk is still writing earlier parts of the draft. Appending more now would only fill memory.
     ///
     /// # Errors
     /// When the disk fails.
@@ -200,49 +202,48 @@ pub trait Storage {
         Ok(false)
     }
 
-    /// Has the whole draft read back, and makes it the newest snapshot, durably (paper, section 7). `expected` is what
-    /// the sender said of it; `None` for the node's own.
+    /// Verifies the complete draft by reading it back, and durably makes it the newest snapshot (paper, section 7).
+    /// `expected` is the sender's metadata, or `None` for a local snapshot.
     ///
-    /// When the log has the last entry that the snapshot covers, its entries behind that one stay, and older ones are
-    /// removed, but for a margin for peers that are a little behind. When not, the log is emptied and begins behind the
-    /// snapshot (figure 13, rules 6 and 7).
+    /// If the log contains the snapshot's last entry, later entries are kept. Earlier entries are compacted, except for
+    /// a margin for peers that lag slightly. Otherwise the log is emptied and restarts after the snapshot (paper,
+    /// figure 13, rules 6 and 7).
     ///
     /// # Errors
     /// When the disk fails.
     ///
     /// # Panics
-    /// Without a draft that is whole.
+    /// When there is no complete draft.
     fn finish_snapshot(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError>;
 
-    /// Forgets the draft.
+    /// Discards the draft.
     ///
     /// # Errors
     /// When the disk fails.
     fn drop_snapshot_draft(&mut self) -> Result<(), StorageError>;
 
-    /// Whether something is written and not yet durable, copies that guard against later damage included: right after a
-    /// sync this may be true again, for another sync that nobody waits for.
+    /// Whether any write is not yet durable. This includes redundant copies that protect against later corruption, so
+    /// it can be true right after a sync. No message waits for the sync of those copies.
     fn is_dirty(&self) -> bool;
 
-    /// Makes everything written durable, and waits for it.
+    /// Makes all writes durable, and blocks until they are.
     ///
     /// # Errors
-    /// When the disk fails. Trying again is useless: the kernel may have dropped what it could not write.
+    /// When the disk fails. Do not retry: the kernel may have dropped the pages that it could not write.
     fn sync(&mut self) -> Result<(), StorageError>;
 
-    /// Begins to make everything written so far durable. [`Storage::is_syncing`] says when it is.
+    /// Starts to make all writes so far durable. [`Storage::is_syncing`] tells when that is done.
     ///
     /// # Errors
     /// When the disk fails.
     ///
     /// # Panics
-    /// While an earlier sync goes on.
+    /// When an earlier sync is still running.
     fn begin_sync(&mut self) -> Result<(), StorageError> {
         self.sync()
     }
 
-    /// Whether the sync that was begun last still goes on. Never in a storage that does not return from
-    /// [`Storage::begin_sync`] before it is over.
+    /// Whether the last sync is still running. Always `false` for a storage whose [`Storage::begin_sync`] blocks.
     ///
     /// # Errors
     /// When the disk fails.
@@ -251,18 +252,18 @@ pub trait Storage {
     }
 }
 
-/// What a node needs of its storage besides the protocol: names that outlive the log, and housekeeping.
+/// What a node needs from its storage beyond the protocol: identity records that outlive the log, and maintenance.
 pub trait NodeStorage: Storage {
-    /// From here on [`Storage::begin_sync`] need not wait for the disk: `wake` is called when the sync is over.
+    /// Allows [`Storage::begin_sync`] to return before the sync is done. `wake` is called when a sync completes.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When the operating system cannot start the background thread.
     fn start_helper(&mut self, _wake: Wake) -> Result<(), StorageError> {
         Ok(())
     }
 
-    /// Notes, durably before it returns, whether this node is the only one that votes: then nobody else is sure to have
-    /// what it may lose, and it must not start over.
+    /// Records durably whether this node is the sole voter. A sole voter must not start over, because no other node is
+    /// sure to have its data.
     ///
     /// # Errors
     /// When the disk fails.
@@ -270,18 +271,18 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
-    /// Whether this may have been one of the earlier processes on the working directory, or is this one: it was, or nobody
-    /// remembers.
+    /// Whether `process_id` may be this process or an earlier one on this working directory. Also `true` if the stored
+    /// history does not reach back far enough to tell.
     fn may_have_had(&self, _life: ProcessId) -> bool {
         true
     }
 
-    /// Whether the cluster has removed this node, as it was noted.
+    /// Whether this node is recorded as removed from the cluster.
     fn is_removed(&self) -> bool {
         false
     }
 
-    /// Notes that, durably before it returns: one that was still joining has no other sign of it.
+    /// Records durably whether this node was removed. A node that was still joining has no other evidence of that.
     ///
     /// # Errors
     /// When the disk fails.
@@ -289,15 +290,15 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
-    /// Bytes of space that the log's entries behind `covered` take.
+    /// The disk space used by the log entries after `covered`, in bytes.
     fn log_bytes_behind(&self, covered: Index) -> u64;
 
-    /// The same for those that the newest snapshot does not cover.
+    /// The disk space used by the log entries after the newest snapshot, in bytes.
     fn log_bytes(&self) -> u64 {
         self.log_bytes_behind(self.snapshot().unwrap_or_default().last.index)
     }
 
-    /// Goes on with what the log will need soon. To be called in every turn: it does not wait for the disk.
+    /// Prepares what the log will need soon. Call it in every turn; it does not wait for the disk.
     ///
     /// # Errors
     /// When the disk fails.
@@ -305,17 +306,17 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
-    /// Does what is to be done now and then: reads a part of everything, to see whether it is still right, and asks a
-    /// full disk for space. To be called [`MAINTENANCE_PAUSE_MS`](crate::limits::MAINTENANCE_PAUSE_MS) apart.
-    /// `has_all`: the cluster has given this node everything, so that what was set aside may go.
+    /// Runs periodic maintenance: verifies a part of the stored data, and checks whether a full disk has space again.
+    /// Call it every [`MAINTENANCE_PAUSE_MS`](crate::limits::MAINTENANCE_PAUSE_MS). `has_all` means that this node has
+    /// caught up with the cluster, so files that were set aside may be deleted.
     ///
     /// # Errors
-    /// When the disk fails. Damage that is found is [`StorageError::Damaged`].
+    /// When the disk fails, and [`StorageError::Damaged`] when corruption is found.
     fn maintain(&mut self, _has_all: bool) -> Result<(), StorageError> {
         Ok(())
     }
 
-    /// What was written since the start of the process, and what room there is, for those who watch the node.
+    /// Statistics since the start of the process, and the current disk space.
     fn usage(&self) -> StorageUse {
         StorageUse::default()
     }
@@ -330,52 +331,52 @@ const MAKE_SPACE: &str = "; make space on that disk, then start the node again";
 const MAKE_ADDRESSES: &str = "; this process has no addresses left to read its files at: raise its limit (ulimit -v), or run \
                               it on a 64-bit system";
 
-/// Why storage failed. Each one stops the process; the text tells the operator what happened and what to do.
+/// Why storage failed. Every error stops the process. Its text tells the operator what happened and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// The operating system refused: which operation, on which file.
+    /// A system call failed.
     #[error("{action}: {source}{}", advice(source))]
     Io {
-        /// What was tried, with the file's path.
+        /// The operation, with the file's path.
         action: String,
-        /// The system's answer.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A file holds something that was never written there.
+    /// A file is corrupt.
     #[error("{file} is damaged at byte {offset}: {detail}")]
     Damaged {
         /// The file's path.
         file: String,
-        /// Where in the file, in bytes.
+        /// The position in the file, in bytes.
         offset: u64,
-        /// What is wrong, and which entries are concerned.
+        /// What is wrong, and which entries are affected.
         detail: String,
     },
-    /// The working directory is not this node's, or not one this version can use.
+    /// The working directory does not belong to this node, or this version cannot use it.
     #[error("{0}")]
     Refused(String),
-    /// The cluster goes on without this node, or without this copy of its files. Nor will it start again as long as those are
-    /// there.
+    /// The cluster has removed this node, or has continued without this copy of its files. The node does not start
+    /// again while those files are there.
     #[error(
         "this node was removed from its cluster, or its working directory is an older copy that the cluster went on without. \
          Move that directory away, and start the node: it joins again. `keva recover` makes a new cluster of what is in it"
     )]
     Removed,
-    /// The node must not go on with its promises. Whoever starts on the working directory next is a new node.
+    /// The node has lost data and must give up its ID. The next process on this working directory starts as a new node.
     #[error("{0}")]
     StartOver(String),
 }
 
 impl StorageError {
-    /// Whether there was no space, on the disk or to map a file: nothing is wrong with the disk itself.
+    /// Whether the error is a lack of disk space or address space, and not a fault of the disk.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         matches!(self, StorageError::Io { source, .. } if is_full(source))
     }
 }
 
-/// Whether a disk had no space, or no more of it for this user; or whether there were no addresses to map a file at, which
-/// is how a 32-bit process runs out of space.
+/// Whether the disk is full, the user's quota is exceeded, or there is no address space left to map a file. The last is
+/// how a 32-bit process runs out of space.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::OutOfMemory)
 }

@@ -1,5 +1,5 @@
-//! Handing leadership over (thesis, section 3.10): the leader stops taking proposals, brings one follower fully up to
-//! date and tells it to campaign at once. The others vote for it although they hear from a leader.
+//! Leadership transfer (thesis, section 3.10). The leader stops accepting proposals, brings one follower fully up to
+//! date, and tells it to campaign at once. Voters grant its request even though they have a live leader.
 
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
@@ -10,14 +10,15 @@ use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
 
 impl<S: Storage> Raft<S> {
-    /// Hands leadership to `to`, or without a name to the follower that lacks the least; only to one that was heard
-    /// from within the election timeout. Does nothing on a node that does not lead, is handing over already, or has
-    /// nobody to hand over to. Given up after one election timeout.
+    /// Starts a transfer to `to`, or to the most up-to-date follower if `to` is `None`. The target must have answered
+    /// within the election timeout. The transfer is abandoned after one election timeout.
+    ///
+    /// Does nothing if this node is not the leader, a transfer is in progress, or there is no suitable target.
     pub fn transfer_leadership(&mut self, now: Millis, to: Option<NodeId>) {
         let timeout = self.config.election_timeout_ms;
         self.transfer_to_best(now, |id, progress| {
-            // At the start of a leadership nobody has answered yet, whatever its contact time says. Who is named gets
-            // that time to answer: no other one is wanted.
+            // A new leader initializes `last_contact` before any peer has answered, so require an acknowledgement too.
+            // A named target is exempt: there is no alternative, so it gets the time to answer.
             let is_wanted = to.map_or(progress.match_index() > Index(0), |to| id == to);
             is_wanted && now - progress.last_contact < timeout
         });
@@ -29,9 +30,8 @@ impl<S: Storage> Raft<S> {
         if leader.transfer.is_some() {
             return;
         }
-        // Nothing can be written until the other one leads, so only who can is tried: one that gets a snapshot has a
-        // long way to go, one without space for what it lacks has no end of it, and one that forgot what it had is about
-        // to start over.
+        // Writes are blocked during a transfer, so skip peers that cannot catch up soon: those that are receiving a
+        // snapshot, are out of space, or were rolled back and are about to start over.
         let can_lead = |id: &NodeId, progress: &Progress| {
             let is_sound = self.members.is_voter(*id) && !self.suspects.contains(id);
             is_sound && !progress.is_sending_snapshot() && !progress.is_resting()
@@ -43,15 +43,14 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// A leader whose disk is full hands over to a peer that has everything, and room for more. Without one it stays,
-    /// serves reads, and refuses what would make the data grow. One that does not take over is not asked again at once,
-    /// because nothing can be proposed meanwhile.
+    /// If the disk is full, transfers leadership to a peer that is up to date and has space. Without such a peer, this
+    /// node remains leader, serves reads, and refuses writes that grow the data. Attempts are spaced out, because each
+    /// one blocks proposals.
     pub(super) fn maybe_leave_full_disk(&mut self, now: Millis) {
         let (timeout, last_index) = (self.config.election_timeout_ms, self.storage.last_index());
         let is_full = self.storage.is_full();
         let Role::Leader(leader) = &mut self.role else { return };
-        // What one large write does not find here, it may not find anywhere: for that, an office is not passed on
-        // often.
+        // A single large write that does not fit here may not fit on any node, so it triggers a transfer less often.
         let patience = if is_full { 0 } else { 9 * timeout };
         let is_wanted = is_full || leader.has_refused;
         if !is_wanted || leader.transfer.is_some() || now < leader.full_deadline.after(patience) {
@@ -69,7 +68,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether this node leads with a full disk, and may soon hand over to a peer that has space.
+    /// Whether this node is a leader with a full disk that may soon transfer leadership to a peer with space.
     #[must_use]
     pub fn may_leave_full_disk(&self, now: Millis) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
@@ -81,20 +80,20 @@ impl<S: Storage> Raft<S> {
         self.storage.is_full() && leader.progress.iter().any(has_space)
     }
 
-    /// Whether leadership is being handed over.
+    /// Whether a leadership transfer is in progress.
     #[must_use]
     pub fn is_transferring(&self) -> bool {
         self.successor().is_some()
     }
 
-    /// Who leadership is being handed over to.
+    /// The target of the leadership transfer in progress.
     #[must_use]
     pub fn successor(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.transfer.as_ref().map(|transfer| transfer.to)
     }
 
-    /// Tells the successor once it has the whole log.
+    /// Sends TimeoutNow to the target once it has the whole log.
     pub(super) fn maybe_finish_transfer(&mut self, now: Millis) {
         let last_index = self.storage.last_index();
         let Role::Leader(leader) = &mut self.role else { return };

@@ -1,4 +1,4 @@
-//! The protocol's numbers, each with a type of its own so that none is taken for another.
+//! The protocol's IDs and counters. Each has its own type, so that they cannot be mixed up.
 
 use std::fmt;
 
@@ -7,7 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::limits::COUNTER_MAX;
 
-/// Reads a number that its receiver may add one to.
+/// Deserializes a counter. Values above [`COUNTER_MAX`] are rejected, so the receiver can increment it without
+/// overflow.
 pub(super) fn counter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     let number = u64::deserialize(deserializer)?;
     let is_possible = number <= COUNTER_MAX;
@@ -15,13 +16,13 @@ pub(super) fn counter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64,
     is_possible.then_some(number).ok_or_else(|| D::Error::custom(refusal))
 }
 
-/// A node, more exactly its working directory: drawn when that is made, and never used again. A node that loses its disk,
-/// or a part of it, comes back under another number, so that nobody takes what it promised before for its word. Tests
-/// use small numbers. Never 0.
+/// Identifies a node, or more exactly its working directory. It is chosen at random when the directory is created, is
+/// never reused, and is never 0. A node that loses data returns with a new ID, so that the cluster does not rely on its
+/// earlier votes and acknowledgements. Tests use small IDs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
-/// A term of office (Raft paper, section 5.1). 0 before the first election.
+/// An election term (paper, section 5.1). 0 before the first election.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct Term(#[serde(deserialize_with = "counter")] pub u64);
 
@@ -29,33 +30,33 @@ pub struct Term(#[serde(deserialize_with = "counter")] pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct Index(#[serde(deserialize_with = "counter")] pub u64);
 
-/// How often a node's process has been started on its working directory, from 1. A larger one in a peer's greeting
-/// says that the peer's process ended and came back.
+/// Counts the starts of a node on its working directory, from 1. A higher value in a peer's handshake means that the
+/// peer has restarted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
-/// One process of a node: what tells it from the node's earlier and later ones.
+/// Identifies one run of a node's process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct ProcessId {
-    /// How often a process was started on the node's directory, this start included.
+    /// The number of starts on the node's directory, including this one.
     pub incarnation: Incarnation,
-    /// A number that the process has drawn for itself: a start number that comes again on an older copy of the directory
-    /// is told from the first one by it.
+    /// A random number. It distinguishes two processes with the same incarnation, which occur when a directory is
+    /// rolled back.
     pub process: u64,
 }
 
 impl ProcessId {
-    /// Whether a process that comes after `known`, or is it, can be this one. If not, an older copy of the directory was
-    /// put in its place.
+    /// Whether this process is `known` or can have started after it. If not, the directory was replaced by an older
+    /// copy.
     #[must_use]
     pub fn can_follow(self, known: ProcessId) -> bool {
         self == known || self.incarnation > known.incarnation
     }
 }
 
-/// An entry's place and the term it was created in. Two entries with equal ids are the same entry (Log Matching).
+/// The term and index of an entry. Two entries with equal IDs are identical (Log Matching Property).
 ///
-/// The order is the one of the election restriction (paper, section 5.4.1): term first, then index.
+/// IDs are ordered as the election restriction requires (paper, section 5.4.1): by term, then by index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct EntryId {
     /// The term of the leader that created the entry.
@@ -64,37 +65,37 @@ pub struct EntryId {
     pub index: Index,
 }
 
-/// A cluster. Drawn by the node that founds it, so that no two have the same one, not even two that were made from the
-/// same configuration file. 0 where there is none yet.
+/// Identifies a cluster. The founding node chooses it at random, so even clusters that were created from the same
+/// keva.toml differ. 0 if there is no cluster yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u64);
 
-/// What a node must remember over restarts besides the log (paper, figure 2).
+/// The state that must survive a restart, besides the log (paper, figure 2).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 pub struct HardState {
     /// The latest term this node has seen.
     pub term: Term,
-    /// The candidate that got this node's vote in `term`.
+    /// The candidate that this node voted for in `term`.
     pub vote: Option<NodeId>,
-    /// Known to be committed, and durable here, when this was written. May lag; never ahead of the truth.
+    /// An index that was committed and locally durable when this record was written. It may lag the real commit index.
     pub commit_index: Index,
 }
 
-/// A node's part in the cluster (paper, figure 4).
+/// A node's role (paper, figure 4).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RoleName {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks whether an election could be won.
+    /// Asks whether it could win an election.
     PreCandidate,
-    /// Stands for election.
+    /// Requests votes.
     Candidate,
-    /// Orders the writes.
+    /// Orders and replicates the writes.
     Leader,
 }
 
 impl RoleName {
-    /// In lower case, as users see it.
+    /// The lower-case name that users see.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -132,7 +133,7 @@ impl Index {
 }
 
 impl EntryId {
-    /// The id of the entry of `term` at `index`.
+    /// The ID of the entry of `term` at `index`.
     #[must_use]
     pub fn new(term: Term, index: Index) -> EntryId {
         EntryId { term, index }
@@ -141,7 +142,7 @@ impl EntryId {
 
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Small numbers are test nodes; drawn ones read better in hexadecimal.
+        // Small IDs belong to tests. Random IDs are easier to read in hexadecimal.
         if self.0 < 1000 { write!(f, "n{}", self.0) } else { write!(f, "n{:016x}", self.0) }
     }
 }
@@ -181,7 +182,7 @@ impl fmt::Display for EntryId {
 mod tests {
     use super::*;
 
-    /// An earlier start, or the same start of another process, is an older copy of the disk.
+    /// A lower incarnation, or the same incarnation with another process number, reveals a rollback.
     #[test]
     fn lives_are_told_apart() {
         let process_id = |incarnation, process| ProcessId { incarnation: Incarnation(incarnation), process };

@@ -1,4 +1,4 @@
-//! What everybody may see of a node: its storage, its part in the cluster, how far its log is.
+//! Accessors for a node's storage, role, configuration and log positions.
 
 use std::hash::{Hash, Hasher};
 
@@ -10,54 +10,54 @@ use crate::raft::storage::Storage;
 use crate::raft::types::{Index, NodeId, RoleName, Term};
 
 impl<S: Storage> Raft<S> {
-    /// The storage, to read entries from.
+    /// The storage, for reading entries.
     #[must_use]
     pub fn storage(&self) -> &S {
         &self.storage
     }
 
-    /// The storage, for its housekeeping between turns. The protocol's own data must not be changed.
+    /// The storage, for maintenance between turns. The caller must not change the log or the hard state.
     pub fn storage_mut(&mut self) -> &mut S {
         &mut self.storage
     }
 
-    /// Gives the storage back.
+    /// Consumes the node and returns its storage.
     #[must_use]
     pub fn into_storage(self) -> S {
         self.storage
     }
 
-    /// This node.
+    /// This node's ID.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.config.id
     }
 
-    /// Who belongs to the cluster, as far as this node's log tells. Empty as long as it knows of none.
+    /// The newest configuration in this node's log, committed or not. Empty if the node knows of none.
     #[must_use]
     pub fn configuration(&self) -> &Configuration {
         &self.members
     }
 
-    /// The last entry that changed that; 0 before the first one.
+    /// The index of that configuration's entry, or 0 if there is no such entry.
     #[must_use]
     pub fn configuration_index(&self) -> Index {
         self.members_index
     }
 
-    /// Whether this node belongs to the cluster, as far as it knows.
+    /// Whether this node is in its own configuration.
     #[must_use]
     pub fn is_member(&self) -> bool {
         self.members.get(self.config.id).is_some()
     }
 
-    /// Whether it has a vote there.
+    /// Whether this node is a voter in its own configuration.
     #[must_use]
     pub fn is_voter(&self) -> bool {
         self.members.is_voter(self.config.id)
     }
 
-    /// Whether this is another member.
+    /// Whether `node` is a member other than this node.
     #[must_use]
     pub fn has_peer(&self, node: NodeId) -> bool {
         self.peers.contains(&node)
@@ -69,7 +69,7 @@ impl<S: Storage> Raft<S> {
         self.role.name()
     }
 
-    /// Whether this node leads.
+    /// Whether this node is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
@@ -81,7 +81,7 @@ impl<S: Storage> Raft<S> {
         self.hard_state.term
     }
 
-    /// Who got this node's vote in the current term.
+    /// The candidate that this node voted for in the current term.
     #[must_use]
     pub fn vote(&self) -> Option<NodeId> {
         self.hard_state.vote
@@ -97,7 +97,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether the known leader's disk is too full for new writes; on the leader, whether its own is.
+    /// Whether the leader's disk is too full for new writes, as far as this node knows.
     #[must_use]
     pub fn leader_is_full(&self) -> bool {
         match &self.role {
@@ -107,27 +107,27 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Known to be committed.
+    /// The highest index known to be committed.
     #[must_use]
     pub fn commit_index(&self) -> Index {
         self.commit_index
     }
 
-    /// The last entry of the log.
+    /// The index of the last log entry.
     #[must_use]
     pub fn last_index(&self) -> Index {
         self.storage.last_index()
     }
 
-    /// The last entry that is durable here.
+    /// The index of the last entry that is durable on this node.
     #[must_use]
     pub fn synced_index(&self) -> Index {
         self.synced_index
     }
 
-    /// Feeds the protocol state to `hasher`: everything but the storage, the settings, and what only says when
-    /// something happens. Two nodes with the same hash and storage do the same with the same input, at one time or
-    /// another: a model checker must know whether it has been somewhere before.
+    /// Feeds the protocol state to `hasher`, so that a model checker can recognize states that it has visited. Storage,
+    /// settings and timers are left out. Two nodes with equal hashes and storage react to the same input in the same
+    /// way, apart from timing.
     pub fn hash_state(&self, hasher: &mut impl Hasher) {
         (&self.role, self.hard_state, self.commit_index, self.verified_index).hash(hasher);
         (self.synced_index, self.synced_term, self.installing, self.restored, self.lack).hash(hasher);
@@ -135,7 +135,7 @@ impl<S: Storage> Raft<S> {
         (&self.outbox, &self.outbox_after_sync).hash(hasher);
     }
 
-    /// On the leader, what it knows of each peer, by node. Nothing elsewhere.
+    /// The progress of each peer, sorted by ID. Empty unless this node is the leader.
     pub fn peers(&self) -> impl Iterator<Item = (NodeId, &Progress)> {
         let progress = match &self.role {
             Role::Leader(leader) => Some(&leader.progress),
