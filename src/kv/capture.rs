@@ -6,9 +6,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::kv::frozen_view::FrozenView;
 use crate::kv::idempotency::Record;
 use crate::kv::items::Items;
-use crate::kv::past::Past;
 use crate::kv::session::Sessions;
 use crate::kv::snapshot::{Header, encode_item, encode_record, hash_item, hash_record};
 use crate::kv::state_hash::StateHash;
@@ -23,7 +23,7 @@ pub(super) struct Capture {
     frame: Vec<u8>,
     /// The records that are not written yet.
     records: VecDeque<Arc<Record>>,
-    pub(super) past: Past,
+    pub(super) view: FrozenView,
     /// The hash of everything written so far.
     pub(super) hash: StateHash,
 }
@@ -35,7 +35,7 @@ impl Capture {
             written: 0,
             frame: header.encode(sessions),
             records,
-            past: Past::new(header.applied_index),
+            view: FrozenView::new(header.applied_index),
             hash: header.hash(sessions),
         }
     }
@@ -43,7 +43,7 @@ impl Capture {
     /// Appends about `budget` bytes to `out`, and at most one item or record more. `items` is the current state.
     /// Returns whether the snapshot is complete.
     pub(super) fn write(&mut self, items: &Items, out: &mut Vec<u8>, budget: usize) -> bool {
-        let Capture { records, past, hash, .. } = self;
+        let Capture { records, view, hash, .. } = self;
         let start = out.len();
         let full = start.saturating_add(budget.max(1));
         out.append(&mut self.frame);
@@ -53,17 +53,17 @@ impl Capture {
             encode_record(&record, out);
             hash_record(hash, &record);
         }
-        let is_whole = past.hand_out(items, full.saturating_sub(out.len()), |key, item| {
+        let is_complete = view.scan(items, full.saturating_sub(out.len()), |key, item| {
             let start = out.len();
             encode_item(key, item, out);
             hash_item(hash, key, item);
             out.len() - start
         });
-        if is_whole {
+        if is_complete {
             out.extend_from_slice(&hash.get().to_le_bytes());
         }
         self.written += (out.len() - start) as u64;
-        assert!(!is_whole || self.written == self.bytes, "a snapshot is as long as it said");
-        is_whole
+        assert!(!is_complete || self.written == self.bytes, "the snapshot must have the announced length");
+        is_complete
     }
 }

@@ -205,10 +205,10 @@ pub enum CommandError {
     #[error("a condition lists more than {CONDITION_REVISIONS_MAX} revisions")]
     TooManyRevisions,
     /// The idempotency key is empty or has more than [`IDEMPOTENCY_KEY_BYTES_MAX`] bytes.
-    #[error("an idempotency key has 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")]
+    #[error("an idempotency key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")]
     IdempotencyKey,
     /// A time to live is 0, or longer than [`TTL_MS_MAX`].
-    #[error("a time to live is from 1 ms to {TTL_MS_MAX} ms (ten years)")]
+    #[error("a time to live must be from 1 ms to {TTL_MS_MAX} ms (ten years)")]
     Ttl,
     /// A transaction has more than [`TRANSACTION_OPERATIONS_MAX`] conditions or operations.
     #[error("a transaction has at most {TRANSACTION_OPERATIONS_MAX} conditions and as many operations")]
@@ -217,7 +217,7 @@ pub enum CommandError {
     #[error("the keys and values of the transaction are longer than {VALUE_BYTES_MAX} bytes")]
     TransactionTooLong,
     /// An `Expire` command has no keys, or more than [`EXPIRIES_MAX`].
-    #[error("an entry expires 1 to {EXPIRIES_MAX} keys")]
+    #[error("an entry must expire 1 to {EXPIRIES_MAX} keys")]
     Expiries,
 }
 
@@ -232,8 +232,8 @@ impl Write {
     /// With the first rule that is broken.
     pub fn check(&self) -> Result<(), CommandError> {
         let mut keys = self.idempotency_key.iter();
-        let is_right = keys.all(|key| (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()));
-        ensure(is_right, CommandError::IdempotencyKey)?;
+        let is_valid = keys.all(|key| (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()));
+        ensure(is_valid, CommandError::IdempotencyKey)?;
         self.command.check()
     }
 }

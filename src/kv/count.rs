@@ -12,7 +12,7 @@ use crate::kv::range::KeyRange;
 #[derive(Clone, Debug)]
 pub(super) struct Count {
     /// Identifies the request that this count is for.
-    pub(super) number: u64,
+    pub(super) request: u64,
     range: KeyRange,
     /// The last key that was counted. `None` before the first.
     cursor: Option<Box<str>>,
@@ -20,8 +20,8 @@ pub(super) struct Count {
 }
 
 impl Count {
-    pub(super) fn new(number: u64, range: KeyRange) -> Count {
-        Count { number, range, cursor: None, count: 0 }
+    pub(super) fn new(request: u64, range: KeyRange) -> Count {
+        Count { request, range, cursor: None, count: 0 }
     }
 
     /// Counts up to `left` more keys, and subtracts them from `left`. Returns the total once the range is exhausted.
@@ -45,10 +45,10 @@ impl Count {
     }
 
     /// Adjusts the count after an entry wrote or deleted `key`.
-    pub(super) fn on_change(&mut self, key: &str, was_there: bool, is_there: bool) {
+    pub(super) fn on_change(&mut self, key: &str, existed: bool, exists: bool) {
         let is_counted = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
         if is_counted && self.range.contains(key) {
-            self.count = self.count + u64::from(is_there) - u64::from(was_there);
+            self.count = self.count + u64::from(exists) - u64::from(existed);
         }
     }
 }

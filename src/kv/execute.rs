@@ -17,17 +17,17 @@ impl Store {
     /// than `removals_max` keys have to be deleted; repeat the call to continue.
     pub(super) fn execute(&mut self, index: Index, write: Write, removals_max: usize) -> Option<Applied> {
         let Write { mut command, idempotency_key } = write;
-        let name = idempotency_key.map(|key| (key, fingerprint(&mut command)));
-        if let Some((key, fingerprint)) = &name
+        let request = idempotency_key.map(|key| (key, fingerprint(&mut command)));
+        if let Some((key, fingerprint)) = &request
             && let Some(known) = self.idempotency.get(key)
         {
             return Some(repeated(known, *fingerprint));
         }
         let outcome = match command {
             Command::DeletePrefix { prefix } => self.remove_prefix(index, &prefix, removals_max)?,
-            _ => self.execute_command(index, command, name.is_some()).unwrap_or_else(Applied::Refused),
+            _ => self.run_command(index, command, request.is_some()).unwrap_or_else(Applied::Refused),
         };
-        if let Some((key, fingerprint)) = name {
+        if let Some((key, fingerprint)) = request {
             let (time, written) = (self.logical_time, encode_outcome(&outcome));
             let record = Record { key: key.into(), fingerprint, time, revision: index, outcome: written };
             let is_new = self.idempotency.push(record);
@@ -37,13 +37,8 @@ impl Store {
         Some(outcome)
     }
 
-    /// `is_remembered` means that the outcome will be stored under an idempotency key.
-    fn execute_command(
-        &mut self,
-        index: Index,
-        command: Command,
-        is_remembered: bool,
-    ) -> Result<Applied, Refusal> {
+    /// `is_stored` means that the outcome will be stored under an idempotency key.
+    fn run_command(&mut self, index: Index, command: Command, is_stored: bool) -> Result<Applied, Refusal> {
         // An unconditional put does not need the current item, and the lookup would be its largest cost.
         let is_plain =
             matches!(&command, Command::Put { condition, .. } if *condition == Condition::default());
@@ -69,7 +64,7 @@ impl Store {
                 return Ok(Applied::Counted(number));
             }
             Command::Transaction(transaction) => {
-                let (outcome, writes) = Overlay::new(&self.items, writer, is_remembered).run(transaction)?;
+                let (outcome, writes) = Overlay::new(&self.items, writer, is_stored).run(transaction)?;
                 for (key, item) in writes {
                     match item {
                         Some(item) => self.put(key, item),
@@ -80,7 +75,7 @@ impl Store {
             }
             Command::Expire { keys } => self.expire(index, keys),
             Command::Tick => {}
-            Command::DeletePrefix { .. } => unreachable!("it may have several parts"),
+            Command::DeletePrefix { .. } => unreachable!("a prefix deletion is executed in steps"),
         }
         Ok(Applied::Written)
     }
@@ -102,15 +97,15 @@ impl Store {
     /// Deletes up to `max` keys with the prefix. Returns `None` if there may be more.
     fn remove_prefix(&mut self, revision: Index, prefix: &str, max: usize) -> Option<Applied> {
         let removed = self.items.remove_prefix(prefix, max);
-        let is_whole = removed.len() < max;
-        let count = self.removed.take().unwrap_or(0) + removed.len() as u64;
+        let is_complete = removed.len() < max;
+        let count = self.deleted_so_far.take().unwrap_or(0) + removed.len() as u64;
         for (key, old) in removed {
             self.on_change(revision, key.into(), ChangeKind::Delete, Some(&old));
         }
-        if is_whole {
+        if is_complete {
             return Some(Applied::Deleted(count));
         }
-        self.removed = Some(count);
+        self.deleted_so_far = Some(count);
         None
     }
 
@@ -119,9 +114,9 @@ impl Store {
         // Changes must be reported in key order.
         keys.sort_unstable();
         for (key, revision) in keys {
-            let is_over = |end| end <= self.logical_time;
+            let has_expired = |end| end <= self.logical_time;
             let current = self.items.get(&key).filter(|item| item.revision == revision);
-            if current.and_then(|item| item.expires_at).is_some_and(is_over) {
+            if current.and_then(|item| item.expires_at).is_some_and(has_expired) {
                 self.remove(index, &key, ChangeKind::Expire);
             }
         }
@@ -147,6 +142,6 @@ fn repeated(known: &Record, fingerprint: u64) -> Applied {
     if known.fingerprint != fingerprint {
         return Applied::KeyReused;
     }
-    let first = decode_outcome(&known.outcome).expect("outcomes are checked when they come in");
+    let first = decode_outcome(&known.outcome).expect("stored outcomes were validated");
     Applied::Repeated { revision: known.revision, first: Box::new(first) }
 }

@@ -68,14 +68,14 @@ impl Changes {
     pub(super) fn push(&mut self, change: Change) {
         self.bytes = self.bytes.saturating_add(change.bytes());
         self.list.push(change);
-        if self.are_too_many() {
+        if self.is_over_limit() {
             self.list = Vec::new();
         }
     }
 
     /// Takes the changes of the completed entry. Returns `None` if they exceeded the limit.
     pub(super) fn take(&mut self) -> Option<Drain<'_, Change>> {
-        let are_kept = !self.are_too_many();
+        let are_kept = !self.is_over_limit();
         self.bytes = 0;
         if let Some(last) = self.list.last_mut() {
             last.is_last = true;
@@ -83,7 +83,7 @@ impl Changes {
         are_kept.then(|| self.list.drain(..))
     }
 
-    fn are_too_many(&self) -> bool {
+    fn is_over_limit(&self) -> bool {
         self.bytes_max.is_some_and(|bytes_max| self.bytes > bytes_max)
     }
 }
@@ -116,9 +116,9 @@ impl History {
         let list = changes.as_ref();
         let Some(revision) = list.last().map(|change| change.revision) else { return };
         let newest = self.changes.back().map_or(self.floor, |change| change.revision);
-        assert!(revision > newest, "changes come in the order of the log");
-        let is_one = list.iter().all(|change| change.revision == revision);
-        assert!(is_one, "changes are pushed entry by entry");
+        assert!(revision > newest, "changes must come in log order");
+        let is_one_entry = list.iter().all(|change| change.revision == revision);
+        assert!(is_one_entry, "all changes must be of one entry");
         let bytes: usize = list.iter().map(Change::bytes).sum();
         if bytes > self.bytes_max {
             self.clear(revision);
@@ -134,7 +134,7 @@ impl History {
 
     /// Drops the changes of the oldest entry.
     fn drop_oldest(&mut self) {
-        let oldest = self.changes.front().expect("bytes are those of changes").revision;
+        let oldest = self.changes.front().expect("a history with bytes has changes").revision;
         while let Some(change) = self.changes.pop_front_if(|change| change.revision == oldest) {
             self.bytes -= change.bytes();
             self.first += 1;

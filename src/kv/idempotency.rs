@@ -22,7 +22,7 @@ use crate::util::time::LogicalTime;
 
 const _: () = assert!(
     2 * (IDEMPOTENT_OUTCOME_BYTES_MAX + IDEMPOTENCY_KEY_BYTES_MAX) < IDEMPOTENCY_BYTES_MAX,
-    "the newest outcome is never too long to be remembered"
+    "the newest record must always fit"
 );
 /// More than the nesting depth of any encoded outcome.
 const OUTCOME_DEPTH_MAX: usize = 32;
@@ -78,7 +78,7 @@ impl Idempotency {
     /// Evicts the oldest records until all limits are met at `now`.
     pub(super) fn evict(&mut self, now: LogicalTime) {
         while let Some(oldest) = self.records.front()
-            && (self.is_too_much() || now - oldest.time > IDEMPOTENCY_MS_MIN)
+            && (self.is_over_limit() || now - oldest.time > IDEMPOTENCY_MS_MIN)
         {
             self.bytes -= oldest.bytes();
             self.by_key.remove(&oldest.key);
@@ -87,7 +87,7 @@ impl Idempotency {
     }
 
     /// Whether the records exceed the limit on count or size.
-    pub(super) fn is_too_much(&self) -> bool {
+    pub(super) fn is_over_limit(&self) -> bool {
         self.records.len() > IDEMPOTENCY_RECORDS_MAX || self.bytes > IDEMPOTENCY_BYTES_MAX as u64
     }
 }
@@ -96,13 +96,13 @@ impl Idempotency {
 /// `bytes_max` of an append is left out: it is a setting of the node that received the request, and may differ on a
 /// retry.
 pub(super) fn fingerprint(command: &mut Command) -> u64 {
-    let settings = match command {
+    let limit = match command {
         Command::Append { bytes_max, .. } => std::mem::take(bytes_max),
         _ => 0,
     };
-    let bytes = rmp_serde::to_vec(command).expect("memory takes every command");
+    let bytes = rmp_serde::to_vec(command).expect("encoding into memory cannot fail");
     if let Command::Append { bytes_max, .. } = command {
-        *bytes_max = settings;
+        *bytes_max = limit;
     }
     let mut hash = StateHash::new();
     hash.number(bytes.len() as u64);
@@ -112,8 +112,8 @@ pub(super) fn fingerprint(command: &mut Command) -> u64 {
 
 /// Encodes an outcome as MessagePack.
 pub(super) fn encode_outcome(outcome: &Applied) -> Box<[u8]> {
-    let bytes = rmp_serde::to_vec(outcome).expect("memory takes every outcome");
-    assert!(bytes.len() <= IDEMPOTENT_OUTCOME_BYTES_MAX, "longer outcomes are refused");
+    let bytes = rmp_serde::to_vec(outcome).expect("encoding into memory cannot fail");
+    assert!(bytes.len() <= IDEMPOTENT_OUTCOME_BYTES_MAX, "longer outcomes were refused earlier");
     bytes.into()
 }
 
@@ -122,6 +122,6 @@ pub(super) fn decode_outcome(bytes: &[u8]) -> Option<Applied> {
     let mut decoder = rmp_serde::Deserializer::new(Cursor::new(bytes));
     decoder.set_max_depth(OUTCOME_DEPTH_MAX);
     let outcome = Applied::deserialize(&mut decoder).ok()?;
-    let is_remembered = !matches!(outcome, Applied::Repeated { .. } | Applied::KeyReused | Applied::Skipped);
-    (is_remembered && decoder.position() == bytes.len() as u64).then_some(outcome)
+    let is_storable = !matches!(outcome, Applied::Repeated { .. } | Applied::KeyReused | Applied::Skipped);
+    (is_storable && decoder.position() == bytes.len() as u64).then_some(outcome)
 }

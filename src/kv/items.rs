@@ -111,15 +111,15 @@ impl Items {
     /// Sets a key, and returns its previous item.
     pub(super) fn put(&mut self, key: String, item: Item) -> Option<Item> {
         match self.map.entry(key.into_boxed_str()) {
-            Entry::Vacant(place) => {
-                self.derived.add(place.key(), &item);
-                place.insert(item);
+            Entry::Vacant(slot) => {
+                self.derived.add(slot.key(), &item);
+                slot.insert(item);
                 None
             }
-            Entry::Occupied(mut place) => {
-                let old = place.insert(item);
-                self.derived.remove(place.key(), &old);
-                self.derived.add(place.key(), place.get());
+            Entry::Occupied(mut slot) => {
+                let old = slot.insert(item);
+                self.derived.remove(slot.key(), &old);
+                self.derived.add(slot.key(), slot.get());
                 Some(old)
             }
         }
@@ -152,7 +152,7 @@ impl Items {
     /// The keys that have expired at `now`, with their revisions, earliest first.
     pub(super) fn expired(&self, now: LogicalTime) -> impl Iterator<Item = (String, Index)> {
         let over = self.derived.by_expiry.iter().take_while(move |(end, _)| *end <= now);
-        let item = |key| self.map.get(key).expect("only keys that exist have an end");
+        let item = |key| self.map.get(key).expect("the expiry index holds only existing keys");
         over.map(move |(_, key)| (key.to_string(), item(key).revision))
     }
 }

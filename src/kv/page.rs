@@ -28,7 +28,7 @@ pub struct Listed<'a> {
 pub struct Page {
     /// All keys, concatenated.
     names: String,
-    entries: Vec<Entry>,
+    entries: Vec<PageEntry>,
     /// See [`Page::bytes`].
     bytes: usize,
     /// Whether the range has more keys after the last one.
@@ -36,7 +36,7 @@ pub struct Page {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Entry {
+struct PageEntry {
     /// Where the key ends in `names`. It starts where the previous key ends.
     end: usize,
     revision: Index,
@@ -51,13 +51,12 @@ impl Page {
     pub(super) fn push(&mut self, key: &str, item: &Item, limit: usize, with_value: bool) -> bool {
         let value_len = if with_value { item.value.len() } else { 0 };
         let bytes = self.bytes + LISTED_OVERHEAD_BYTES + key.len() + value_len;
-        self.has_more = !self.is_empty() && (self.len() >= limit || bytes > PAGE_BYTES_MAX);
-        if self.has_more {
+        if !self.is_empty() && (self.len() >= limit || bytes > PAGE_BYTES_MAX) {
             return false;
         }
         self.bytes = bytes;
         self.names.push_str(key);
-        self.entries.push(Entry {
+        self.entries.push(PageEntry {
             end: self.names.len(),
             revision: item.revision,
             size: item.value.len() as u64,

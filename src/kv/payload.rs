@@ -37,19 +37,19 @@ const VERSION: u8 = 1;
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum PayloadError {
     /// Shorter than the header, or longer than any payload.
-    #[error("{0} bytes are too few or too many for a write")]
+    #[error("a write cannot be {0} bytes long")]
     Length(usize),
     /// The origin, incarnation, sequence number or time is invalid, or the idempotency key is not UTF-8.
-    #[error("the numbers or the key in front of the command are impossible")]
+    #[error("the header or the idempotency key of the write is invalid")]
     Header,
     /// Written by a newer Keva.
-    #[error("the command has version {0}, this Keva knows version {VERSION}")]
+    #[error("the command has version {0}, but this Keva supports version {VERSION}")]
     Version(u8),
     /// The command cannot be decoded. Holds the decoder's message.
     #[error("the command cannot be read: {0}")]
     Command(String),
     /// There are bytes after the command.
-    #[error("there are bytes behind the command")]
+    #[error("there are bytes after the command")]
     TrailingBytes,
     /// The command is invalid.
     #[error(transparent)]
@@ -77,9 +77,9 @@ impl Payload {
     pub fn encode(&self) -> Vec<u8> {
         let Payload { id, time, write } = self;
         if let Err(error) = write.check() {
-            panic!("a command is checked before it is written down: {error}");
+            panic!("a command must be checked before it is encoded: {error}");
         }
-        assert!(is_named_rightly(*id, write), "writes of clients are numbered, and only they");
+        assert!(has_valid_id(*id, write), "only client writes have a sequence number");
         let mut out = Vec::with_capacity(HEADER_BYTES + write.command.value_len() + 256);
         for number in [id.origin.0, id.incarnation.0, id.seq, time.0] {
             out.extend_from_slice(&number.to_le_bytes());
@@ -88,12 +88,8 @@ impl Payload {
         let key = write.idempotency_key.as_deref().unwrap_or_default();
         out.push(u8::try_from(key.len()).expect("an idempotency key is short"));
         out.extend_from_slice(key.as_bytes());
-        rmp_serde::encode::write(&mut out, &write.command).expect("memory takes every command");
-        assert!(
-            out.len() <= PAYLOAD_BYTES_MAX,
-            "a checked command fits in a payload, not {} bytes",
-            out.len()
-        );
+        rmp_serde::encode::write(&mut out, &write.command).expect("encoding into memory cannot fail");
+        assert!(out.len() <= PAYLOAD_BYTES_MAX, "a checked command has {} bytes: too long", out.len());
         out
     }
 
@@ -109,8 +105,8 @@ impl Payload {
         let id = WriteId { origin, incarnation, seq: u64_at(header, 16) };
         let time = LogicalTime(u64_at(header, TIME.start));
         // These values end up in snapshots, so `restore` must accept whatever passes here.
-        let is_possible = (1..=COUNTER_MAX).contains(&incarnation.0) && time.0 <= COUNTER_MAX;
-        ensure(origin.0 > 0 && is_possible, PayloadError::Header)?;
+        let is_valid = (1..=COUNTER_MAX).contains(&incarnation.0) && time.0 <= COUNTER_MAX;
+        ensure(origin.0 > 0 && is_valid, PayloadError::Header)?;
         let (version, key_len) = (header[32], usize::from(header[33]));
         ensure(version == VERSION, PayloadError::Version(version))?;
         let (key, body) = rest.split_at_checked(key_len).ok_or_else(length)?;
@@ -119,13 +115,13 @@ impl Payload {
         let command = command.ok_or(PayloadError::TrailingBytes)?;
         let write = Write { command, idempotency_key: (!key.is_empty()).then(|| key.to_owned()) };
         write.check().map_err(PayloadError::Rule)?;
-        ensure(is_named_rightly(id, &write), PayloadError::Header)?;
+        ensure(has_valid_id(id, &write), PayloadError::Header)?;
         Ok(Payload { id, time, write })
     }
 }
 
 /// A client's write has a sequence number. An internal command has neither a sequence number nor an idempotency key.
-fn is_named_rightly(id: WriteId, write: &Write) -> bool {
+fn has_valid_id(id: WriteId, write: &Write) -> bool {
     let is_internal = write.command.is_internal();
     (id.seq == 0) == is_internal && !(is_internal && write.idempotency_key.is_some())
 }
@@ -185,7 +181,7 @@ mod tests {
     };
 
     #[test]
-    fn the_time_of_a_proposal_is_no_deadline() {
+    fn a_proposal_time_is_not_a_deadline() {
         let mut payload = [0; HEADER_BYTES];
         stamp(&mut payload, LogicalTime(7));
         assert_eq!(deadline_of(&payload), None);
@@ -199,7 +195,7 @@ mod tests {
     /// With different limits, nodes would apply the same entry differently. Changing one requires a new version, and
     /// nodes that support both versions.
     #[test]
-    fn these_limits_belong_to_the_versions() {
+    fn these_limits_are_part_of_the_format() {
         assert_eq!((VERSION, snapshot::VERSION), (1, 3));
         let lengths = [KEY_BYTES_MAX, VALUE_BYTES_MAX, CONTENT_TYPE_BYTES_MAX];
         assert_eq!(lengths, [1_024, 16_777_216, 256]);

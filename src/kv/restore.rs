@@ -28,10 +28,10 @@ use crate::util::time::LogicalTime;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum RestoreError {
     /// The magic bytes are missing.
-    #[error("it does not begin like one")]
+    #[error("it does not start with a snapshot header")]
     NoSnapshot,
     /// Written by a newer Keva.
-    #[error("it has version {0}, this Keva knows version {VERSION}")]
+    #[error("it has version {0}, but this Keva supports version {VERSION}")]
     Version(u32),
     /// The numbers in the header contradict each other or the length of the snapshot.
     #[error("the numbers in its header contradict one another")]
@@ -45,7 +45,7 @@ pub enum RestoreError {
         found: u64,
     },
     /// The session at this position, from 1, is invalid.
-    #[error("its session number {0} breaks a rule")]
+    #[error("its session number {0} is invalid")]
     Session(u32),
     /// An idempotency record is invalid: its position, from 1, and the reason.
     #[error("its idempotency record number {0} {1}")]
@@ -54,7 +54,7 @@ pub enum RestoreError {
     #[error("its item number {0} {1}")]
     Item(u64, &'static str),
     /// The content does not match the hash in the trailer.
-    #[error("what was read is not what was written")]
+    #[error("its content does not match its hash")]
     Hash,
 }
 
@@ -69,13 +69,13 @@ pub struct Restore {
     /// The number of bytes parsed so far.
     read: u64,
     /// The last read failed because its bytes have not all arrived yet.
-    is_short: bool,
+    needs_more: bool,
     /// Once it is parsed: the header, and the hash of everything parsed so far.
     header: Option<(Header, StateHash)>,
     store: Store,
     /// Parsed items that are not in `store` yet.
     items: Vec<(Box<str>, Item)>,
-    is_whole: bool,
+    is_complete: bool,
 }
 
 impl Store {
@@ -114,9 +114,9 @@ impl Restore {
     pub fn advance(&mut self, before: &Store, parts_max: usize) -> Result<usize, RestoreError> {
         for parts in 0..parts_max {
             let read = self.read;
-            let result = if self.is_whole { return Ok(parts) } else { self.read_next(before) };
-            if result.is_err() && self.is_short {
-                self.at -= usize::try_from(self.read - read).expect("it is in memory");
+            let result = if self.is_complete { return Ok(parts) } else { self.read_next(before) };
+            if result.is_err() && self.needs_more {
+                self.at -= usize::try_from(self.read - read).expect("the bytes are in memory");
                 self.read = read;
                 return Ok(parts);
             }
@@ -136,8 +136,8 @@ impl Restore {
     /// # Errors
     /// When the snapshot is incomplete.
     pub fn finish(mut self) -> Result<Store, RestoreError> {
-        ensure(self.is_whole, self.missing())?;
-        let (header, _) = self.header.take().expect("the whole has a header");
+        ensure(self.is_complete, self.missing())?;
+        let (header, _) = self.header.take().expect("a complete snapshot has a header");
         let Header { applied_index, logical_time, .. } = header;
         self.build();
         Ok(Store { applied_index, logical_time, ..self.store })
@@ -162,8 +162,8 @@ impl Restore {
             let broken = |rule| RestoreError::Record(records + 1, rule);
             let record = self.read_record(&header, broken)?;
             hash_record(&mut hash, &record);
-            ensure(self.store.idempotency.push(record), broken("has the key of another one"))?;
-            ensure(!self.store.idempotency.is_too_much(), broken("is more than is remembered"))?;
+            ensure(self.store.idempotency.push(record), broken("has a duplicate key"))?;
+            ensure(!self.store.idempotency.is_over_limit(), broken("exceeds the limit on stored outcomes"))?;
         } else if items < header.items {
             let broken = |rule| RestoreError::Item(items + 1, rule);
             let (key, mut item) = self.read_item(&header, broken)?;
@@ -178,7 +178,7 @@ impl Restore {
         } else {
             ensure(u64_at(self.take(TRAILER_BYTES)?, 0) == hash.get(), RestoreError::Hash)?;
             ensure(self.read == header.bytes, RestoreError::Header)?;
-            self.is_whole = true;
+            self.is_complete = true;
         }
         self.header = Some((header, hash));
         Ok(())
@@ -186,8 +186,8 @@ impl Restore {
 
     /// Consumes the next `len` bytes.
     fn take(&mut self, len: usize) -> Result<&[u8], RestoreError> {
-        self.is_short = self.buffer.len() - self.at < len;
-        ensure(!self.is_short, self.missing())?;
+        self.needs_more = self.buffer.len() - self.at < len;
+        ensure(!self.needs_more, self.missing())?;
         self.at += len;
         self.read += len as u64;
         Ok(&self.buffer[self.at - len..self.at])
@@ -226,8 +226,8 @@ impl Restore {
             let numbers = self.take(SESSION_BYTES)?;
             let (origin, incarnation) = (NodeId(u64_at(numbers, 0)), Incarnation(u64_at(numbers, 8)));
             let id = WriteId { origin, incarnation, seq: u64_at(numbers, 16) };
-            let is_possible = (1..=COUNTER_MAX).contains(&incarnation.0) && id.seq > 0;
-            ensure(origin > last && is_possible, RestoreError::Session(number))?;
+            let is_valid = (1..=COUNTER_MAX).contains(&incarnation.0) && id.seq > 0;
+            ensure(origin > last && is_valid, RestoreError::Session(number))?;
             sessions.advance(id);
             last = origin;
         }
@@ -244,19 +244,19 @@ impl Restore {
         let (revision, time) = (Index(u64_at(numbers, 0)), LogicalTime(u64_at(numbers, 8)));
         let fingerprint = u64_at(numbers, 16);
         let (key_len, outcome_len) = (usize::from(numbers[24]), u32_at(numbers, 25) as usize);
-        let is_possible =
+        let is_valid =
             (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key_len) && outcome_len <= IDEMPOTENT_OUTCOME_BYTES_MAX;
-        ensure(is_possible, broken("has an impossible length"))?;
+        ensure(is_valid, broken("has an invalid length"))?;
         let (key, outcome) = self.take(key_len + outcome_len)?.split_at(key_len);
-        let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is no text"))?;
+        let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
         let (last_revision, last_time) =
             last.map_or_else(Default::default, |last| (last.revision, last.time));
-        let is_possible = revision > last_revision && revision <= header.applied_index;
-        ensure(is_possible, broken("has an impossible revision"))?;
+        let is_valid = revision > last_revision && revision <= header.applied_index;
+        ensure(is_valid, broken("has an invalid revision"))?;
         let is_too_old = header.logical_time - time > IDEMPOTENCY_MS_MIN;
-        let is_possible = time >= last_time && time <= header.logical_time && !is_too_old;
-        ensure(is_possible, broken("has an impossible time"))?;
-        ensure(decode_outcome(outcome).is_some(), broken("has no outcome that is remembered"))?;
+        let is_valid = time >= last_time && time <= header.logical_time && !is_too_old;
+        ensure(is_valid, broken("has an invalid time"))?;
+        ensure(decode_outcome(outcome).is_some(), broken("has an invalid outcome"))?;
         Ok(Record { key: key.into(), fingerprint, time, revision, outcome: outcome.into() })
     }
 
@@ -271,20 +271,20 @@ impl Restore {
         let value_len = u32_at(numbers, 20) as usize;
         let has_type = type_len != NO_TYPE;
         let type_len = if has_type { usize::from(type_len) } else { 0 };
-        let is_possible = revision > Index(0) && revision <= header.applied_index;
-        ensure(is_possible, broken("has an impossible revision"))?;
+        let is_valid = revision > Index(0) && revision <= header.applied_index;
+        ensure(is_valid, broken("has an invalid revision"))?;
         // The TTL was set no later than the snapshot's time.
-        let is_possible = end <= header.logical_time.0 + TTL_MS_MAX;
-        ensure(is_possible, broken("has an impossible end of its life"))?;
-        let is_possible = (1..=KEY_BYTES_MAX).contains(&key_len)
+        let is_valid = end <= header.logical_time.0 + TTL_MS_MAX;
+        ensure(is_valid, broken("has an invalid expiry time"))?;
+        let is_valid = (1..=KEY_BYTES_MAX).contains(&key_len)
             && type_len <= CONTENT_TYPE_BYTES_MAX
             && value_len <= VALUE_BYTES_MAX;
-        ensure(is_possible, broken("has an impossible length"))?;
+        ensure(is_valid, broken("has an invalid length"))?;
         let (key, rest) = self.take(key_len + type_len + value_len)?.split_at(key_len);
         let (content_type, value) = rest.split_at(type_len);
-        let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is no text"))?;
+        let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
         let content_type =
-            std::str::from_utf8(content_type).map_err(|_| broken("has a type that is no text"))?;
+            std::str::from_utf8(content_type).map_err(|_| broken("has a type that is not UTF-8"))?;
         let content_type = has_type.then(|| Arc::from(content_type));
         let expires_at = (end > 0).then_some(LogicalTime(end));
         Ok((key.into(), Item { value: value.into(), content_type, revision, expires_at }))

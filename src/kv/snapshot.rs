@@ -38,8 +38,7 @@ pub(super) const TRAILER_BYTES: usize = 8;
 pub(super) const NO_TYPE: u16 = u16::MAX;
 
 const _: () = assert!(KEY_BYTES_MAX <= u16::MAX as usize);
-const _: () =
-    assert!(CONTENT_TYPE_BYTES_MAX < NO_TYPE as usize, "no type has the length that says there is none");
+const _: () = assert!(CONTENT_TYPE_BYTES_MAX < NO_TYPE as usize, "NO_TYPE must not be a valid length");
 const _: () = assert!(VALUE_BYTES_MAX <= u32::MAX as usize);
 const _: () = assert!(IDEMPOTENCY_KEY_BYTES_MAX <= u8::MAX as usize);
 const _: () = assert!(IDEMPOTENT_OUTCOME_BYTES_MAX <= u32::MAX as usize);
@@ -92,8 +91,8 @@ fn encode_numbers(numbers: [u64; 3], out: &mut Vec<u8>) {
 
 pub(super) fn encode_record(record: &Record, out: &mut Vec<u8>) {
     encode_numbers([record.revision.0, record.time.0, record.fingerprint], out);
-    out.push(u8::try_from(record.key.len()).expect("an idempotency key has a bound below that"));
-    let outcome_len = u32::try_from(record.outcome.len()).expect("an outcome has a bound below that");
+    out.push(u8::try_from(record.key.len()).expect("idempotency keys are short enough"));
+    let outcome_len = u32::try_from(record.outcome.len()).expect("outcomes are short enough");
     out.extend_from_slice(&outcome_len.to_le_bytes());
     out.extend_from_slice(record.key.as_bytes());
     out.extend_from_slice(&record.outcome);

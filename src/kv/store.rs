@@ -5,12 +5,12 @@ use std::vec::Drain;
 
 use crate::kv::capture::Capture;
 use crate::kv::count::Count;
+use crate::kv::frozen_view::FrozenView;
 use crate::kv::history::{Change, Changes};
 use crate::kv::idempotency::Idempotency;
 use crate::kv::items::{ITEM_HEADER_BYTES, Item, Items};
 use crate::kv::outcome::Applied;
 use crate::kv::page::Page;
-use crate::kv::past::Past;
 use crate::kv::payload::Payload;
 use crate::kv::range::KeyRange;
 use crate::kv::session::{Sessions, WriteId};
@@ -34,7 +34,7 @@ pub struct Store {
     /// The changes of the last entry, until the caller takes them.
     pub(super) changes: Changes,
     /// Set while a prefix deletion is partly applied: the number of keys deleted so far.
-    pub(super) removed: Option<u64>,
+    pub(super) deleted_so_far: Option<u64>,
     pub(super) views: Views,
 }
 
@@ -55,7 +55,7 @@ impl Store {
     /// # Panics
     /// When an entry is skipped or repeated.
     pub fn apply(&mut self, index: Index, payload: Payload) -> Applied {
-        self.apply_some(index, payload, usize::MAX).expect("without a bound an entry has one part")
+        self.apply_some(index, payload, usize::MAX).expect("without a limit, an entry is applied in one step")
     }
 
     /// Like [`Store::apply`], but a prefix deletion deletes at most `removals_max` keys. Returns `None` if it is not
@@ -75,7 +75,7 @@ impl Store {
     /// Whether no entry is partly applied. While one is, no key may be read and no snapshot may start.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.removed.is_none()
+        self.deleted_so_far.is_none()
     }
 
     /// Starts to apply a write. Returns `false` if it is a duplicate or was overtaken.
@@ -139,21 +139,17 @@ impl Store {
     #[must_use]
     pub fn page(&self, range: &KeyRange, limit: usize, with_values: bool) -> Page {
         let mut page = Page::default();
-        for (key, item) in self.range(range) {
-            if !page.push(key, item, limit, with_values) {
-                break;
-            }
-        }
+        page.has_more = !self.range(range).all(|(key, item)| page.push(key, item, limit, with_values));
         page
     }
 
     /// Continues to count the keys of a range, or restarts if `request` differs from the last call. Counts at most
     /// `left` keys and subtracts them from `left`. Returns the count for the current state, or `None` if it is not
     /// finished.
-    pub fn advance_count(&mut self, number: u64, range: &KeyRange, left: &mut usize) -> Option<u64> {
+    pub fn advance_count(&mut self, request: u64, range: &KeyRange, left: &mut usize) -> Option<u64> {
         let count = match &mut self.views.count {
-            Some(count) if count.number == number => count,
-            other => other.insert(Count::new(number, range.clone())),
+            Some(count) if count.request == request => count,
+            other => other.insert(Count::new(request, range.clone())),
         };
         count.advance(&self.items, left)
     }
@@ -177,7 +173,10 @@ impl Store {
     /// # Panics
     /// When `index` is not above the applied index, or an entry is partly applied.
     pub fn leap(&mut self, index: Index) {
-        assert!(index > self.applied_index && self.is_settled(), "a leap leads on from what is done");
+        assert!(
+            index > self.applied_index && self.is_settled(),
+            "can only skip forward from a settled state"
+        );
         self.applied_index = index;
         self.changes.clear();
     }
@@ -232,7 +231,7 @@ impl Store {
         Header {
             applied_index: self.applied_index,
             logical_time: self.logical_time,
-            sessions: u32::try_from(self.sessions.count()).expect("origins are nodes, and few"),
+            sessions: u32::try_from(self.sessions.count()).expect("there are few origins"),
             records: self.idempotency.records.len() as u64,
             items: self.key_count(),
             bytes: self.snapshot_bytes(),
@@ -245,7 +244,7 @@ impl Store {
     /// # Panics
     /// When a snapshot is already in progress, or an entry is partly applied.
     pub fn begin_snapshot(&mut self) -> u64 {
-        assert!(self.is_settled(), "a snapshot is of what an entry has left");
+        assert!(self.is_settled(), "a snapshot needs a settled state");
         assert!(self.views.capture.is_none(), "one snapshot at a time");
         let header = self.header();
         self.views.capture = Some(Capture::new(&header, &self.sessions, self.idempotency.records.clone()));
@@ -259,11 +258,11 @@ impl Store {
     /// When no snapshot is in progress.
     pub fn write_snapshot(&mut self, out: &mut Vec<u8>, budget: usize) -> bool {
         let capture = self.views.capture.as_mut().expect("a snapshot was begun");
-        let is_whole = capture.write(&self.items, out, budget);
-        if is_whole {
+        let is_complete = capture.write(&self.items, out, budget);
+        if is_complete {
             self.views.capture = None;
         }
-        is_whole
+        is_complete
     }
 
     /// Cancels the snapshot in progress, if there is one.
@@ -274,7 +273,7 @@ impl Store {
     /// The last index that the snapshot in progress covers.
     #[must_use]
     pub fn snapshot_index(&self) -> Option<Index> {
-        self.views.capture.as_ref().map(|capture| capture.past.index)
+        self.views.capture.as_ref().map(|capture| capture.view.index)
     }
 
     /// Starts a backup of the current state. Later entries do not affect it. An earlier backup is cancelled.
@@ -282,9 +281,9 @@ impl Store {
     /// # Panics
     /// When an entry is partly applied.
     pub fn begin_backup(&mut self) {
-        assert!(self.is_settled(), "a backup is of what an entry has left");
+        assert!(self.is_settled(), "a backup needs a settled state");
         self.views.end_backup();
-        self.views.backup = Some(Past::new(self.applied_index));
+        self.views.backup = Some(FrozenView::new(self.applied_index));
     }
 
     /// Passes the next keys of the backup to `visit`, in order, until `budget` bytes are used. `visit` returns the cost
@@ -292,8 +291,8 @@ impl Store {
     ///
     /// Returns `None` if the backup was cancelled, because too much has changed since it started or a snapshot from the
     /// leader has replaced the state.
-    pub fn advance_backup(&mut self, budget: usize, give: impl FnMut(&str, &Item) -> usize) -> Option<bool> {
-        Some(self.views.backup.as_mut()?.hand_out(&self.items, budget, give))
+    pub fn advance_backup(&mut self, budget: usize, visit: impl FnMut(&str, &Item) -> usize) -> Option<bool> {
+        Some(self.views.backup.as_mut()?.scan(&self.items, budget, visit))
     }
 
     /// Ends the backup in progress, if there is one.
@@ -312,9 +311,9 @@ impl Store {
 
     /// Frees at most `keys_max` keys of replaced states and ended backups.
     pub fn free_discarded(&mut self, keys_max: usize) {
-        self.views.discarded.pop_if(|aside| {
-            (0..keys_max).for_each(|_| drop(aside.pop_first()));
-            aside.is_empty()
+        self.views.discarded.pop_if(|saved| {
+            (0..keys_max).for_each(|_| drop(saved.pop_first()));
+            saved.is_empty()
         });
     }
 

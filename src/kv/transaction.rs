@@ -31,7 +31,7 @@ pub(super) struct Overlay<'a> {
     writer: Writer,
     writes: Writes,
     /// Whether the outcome will be stored under an idempotency key.
-    is_remembered: bool,
+    is_stored: bool,
     /// The size of the values read so far, in bytes.
     read_bytes: usize,
     /// An upper bound on the encoded size of the results so far, in bytes.
@@ -39,9 +39,9 @@ pub(super) struct Overlay<'a> {
 }
 
 impl<'a> Overlay<'a> {
-    pub(super) fn new(items: &'a Items, writer: Writer, is_remembered: bool) -> Overlay<'a> {
+    pub(super) fn new(items: &'a Items, writer: Writer, is_stored: bool) -> Overlay<'a> {
         let (read_bytes, result_bytes) = (0, RESULT_OVERHEAD_BYTES);
-        Overlay { items, writer, writes: Writes::new(), is_remembered, read_bytes, result_bytes }
+        Overlay { items, writer, writes: Writes::new(), is_stored, read_bytes, result_bytes }
     }
 
     /// Executes the transaction. Returns its outcome and the writes to apply.
@@ -53,7 +53,7 @@ impl<'a> Overlay<'a> {
             (Some(_), Some(otherwise)) => otherwise,
             (Some(position), None) => {
                 let current = self.items.get(&transaction.conditions[position].0).map(|item| item.revision);
-                let position = u32::try_from(position).expect("conditions are few");
+                let position = u32::try_from(position).expect("the number of conditions is limited");
                 return Ok((Applied::RequirementFailed { position, current }, self.writes));
             }
         };
@@ -74,7 +74,7 @@ impl<'a> Overlay<'a> {
         self.read_bytes += read_bytes;
         self.result_bytes += RESULT_OVERHEAD_BYTES + operation.key().len() + read_bytes;
         if self.read_bytes > TRANSACTION_READ_BYTES_MAX
-            || self.is_remembered && self.result_bytes > IDEMPOTENT_OUTCOME_BYTES_MAX
+            || self.is_stored && self.result_bytes > IDEMPOTENT_OUTCOME_BYTES_MAX
         {
             return Err(Refusal::ResultTooLong);
         }

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use crate::kv::capture::Capture;
 use crate::kv::count::Count;
+use crate::kv::frozen_view::FrozenView;
 use crate::kv::items::Item;
-use crate::kv::past::Past;
 use crate::limits::BACKUP_ASIDE_BYTES_MAX;
 
 /// The incremental readers in progress, at most one of each kind.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Views {
     pub(super) capture: Option<Capture>,
-    pub(super) backup: Option<Past>,
+    pub(super) backup: Option<FrozenView>,
     pub(super) count: Option<Count>,
     /// The items of ended backups and replaced states. They are freed in steps, because freeing millions of keys at
     /// once would take too long.
@@ -21,18 +21,18 @@ pub(super) struct Views {
 
 impl Views {
     /// Tells the readers that an entry wrote or deleted `key`. `old` is the previous item, which they may still need.
-    pub(super) fn on_change(&mut self, key: &str, old: Option<&Item>, is_there: bool) {
+    pub(super) fn on_change(&mut self, key: &str, old: Option<&Item>, exists: bool) {
         if let Some(count) = &mut self.count {
-            count.on_change(key, old.is_some(), is_there);
+            count.on_change(key, old.is_some(), exists);
         }
         let Some(old) = old else { return };
         if let Some(capture) = &mut self.capture {
-            capture.past.keep_aside(key, old);
+            capture.view.save_old(key, old);
         }
         if let Some(backup) = &mut self.backup {
-            backup.keep_aside(key, old);
+            backup.save_old(key, old);
             // A slow client must not make the node keep two copies of all data.
-            if backup.aside_bytes > BACKUP_ASIDE_BYTES_MAX {
+            if backup.saved_bytes > BACKUP_ASIDE_BYTES_MAX {
                 self.end_backup();
             }
         }
@@ -40,6 +40,6 @@ impl Views {
 
     /// Ends the backup, and queues its saved items to be freed.
     pub(super) fn end_backup(&mut self) {
-        self.discarded.extend(self.backup.take().map(|backup| backup.aside));
+        self.discarded.extend(self.backup.take().map(|backup| backup.saved));
     }
 }

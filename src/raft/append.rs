@@ -8,7 +8,7 @@ use crate::raft::message::{AppendOutcome, Message, ReadRound};
 use crate::raft::progress::{Progress, Rejection};
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
-use crate::raft::storage::{Purpose, Storage, StorageError};
+use crate::raft::storage::{Purpose, Result, Storage, StorageError};
 use crate::raft::types::{EntryId, Index, NodeId, Term};
 use crate::util::time::{LogicalTime, Millis};
 
@@ -23,21 +23,16 @@ impl<S: Storage> Raft<S> {
         prev: EntryId,
         entries: &Entries,
         commit_index: Index,
-    ) -> Result<(), StorageError> {
-        let (first, last) = (entries.first(), entries.last());
-        let follows =
-            || first.index.prev() == prev.index && first.term >= prev.term && last.term <= self.term();
+    ) -> Result<()> {
+        let (first, last, term) = (entries.first(), entries.last(), self.term());
+        let follows = || first.index.prev() == prev.index && first.term >= prev.term && last.term <= term;
         if !entries.is_empty() && !follows() {
-            log::warn!(
-                "{from} sent entries {first} to {last} behind {prev} in term {}: ignored",
-                self.term()
-            );
+            log::warn!("ignoring entries {first} to {last} from {from}: invalid after {prev} in term {term}");
             return Ok(());
         }
         // Compacted entries are committed, so they match the leader's.
         if prev.index < self.storage.log_start().index {
-            let outcome = AppendOutcome::Accepted { match_index: self.commit_index };
-            self.send(from, Message::AppendEntriesResponse { outcome });
+            self.acknowledge(from, self.commit_index);
             return Ok(());
         }
         if self.storage.term(prev.index) != Some(prev.term) {
@@ -49,26 +44,31 @@ impl<S: Storage> Raft<S> {
         }
         let verified = self.append_missing(prev.index, entries)?;
         self.verified_index = self.verified_index.max(verified);
-        let is_news = commit_index.min(verified) > self.commit_index;
+        let advances_commit = commit_index.min(verified) > self.commit_index;
         self.commit_index = self.commit_index.max(commit_index.min(verified));
         // The logs match, so the leader will not continue a partly received snapshot. Its sender may be gone anyway.
         self.drop_installation()?;
         // A message that only advances the commit index needs no response. Entries are acknowledged separately after
         // the sync, and the leader probes if that acknowledgement is lost.
-        if verified > prev.index || entries.is_empty() && !is_news {
-            let outcome = AppendOutcome::Accepted { match_index: verified };
-            self.send(from, Message::AppendEntriesResponse { outcome });
+        if verified > prev.index || entries.is_empty() && !advances_commit {
+            self.acknowledge(from, verified);
         }
         Ok(())
+    }
+
+    /// Tells the leader, after the next sync, that the log matches its own up to `match_index`.
+    pub(super) fn acknowledge(&mut self, leader: NodeId, match_index: Index) {
+        let outcome = AppendOutcome::Accepted { match_index };
+        self.send(leader, Message::AppendEntriesResponse { outcome });
     }
 
     /// Appends the entries that the log lacks. The log is truncated only at the first conflicting entry, so a late or
     /// duplicate message removes nothing. Entries that do not fit on the disk are dropped.
     ///
     /// Returns the index up to which the log is now known to match the leader's.
-    fn append_missing(&mut self, prev: Index, entries: &Entries) -> Result<Index, StorageError> {
+    fn append_missing(&mut self, prev: Index, entries: &Entries) -> Result<Index> {
         let (mut left, mut reserved) = (entries.as_bytes().len(), 0);
-        let (mut verified, mut is_other_list) = (prev, false);
+        let (mut verified, mut members_changed) = (prev, false);
         for entry in entries.iter() {
             let bytes = entry.bytes().len();
             match self.storage.term(entry.index()) {
@@ -80,44 +80,44 @@ impl<S: Storage> Raft<S> {
                     let index = entry.index();
                     self.check_uncommitted(index)?;
                     // Truncation may need a new file too.
-                    if !self.has_room(0)? {
+                    if !self.reserve_space(0)? {
                         return Ok(verified);
                     }
                     self.storage.truncate_suffix(index.prev())?;
-                    self.forget_synced_behind(index.prev());
-                    is_other_list = self.members_index >= index;
+                    self.durability.on_truncated(index.prev());
+                    members_changed = self.members.index() >= index;
                 }
                 None => {}
             }
             if reserved < bytes {
                 reserved = if self.storage.reserve(left, Purpose::Upkeep)? { left } else { bytes };
-                if !self.has_room(reserved)? {
+                if !self.reserve_space(reserved)? {
                     break;
                 }
             }
             self.storage.append(entry)?;
-            is_other_list |= entry.kind() == EntryKind::Configuration;
+            members_changed |= entry.kind() == EntryKind::Configuration;
             (left, reserved, verified) = (left - bytes, reserved - bytes, entry.index());
         }
-        if is_other_list {
-            self.look_up_members()?;
+        if members_changed {
+            self.reload_members()?;
         }
         if verified == entries.last().index || entries.is_empty() {
-            self.note_out_of_space(None);
+            self.set_out_of_space(None);
         }
         Ok(verified)
     }
 
     /// Fails if the entry at `index`, which conflicts with the leader's, is committed. That is possible only after a
     /// disk was rolled back and no node noticed.
-    fn check_uncommitted(&self, index: Index) -> Result<(), StorageError> {
+    fn check_uncommitted(&self, index: Index) -> Result<()> {
         if index > self.commit_index {
             return Ok(());
         }
         Err(StorageError::Refused(format!(
-            "the leader has another entry {index} than the one that is committed here: most likely an older copy of its \
-             working directory, or of another node's, was put in its place. This node keeps what it has. Put the newest \
-             directory back there; or stop the others, and make a new cluster of this one with keva recover: see keva help disks"
+            "the leader's entry {index} differs from the one that is committed here. Most likely, the working directory of the \
+             leader or of another node was replaced by an older copy. This node keeps its data. Restore the newest directory \
+             on that node, or stop the other nodes and make a new cluster from this one with keva recover. See keva help disks"
         )))
     }
 
@@ -131,7 +131,7 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// On the follower, when its committed entry differs.
-    pub fn compare_list(&mut self, peer: NodeId, listed: Index, crc: u32) -> Result<bool, StorageError> {
+    pub fn compare_list(&mut self, peer: NodeId, listed: Index, crc: u32) -> Result<bool> {
         let is_pair = if self.is_leader() { self.has_peer(peer) } else { self.leader() == Some(peer) };
         if listed > self.commit_index || !is_pair {
             return Ok(false);
@@ -169,7 +169,7 @@ impl<S: Storage> Raft<S> {
         commit_index: Index,
         round: ReadRound,
         is_full: bool,
-    ) -> Result<(), StorageError> {
+    ) -> Result<()> {
         if let Role::Follower(follower) = &mut self.role {
             follower.is_full = is_full;
         }
@@ -185,12 +185,7 @@ impl<S: Storage> Raft<S> {
 
     // ---- leader ---------------------------------------------------------------------------------
 
-    pub(super) fn handle_append_entries_response(
-        &mut self,
-        now: Millis,
-        from: NodeId,
-        outcome: AppendOutcome,
-    ) {
+    pub(super) fn handle_append_response(&mut self, now: Millis, from: NodeId, outcome: AppendOutcome) {
         let (prev_index, hint) = match outcome {
             AppendOutcome::Accepted { match_index } => return self.handle_match(now, from, match_index),
             AppendOutcome::Rejected { prev_index, hint } => (prev_index, hint),
@@ -209,7 +204,7 @@ impl<S: Storage> Raft<S> {
             progress.start_snapshot(snapshot);
         }
         if rejection == Rejection::Lost {
-            self.handle_peer_forgot(now, from, matched);
+            self.handle_lost_entries(now, from, matched);
         }
     }
 
@@ -219,7 +214,7 @@ impl<S: Storage> Raft<S> {
         let Some(progress) = self.role.progress_mut(from) else { return };
         progress.last_contact = now;
         if match_index > last_index {
-            log::warn!("{from} acknowledges entry {match_index}, but the log ends at {last_index}: ignored");
+            log::warn!("ignoring a response from {from} for {match_index}: the log ends at {last_index}");
         } else if progress.on_accepted(now, match_index, floor) {
             self.maybe_commit();
         }
@@ -231,7 +226,7 @@ impl<S: Storage> Raft<S> {
         from: NodeId,
         round: ReadRound,
         is_full: bool,
-    ) -> Result<(), StorageError> {
+    ) -> Result<()> {
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
         let sent = leader.reads.round;
         let Some(progress) = leader.progress.get_mut(&from) else { return Ok(()) };
@@ -239,13 +234,11 @@ impl<S: Storage> Raft<S> {
         progress.on_heartbeat_answered(now, is_full);
         progress.round_acked = progress.round_acked.max(round.min(sent));
         self.confirm_reads();
-        self.spare_full_peer(from)
+        self.maybe_snapshot_full_peer(from)
     }
 
     pub(super) fn broadcast_heartbeat(&mut self) {
-        for peer in self.peers.clone().iter().copied() {
-            self.send_heartbeat(peer);
-        }
+        self.members.peers().clone().iter().for_each(|peer| self.send_heartbeat(*peer));
     }
 
     pub(super) fn send_heartbeat(&mut self, peer: NodeId) {
@@ -259,8 +252,8 @@ impl<S: Storage> Raft<S> {
 
     /// Sends each peer the entries that it lacks, as far as flow control allows. A peer that gets no entries gets the
     /// commit index when that is due.
-    pub(super) fn replicate(&mut self, now: Millis) -> Result<(), StorageError> {
-        for peer in self.peers.clone().iter().copied() {
+    pub(super) fn replicate(&mut self, now: Millis) -> Result<()> {
+        for peer in self.members.peers().clone().iter().copied() {
             let mut sent = 0;
             while sent < MESSAGES_AT_ONCE_MAX && self.replicate_to(now, peer, sent > 0)? {
                 sent += 1;
@@ -270,27 +263,27 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Sends at most one message to the peer. Returns whether there may be more to send.
-    fn replicate_to(&mut self, now: Millis, peer: NodeId, sent_already: bool) -> Result<bool, StorageError> {
+    fn replicate_to(&mut self, now: Millis, peer: NodeId, sent_already: bool) -> Result<bool> {
         let (last_index, commit_index) = (self.storage.last_index(), self.commit_index);
         let (floor, pause) = (self.storage.log_start().index, self.config.commit_news_pause_ms);
         let Some(progress) = self.role.progress_mut(peer) else { return Ok(false) };
         if progress.is_sending_snapshot() {
-            return self.send_snapshot_part(peer);
+            return self.send_snapshot_chunk(peer);
         }
         if progress.next_index().prev() < floor {
             progress.probe_at(floor.next());
         }
         let next = progress.next_index();
         if next > last_index {
-            progress.snapshot_taken_at = None;
+            progress.snapshot_progress_at = None;
         }
-        let (probing, paused, nudged) =
-            (!progress.is_replicating(), progress.is_paused(), std::mem::take(&mut progress.nudge));
+        let (probing, paused, needs_probe) =
+            (!progress.is_replicating(), progress.is_paused(), std::mem::take(&mut progress.needs_probe));
         let has_entries = next <= last_index && !paused;
         let is_due = has_entries
-            || nudged
+            || needs_probe
             || (probing && !paused)
-            || (!sent_already && progress.commit_news_at(commit_index, pause).is_some_and(|at| at <= now));
+            || (!sent_already && progress.commit_due_at(commit_index, pause).is_some_and(|at| at <= now));
         if !is_due {
             return Ok(false);
         }
@@ -310,14 +303,14 @@ impl<S: Storage> Raft<S> {
             _ => self.read_entries(next, bytes_max)?,
         };
         let term = self.storage.term(next.prev());
-        let prev = EntryId::new(term.expect("the log begins before what is sent"), next.prev());
+        let prev = EntryId::new(term.expect("the entry before next_index is not compacted"), next.prev());
         let last = if entries.is_empty() { prev.index } else { entries.last().index };
         let bytes = entries.as_bytes().len();
         // An empty probe must not advance the follower's commit index, or the follower would not respond.
-        let is_question = entries.is_empty() && (probing || nudged);
-        let commit_index = if is_question { Index(0) } else { commit_index };
+        let is_empty_probe = entries.is_empty() && (probing || needs_probe);
+        let commit_index = if is_empty_probe { Index(0) } else { commit_index };
         self.send(peer, Message::AppendEntries { prev, entries, commit_index });
-        let progress = self.role.progress_mut(peer).expect("the peer was there above");
+        let progress = self.role.progress_mut(peer).expect("the peer is still tracked");
         progress.on_sent(last, bytes);
         progress.sent_at = now;
         progress.commit_sent = progress.commit_sent.max(commit_index);
@@ -325,7 +318,7 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Reads entries starting at `from`: as many as fit in `bytes_max`, and at least one.
-    fn read_entries(&self, from: Index, bytes_max: usize) -> Result<Entries, StorageError> {
+    fn read_entries(&self, from: Index, bytes_max: usize) -> Result<Entries> {
         let first = self.storage.entry(from)?;
         // Estimate the capacity from the size of the first entry.
         let count = usize::try_from(self.storage.last_index().0 - from.0 + 1).unwrap_or(usize::MAX);
@@ -348,12 +341,12 @@ impl<S: Storage> Raft<S> {
     /// its own log only up to its last sync.
     pub(super) fn maybe_commit(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let reached = leader.reached(&self.members, self.synced_index, Progress::match_index);
+        let reached = leader.reached(self.members.latest(), self.durability.index(), Progress::match_index);
         let is_own = self.storage.term(reached) == Some(self.hard_state.term);
         if reached > self.commit_index && is_own {
             self.commit_index = reached;
             // The first entry of the term is now committed, so reads no longer wait for it.
-            leader.reads.release_unready(reached);
+            leader.reads.on_first_commit(reached);
         }
     }
 

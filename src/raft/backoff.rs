@@ -12,46 +12,46 @@ use crate::util::time::Millis;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Backoff {
     count: u32,
-    rest_until: Option<Millis>,
+    paused_until: Option<Millis>,
     /// Bytes sent since the peer last accepted or refused data.
-    in_vain: u64,
+    wasted_bytes: u64,
 }
 
 impl Backoff {
     /// Counts bytes that the peer may refuse.
     pub(super) fn on_sent(&mut self, bytes: usize) {
-        self.in_vain += bytes as u64;
+        self.wasted_bytes += bytes as u64;
     }
 
     /// Records a refusal and starts a pause.
-    pub(super) fn add(&mut self, now: Millis) {
+    pub(super) fn on_refused(&mut self, now: Millis) {
         let doubled = REFUSAL_PAUSE_MS_MIN << self.count.min(16);
-        let cost = std::mem::take(&mut self.in_vain).saturating_mul(1000) / REFUSED_BYTES_PER_SECOND;
+        let cost = std::mem::take(&mut self.wasted_bytes).saturating_mul(1000) / REFUSED_BYTES_PER_SECOND;
         let pause = doubled.min(REFUSAL_PAUSE_MS_MAX).max(cost.min(REFUSED_BYTES_PAUSE_MS_MAX));
-        self.rest_until = Some(now.after(pause));
+        self.paused_until = Some(now.after(pause));
         self.count = self.count.saturating_add(1);
     }
 
     /// Whether a pause is in effect.
-    pub(super) fn is_resting(&self) -> bool {
-        self.rest_until.is_some()
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused_until.is_some()
     }
 
     /// Ends the pause if it has elapsed.
     pub(super) fn handle_time(&mut self, now: Millis) {
-        self.rest_until = self.rest_until.filter(|until| now < *until);
+        self.paused_until = self.paused_until.filter(|until| now < *until);
     }
 
     /// Ends the pause early, because the cause may be gone. If the peer refuses again, the next pause is still longer.
-    pub(super) fn try_again(&mut self) {
-        self.rest_until = None;
+    pub(super) fn resume(&mut self) {
+        self.paused_until = None;
     }
 }
 
 impl Hash for Backoff {
     /// Omits the fields that affect only timing.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.is_resting().hash(hasher);
+        self.is_paused().hash(hasher);
     }
 }
 
@@ -64,9 +64,9 @@ mod tests {
         let (mut backoff, mut now) = (Backoff::default(), Millis(7));
         let pause = |_| {
             backoff.on_sent(bytes);
-            backoff.add(now);
+            backoff.on_refused(now);
             let since = now;
-            while backoff.is_resting() {
+            while backoff.is_paused() {
                 now = now.after(1);
                 backoff.handle_time(now);
             }
@@ -77,7 +77,7 @@ mod tests {
 
     /// Pauses grow up to a limit, and are longer when many bytes were wasted.
     #[test]
-    fn refusals_are_no_tight_loop() {
+    fn pauses_grow_up_to_a_limit() {
         let small = pauses(0);
         assert_eq!(small[..7], [100, 200, 400, 800, 1600, 3200, REFUSAL_PAUSE_MS_MAX]);
         assert_eq!(small.last(), Some(&REFUSAL_PAUSE_MS_MAX));

@@ -9,7 +9,7 @@ use crate::raft::progress::Progress;
 use crate::raft::quorum::{VoteResult, vote_result};
 use crate::raft::raft::Raft;
 use crate::raft::role::{Follower, Leader, Role};
-use crate::raft::storage::{Purpose, Storage, StorageError};
+use crate::raft::storage::{Purpose, Result, Storage};
 use crate::raft::types::{EntryId, Index, NodeId, Term};
 use crate::util::time::Millis;
 
@@ -18,71 +18,66 @@ impl<S: Storage> Raft<S> {
 
     /// Whether this node is a member and has disk space for a leader's first entry. A learner may campaign too: after a
     /// crash, the newest log may be on a learner that was about to be promoted.
-    pub(super) fn may_campaign(&mut self) -> Result<bool, StorageError> {
+    pub(super) fn may_campaign(&mut self) -> Result<bool> {
         Ok(self.is_member() && self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Upkeep)?)
     }
 
     /// The election timer has fired.
-    pub(super) fn handle_election_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
+    pub(super) fn handle_election_deadline(&mut self, now: Millis) -> Result<()> {
         // The vote requests are still waiting for the sync. A new election would drop them, and on a slow disk that
         // would repeat forever.
-        if matches!(self.role, Role::Candidate(_)) && self.synced_term < self.term() {
-            self.reset_election_deadline(now);
+        if matches!(self.role, Role::Candidate(_)) && self.durability.term() < self.term() {
+            self.reset_election_timer(now);
             return Ok(());
         }
         if self.may_campaign()? {
             return self.become_pre_candidate(now);
         }
         // Another node has to campaign. Forget the silent leader, so that no more requests are sent to it.
-        self.reset_election_deadline(now);
+        self.reset_election_timer(now);
         self.become_follower(now, self.term(), None)
     }
 
     /// Asks the peers whether this node could win an election. The term does not change, so a node that was partitioned
     /// does not depose the leader when it returns.
-    fn become_pre_candidate(&mut self, now: Millis) -> Result<(), StorageError> {
+    fn become_pre_candidate(&mut self, now: Millis) -> Result<()> {
         assert!(!self.is_leader(), "a leader does not campaign");
-        self.reset_election_deadline(now);
+        self.reset_election_timer(now);
         self.role = Role::PreCandidate(BTreeMap::from([(self.config.id, true)]));
         let (campaign_term, last, moved) = (self.term().next(), self.last_id(), self.moved());
-        for peer in self.peers.clone().iter().copied() {
-            self.send(peer, Message::PreVote { campaign_term, last, moved: moved.clone() });
-        }
+        self.broadcast(&Message::PreVote { campaign_term, last, moved });
         self.maybe_end_election(now)
     }
 
     /// Starts a new term. The vote requests and the node's own vote wait for the sync, because both depend on a durable
     /// term, vote and log.
-    pub(super) fn become_candidate(&mut self, now: Millis, transfer: bool) -> Result<(), StorageError> {
+    pub(super) fn become_candidate(&mut self, now: Millis, transfer: bool) -> Result<()> {
         assert!(!self.is_leader(), "a leader does not campaign");
         self.set_hard_state(self.term().next(), Some(self.config.id))?;
-        self.reset_election_deadline(now);
+        self.reset_election_timer(now);
         self.role = Role::Candidate(BTreeMap::new());
-        let last = self.last_id();
-        for peer in self.peers.clone().iter().copied() {
-            self.send(peer, Message::RequestVote { last, transfer });
-        }
+        self.broadcast(&Message::RequestVote { last: self.last_id(), transfer });
         Ok(())
     }
 
-    pub(super) fn count_own_vote(&mut self, now: Millis) -> Result<(), StorageError> {
+    pub(super) fn count_own_vote(&mut self, now: Millis) -> Result<()> {
         if let Role::Candidate(votes) = &mut self.role
             && votes.insert(self.config.id, true).is_none()
         {
             // Restart the timer: the requests are sent only now, and the voters need time for their own syncs.
-            self.reset_election_deadline(now);
+            self.reset_election_timer(now);
             self.maybe_end_election(now)?;
         }
         Ok(())
     }
 
-    fn maybe_end_election(&mut self, now: Millis) -> Result<(), StorageError> {
+    fn maybe_end_election(&mut self, now: Millis) -> Result<()> {
         let (votes, is_pre_vote) = match &self.role {
             Role::PreCandidate(votes) => (votes, true),
             Role::Candidate(votes) => (votes, false),
             Role::Follower(_) | Role::Leader(_) => return Ok(()),
         };
-        match vote_result(self.members.voters(), votes) {
+        match vote_result(self.members.latest().voters(), votes) {
             VoteResult::Pending => Ok(()),
             VoteResult::Won if is_pre_vote => self.become_candidate(now, false),
             VoteResult::Won => self.become_leader(now),
@@ -94,38 +89,35 @@ impl<S: Storage> Raft<S> {
     /// Becomes leader and appends an entry of the new term, without which entries of earlier terms cannot be committed
     /// (paper, sections 5.4.2 and 8). For the first leader of a cluster, this entry is the initial configuration. Any
     /// other leader appends a no-op, followed by any pending member updates.
-    fn become_leader(&mut self, now: Millis) -> Result<(), StorageError> {
-        assert_eq!(
-            self.synced_term,
-            self.term(),
-            "a leader's term must survive a crash before it acts on it"
-        );
+    fn become_leader(&mut self, now: Millis) -> Result<()> {
+        assert_eq!(self.durability.term(), self.term(), "a leader's term must be durable");
         let is_founder = self.storage.last_index() == Index(0);
-        let payload = if is_founder { self.members.encode() } else { Vec::new() };
+        let payload = if is_founder { self.members.latest().encode() } else { Vec::new() };
         if !self.storage.reserve(ENTRY_HEADER_BYTES + payload.len(), Purpose::Upkeep)? {
-            log::warn!("elected, but the disk is too full to lead");
+            log::warn!("elected as leader, but stepping down because the disk is full: free some space");
             return self.become_follower(now, self.term(), None);
         }
         let led_term = self.watermarks.led_term.replace(self.term());
-        assert_ne!(led_term, Some(self.term()), "a second leadership of term {}", self.term());
+        assert_ne!(led_term, Some(self.term()), "this node became leader twice in term {}", self.term());
         self.drop_installation()?;
         let next_index = self.storage.last_index().next();
-        let progress = self.peers.iter().map(|peer| (*peer, Progress::new(next_index, now))).collect();
+        let interval = self.members.latest().heartbeat_interval_ms();
         self.role = Role::Leader(Leader {
-            progress,
-            heartbeat_deadline: now.after(self.members.heartbeat_interval_ms()),
+            progress: self.members.peers().iter().map(|id| (*id, Progress::new(next_index, now))).collect(),
+            heartbeat_deadline: now.after(interval),
             noop_index: next_index,
             // By then, heartbeat responses have shown which peers have space.
-            full_deadline: now.after(2 * self.members.heartbeat_interval_ms()),
+            full_transfer_at: now.after(2 * interval),
             ..Leader::default()
         });
-        (self.hurry, self.lack) = (None, None);
+        self.timer.set_fast(false);
+        self.out_of_space = None;
         if is_founder {
             self.append_own(EntryKind::Configuration, &payload)?;
-            return self.look_up_members();
+            return self.reload_members();
         }
         self.append_own(EntryKind::NoOp, &payload)?;
-        self.write_news(now)
+        self.write_member_updates(now)
     }
 
     // ---- voter ----------------------------------------------------------------------------------
@@ -135,9 +127,7 @@ impl<S: Storage> Raft<S> {
     pub(super) fn has_live_leader(&self, now: Millis) -> bool {
         match &self.role {
             Role::Leader(_) => true,
-            Role::Follower(Follower { leader: Some(_), .. }) => {
-                now - self.leader_contact < self.config.election_timeout_ms
-            }
+            Role::Follower(Follower { leader: Some(_), .. }) => self.timer.has_leader_contact(now),
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => false,
         }
     }
@@ -167,13 +157,13 @@ impl<S: Storage> Raft<S> {
         term: Term,
         campaign_term: Term,
         granted: bool,
-    ) -> Result<(), StorageError> {
+    ) -> Result<()> {
         if term > self.term() {
             return self.become_follower(now, term, None);
         }
-        let awaited = campaign_term == self.term().next();
+        let is_current = campaign_term == self.term().next();
         if let Role::PreCandidate(votes) = &mut self.role
-            && awaited
+            && is_current
         {
             // The latest response counts: a peer that refused may have lost its leader since.
             votes.insert(from, granted);
@@ -182,12 +172,7 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    pub(super) fn handle_request_vote(
-        &mut self,
-        now: Millis,
-        from: NodeId,
-        last: EntryId,
-    ) -> Result<(), StorageError> {
+    pub(super) fn handle_request_vote(&mut self, now: Millis, from: NodeId, last: EntryId) -> Result<()> {
         let vote_is_free = match self.vote() {
             Some(vote) => vote == from,
             None => self.leader().is_none(),
@@ -198,18 +183,13 @@ impl<S: Storage> Raft<S> {
                 self.set_hard_state(self.term(), Some(from))?;
             }
             // Give the candidate time to win.
-            self.reset_election_deadline(now);
+            self.reset_election_timer(now);
         }
         self.send(from, Message::RequestVoteResponse { granted });
         Ok(())
     }
 
-    pub(super) fn handle_request_vote_response(
-        &mut self,
-        now: Millis,
-        from: NodeId,
-        granted: bool,
-    ) -> Result<(), StorageError> {
+    pub(super) fn handle_vote_response(&mut self, now: Millis, from: NodeId, granted: bool) -> Result<()> {
         if let Role::Candidate(votes) = &mut self.role {
             votes.entry(from).or_insert(granted);
             self.maybe_end_election(now)?;
@@ -218,7 +198,7 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Accepts `from` as the leader of the current term. Called for every message that only a leader sends.
-    pub(super) fn follow_leader(&mut self, now: Millis, from: NodeId) -> Result<(), StorageError> {
+    pub(super) fn follow_leader(&mut self, now: Millis, from: NodeId) -> Result<()> {
         // A leader that has stepped down still knows that no other node can lead its term.
         let known = match &self.role {
             Role::Follower(Follower { leader: Some(leader), .. }) => Some(*leader),
@@ -233,9 +213,7 @@ impl<S: Storage> Raft<S> {
         } else {
             self.become_follower(now, self.term(), Some(from))?;
         }
-        self.leader_contact = now;
-        self.hurry = None;
-        self.reset_election_deadline(now);
+        self.timer.on_leader_contact(now, self.is_voter());
         Ok(())
     }
 
@@ -246,24 +224,22 @@ impl<S: Storage> Raft<S> {
     ///
     /// The leader steps down if no majority has answered for an election timeout. There may be a new leader already,
     /// and clients must not keep waiting for this one (thesis, section 6.2).
-    pub(super) fn handle_leader_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
-        let (timeout, interval) = (self.config.election_timeout_ms, self.members.heartbeat_interval_ms());
+    pub(super) fn handle_leader_deadline(&mut self, now: Millis) -> Result<()> {
+        let timeout = self.config.election_timeout_ms;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
-        if leader.transfer.as_ref().is_some_and(|transfer| now >= transfer.deadline) {
-            leader.transfer = None;
-        }
+        leader.transfer.take_if(|transfer| now >= transfer.deadline);
         if now < leader.heartbeat_deadline {
             return Ok(());
         }
-        if now - leader.reached(&self.members, now, |progress| progress.last_contact) >= timeout {
+        if now - leader.reached(self.members.latest(), now, |peer| peer.last_contact) >= timeout {
             return self.become_follower(now, self.term(), None);
         }
-        leader.heartbeat_deadline = now.after(interval);
+        leader.heartbeat_deadline = now.after(self.members.latest().heartbeat_interval_ms());
         let last_index = self.storage.last_index();
         let peers = leader.progress.values_mut();
         peers.for_each(|progress| progress.on_heartbeat_sent(now, last_index, timeout));
         self.broadcast_heartbeat();
-        self.maybe_leave_full_disk(now);
+        self.maybe_transfer_for_space(now);
         self.advance_plan(now)
     }
 }

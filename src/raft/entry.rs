@@ -42,7 +42,7 @@ pub struct Entry<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EntryError {
     /// The bytes are shorter than the header, or than the length in the header.
-    #[error("the entry ends early")]
+    #[error("the entry is truncated")]
     Truncated,
     /// The length field is over the limit.
     #[error("the entry's length is over the limit")]
@@ -100,8 +100,8 @@ impl<'a> Entry<'a> {
         let known_kind = matches!(bytes[24], 1..=3);
         let known_version =
             bytes[25] == 0 && bytes[26..28] == VERSION.to_le_bytes() && u32_at(bytes, 28) == 0;
-        let counts = [u64_at(bytes, 8), u64_at(bytes, 16)].iter().all(|n| (1..=COUNTER_MAX).contains(n));
-        if !known_kind || !known_version || !counts {
+        let in_range = [u64_at(bytes, 8), u64_at(bytes, 16)].iter().all(|n| (1..=COUNTER_MAX).contains(n));
+        if !known_kind || !known_version || !in_range {
             return Err(EntryError::Unknown);
         }
         Ok(Entry { bytes })
@@ -196,7 +196,7 @@ impl Entries {
     /// # Panics
     /// When it does not follow the last one, which means that the log it came from is broken.
     pub fn push(&mut self, entry: Entry<'_>) {
-        check_order(self.last, entry.id()).expect("entries of one log follow one another");
+        check_order(self.last, entry.id()).expect("the entries of a log are consecutive");
         self.last = entry.id();
         self.bytes.extend_from_slice(entry.bytes());
     }
@@ -278,7 +278,7 @@ mod tests {
 
     /// Every flipped bit and every truncation is detected.
     #[test]
-    fn every_flipped_bit_and_every_cut_is_found() {
+    fn corruption_and_truncation_are_detected() {
         let bytes = entry(3, 7, b"hello");
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
@@ -288,7 +288,7 @@ mod tests {
         for cut in 0..bytes.len() {
             assert!(Entry::decode(&bytes[..cut]).is_err(), "cut at {cut}");
         }
-        assert_eq!(Entry::decode(&[0; 64]), Err(EntryError::Checksum), "zeros are no entry");
+        assert_eq!(Entry::decode(&[0; 64]), Err(EntryError::Checksum), "zeros are not an entry");
     }
 
     /// Decoding rejects a gap, a duplicate and a decreasing term.
@@ -315,7 +315,7 @@ mod tests {
 
     /// Indexes and terms that could overflow are rejected.
     #[test]
-    fn impossible_numbers_are_no_entry() {
+    fn numbers_out_of_range_are_rejected() {
         let batch =
             |term, index| Entries::decode([entry(term, index, b""), entry(term, index, b"")].concat());
         assert_eq!(batch(1, u64::MAX), Err(EntryError::Unknown));

@@ -22,11 +22,11 @@ impl<S: Storage> Raft<S> {
             silent_ms: Some(now - progress.last_contact).filter(|silent_ms| *silent_ms >= timeout),
             lag: (!progress.keeps_up()).then(|| lag(progress.match_index())),
             is_full: progress.is_full == Some(true),
-            refuses: progress.is_resting(),
+            refuses: progress.is_backing_off(),
             ..Trouble::none(id)
         };
         let own = Trouble {
-            lag: (self.is_leader() && self.is_disk_stalled(now)).then(|| lag(self.synced_index)),
+            lag: (self.is_leader() && self.is_disk_stalled(now)).then(|| lag(self.durability.index())),
             ..Trouble::none(self.id())
         };
         self.peers().map(of_peer).chain([own]).filter(|it| *it != Trouble::none(it.id)).collect()
@@ -35,6 +35,6 @@ impl<S: Storage> Raft<S> {
     /// Whether a sync on this node has been running for an election timeout or longer.
     #[must_use]
     pub fn is_disk_stalled(&self, now: Millis) -> bool {
-        self.sync_point.as_ref().is_some_and(|point| now - point.began >= self.config.election_timeout_ms)
+        self.durability.syncing_since().is_some_and(|began| now - began >= self.config.election_timeout_ms)
     }
 }

@@ -7,7 +7,7 @@ use crate::raft::types::Index;
 /// The batches in flight, oldest first, each with its last index and its size in bytes.
 #[derive(Clone, Debug, Default, Hash)]
 pub struct InFlight {
-    pieces: VecDeque<(Index, usize)>,
+    batches: VecDeque<(Index, usize)>,
     bytes: usize,
 }
 
@@ -15,7 +15,7 @@ impl InFlight {
     /// The number of batches.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.pieces.len()
+        self.batches.len()
     }
 
     /// The total size of the batches, in bytes.
@@ -26,14 +26,14 @@ impl InFlight {
 
     /// Adds a batch that ends at `last`, after all others.
     pub fn add(&mut self, last: Index, bytes: usize) {
-        self.pieces.push_back((last, bytes));
+        self.batches.push_back((last, bytes));
         self.bytes += bytes;
     }
 
     /// Removes the batches that end at or before `index`. Acknowledgements are cumulative, because links and the log
     /// preserve order.
     pub fn free_to(&mut self, index: Index) {
-        while let Some((_, bytes)) = self.pieces.pop_front_if(|(last, _)| *last <= index) {
+        while let Some((_, bytes)) = self.batches.pop_front_if(|(last, _)| *last <= index) {
             self.bytes -= bytes;
         }
     }

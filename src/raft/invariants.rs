@@ -21,49 +21,38 @@ impl<S: Storage> Raft<S> {
         self.check_state();
         let before = self.watermarks.hard_state;
         let after = HardState { commit_index: self.commit_index, ..self.hard_state };
-        assert!(after.term >= before.term, "the term went back from {} to {}", before.term, after.term);
-        assert!(after.commit_index >= before.commit_index, "a committed entry became uncommitted");
+        assert!(after.term >= before.term, "the term decreased from {} to {}", before.term, after.term);
+        assert!(after.commit_index >= before.commit_index, "the commit index decreased");
         if after.term == before.term && before.vote.is_some() {
-            assert_eq!(after.vote, before.vote, "a second vote in term {}", after.term);
+            assert_eq!(after.vote, before.vote, "the vote changed in term {}", after.term);
         }
         self.watermarks.hard_state = after;
     }
 
     fn check_state(&self) {
-        let last_index = self.storage.last_index();
-        assert!(
-            self.commit_index <= last_index,
-            "commit {} is behind the log's end {last_index}",
-            self.commit_index
-        );
-        let log_start = self.storage.log_start();
-        assert!(
-            log_start.index <= self.commit_index,
-            "the log begins at {log_start}, but only {} is committed",
-            self.commit_index
-        );
-        assert!(self.synced_index <= last_index, "more is durable than was written");
-        assert!(self.synced_term <= self.term(), "a later term is durable than was reached");
+        let (last_index, commit) = (self.storage.last_index(), self.commit_index);
+        assert!(commit <= last_index, "commit index {commit} is beyond the last index {last_index}");
+        let start = self.storage.log_start();
+        assert!(start.index <= commit, "the log starts at {start}, beyond the commit index {commit}");
+        assert!(self.durability.index() <= last_index, "the synced index is beyond the last index");
+        assert!(self.durability.term() <= self.term(), "the synced term is beyond the current term");
         match &self.role {
             Role::Follower(follower) => {
-                assert!(follower.leader != Some(self.config.id), "a node does not follow itself");
+                assert!(follower.leader != Some(self.config.id), "a node must not follow itself");
             }
             Role::PreCandidate(_) => {}
             Role::Candidate(_) => {
-                assert_eq!(self.vote(), Some(self.config.id), "a candidate votes for itself");
+                assert_eq!(self.vote(), Some(self.config.id), "a candidate must vote for itself");
             }
             Role::Leader(leader) => {
-                assert_eq!(self.vote(), Some(self.config.id), "a leader voted for itself");
-                assert_eq!(self.synced_term, self.term(), "a leader's term is durable");
+                assert_eq!(self.vote(), Some(self.config.id), "a leader must have voted for itself");
+                assert_eq!(self.durability.term(), self.term(), "a leader's term must be durable");
                 let last_term = self.storage.term(last_index);
-                assert!(last_term == Some(self.term()), "a leader's log ends in its own term");
+                assert!(last_term == Some(self.term()), "a leader's log must end in its own term");
                 for (peer, progress) in &leader.progress {
                     let (matched, next) = (progress.match_index(), progress.next_index());
                     assert!(matched < next, "peer {peer}: match {matched} is not before next {next}");
-                    assert!(
-                        next <= last_index.next(),
-                        "peer {peer}: next {next} is beyond the log's end {last_index}"
-                    );
+                    assert!(next <= last_index.next(), "peer {peer}: next {next} exceeds {last_index} + 1");
                 }
             }
         }

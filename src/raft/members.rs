@@ -18,7 +18,7 @@ use crate::limits::{
     HEARTBEATS_PER_ELECTION_TIMEOUT, IDENTITY_BYTES_MAX, MEMBERS_MAX, SNAPSHOT_CHUNK_BYTES,
 };
 use crate::raft::entry::{Entry, EntryKind};
-use crate::raft::storage::{Storage, StorageError};
+use crate::raft::storage::{Result, Storage};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
 
 /// The version of the configuration encoding. Fields may be added without changing it: older nodes ignore them.
@@ -133,11 +133,11 @@ impl Member {
 
     /// Sets the address at which a peer sees the node, unless the address is already known. Returns whether it was set.
     pub fn see_at(&mut self, address: &str) -> bool {
-        let is_news = self.address == ADDRESS_UNKNOWN;
-        if is_news {
+        let is_unknown = self.address == ADDRESS_UNKNOWN;
+        if is_unknown {
             self.address = address.to_owned();
         }
-        is_news
+        is_unknown
     }
 
     /// Whether this is a spare: a learner that is promoted when a voter is removed or a second spare joins (see
@@ -175,7 +175,7 @@ impl Configuration {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut payload = vec![VERSION];
-        rmp_serde::encode::write_named(&mut payload, self).expect("memory takes a list of members");
+        rmp_serde::encode::write_named(&mut payload, self).expect("encoding into memory cannot fail");
         payload
     }
 
@@ -184,30 +184,28 @@ impl Configuration {
     /// # Errors
     /// When the payload is invalid. Never panics, whatever the input.
     pub fn decode(payload: &[u8]) -> Result<Configuration, String> {
-        let (version, body) = payload.split_first().ok_or("the list of members is empty")?;
+        let (version, body) = payload.split_first().ok_or("the configuration is empty")?;
         if *version != VERSION {
-            return Err(format!(
-                "the list of members has version {version}, this Keva knows version {VERSION}"
-            ));
+            return Err(format!("the configuration has version {version}, but this Keva supports {VERSION}"));
         }
         let configuration: Configuration = rmp_serde::from_slice(body)
-            .map_err(|error| format!("the list of members cannot be read: {error}"))?;
+            .map_err(|error| format!("the configuration cannot be read: {error}"))?;
         if configuration.level > LEVEL {
-            return Err(format!("the cluster uses format {}, this Keva knows {LEVEL}", configuration.level));
+            return Err(format!("the cluster has format {}, but this Keva has {LEVEL}", configuration.level));
         }
-        configuration.check().map_err(|rule| format!("the list of members {rule}"))?;
+        configuration.check().map_err(|rule| format!("the configuration {rule}"))?;
         Ok(configuration)
     }
 
     pub(super) fn check(&self) -> Result<(), &'static str> {
         if self.members.len() > MEMBERS_MAX {
-            return Err("is too long");
+            return Err("has too many members");
         }
         if !self.members.is_sorted_by(|one, next| one.id < next.id) {
-            return Err("is not in order");
+            return Err("is not sorted by node ID");
         }
         if self.voters().next().is_none() || !self.members.iter().all(Member::is_sound) {
-            return Err("has impossible members");
+            return Err("has no voter or an invalid member");
         }
         Ok(())
     }
@@ -222,6 +220,11 @@ impl Configuration {
     #[must_use]
     pub fn get(&self, id: NodeId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
+    }
+
+    /// Whether a member has this name.
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        self.members.iter().any(|member| member.name == name)
     }
 
     /// The IDs of the voters.
@@ -262,24 +265,24 @@ impl Configuration {
     /// the name is ignored unless the node is the only member. The format level rises when all members support a higher
     /// one.
     #[must_use]
-    pub(super) fn with_news(&self, news: &BTreeMap<NodeId, Member>) -> Configuration {
-        let updated = |known: &Member| match news.get(&known.id) {
-            Some(said) if said.name == known.name || self.members.len() == 1 => Member {
+    pub(super) fn with_updates(&self, updates: &BTreeMap<NodeId, Member>) -> Configuration {
+        let updated = |known: &Member| match updates.get(&known.id) {
+            Some(update) if update.name == known.name || self.members.len() == 1 => Member {
                 votes: known.votes,
                 // Only a later process of the node can clear this flag.
-                is_separate: said.is_separate || known.is_separate && said.process_id == known.process_id,
-                ..said.clone()
+                is_separate: update.is_separate || known.is_separate && update.process_id == known.process_id,
+                ..update.clone()
             },
             _ => known.clone(),
         };
         let mut next = self.with_members(self.members.iter().map(updated).collect());
-        next.level = next.level.max(next.level_of_all());
+        next.level = next.level.max(next.common_level());
         next
     }
 
     /// The highest format level that all members support. A member that was never contacted may support only the first.
     #[must_use]
-    pub(super) fn level_of_all(&self) -> u16 {
+    pub(super) fn common_level(&self) -> u16 {
         let known = |member: &Member| if member.is_met() { member.level_max } else { LEVEL_FIRST };
         self.members.iter().map(known).min().unwrap_or(LEVEL_FIRST)
     }
@@ -300,7 +303,7 @@ impl Configuration {
 ///
 /// # Errors
 /// When the stored data is corrupt.
-pub fn configuration_entry<S: Storage>(storage: &S, up_to: Index) -> Result<Option<Entry<'_>>, StorageError> {
+pub fn configuration_entry<S: Storage>(storage: &S, up_to: Index) -> Result<Option<Entry<'_>>> {
     if let Some(index) = storage.configuration_index(up_to) {
         return storage.entry(index).map(Some);
     }
@@ -314,9 +317,9 @@ pub fn configuration_entry<S: Storage>(storage: &S, up_to: Index) -> Result<Opti
 ///
 /// # Errors
 /// When the stored data is corrupt.
-pub fn list_crc<S: Storage>(storage: &S, index: Index) -> Result<Option<u32>, StorageError> {
-    let is_there = storage.log_start().index < index && index <= storage.last_index();
-    if is_there { Ok(Some(crc32c::crc32c(storage.entry(index)?.payload()))) } else { Ok(None) }
+pub fn list_crc<S: Storage>(storage: &S, index: Index) -> Result<Option<u32>> {
+    let is_in_log = storage.log_start().index < index && index <= storage.last_index();
+    if is_in_log { Ok(Some(crc32c::crc32c(storage.entry(index)?.payload()))) } else { Ok(None) }
 }
 
 /// The configuration entry at the start of a snapshot's content.

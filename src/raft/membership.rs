@@ -18,6 +18,9 @@
 //! at once. This is urgent because rollback detection relies on the process IDs in the log, and the process may end
 //! soon.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use crate::limits::{JOIN_PAUSE_MS, NODES_MAX};
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entry, EntryKind};
 use crate::raft::members::{Configuration, Member, configuration_entry};
@@ -27,31 +30,60 @@ use crate::raft::progress::Progress;
 use crate::raft::quorum::majority;
 use crate::raft::raft::Raft;
 use crate::raft::role::{Leader, Role};
-use crate::raft::storage::{Purpose, Storage, StorageError};
+use crate::raft::storage::{Purpose, Result, Storage, StorageError};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
+
+/// What this node knows about the members. Only this file changes it, and only [`Raft::reload_members`] changes the
+/// configuration.
+#[derive(Clone, Debug, Default)]
+pub(super) struct MemberTracker {
+    /// The newest configuration in the log or snapshot, committed or not. Without one, it holds the founders or is empty.
+    latest: Configuration,
+    /// The index of the entry that holds `latest`, or 0 if there is none. While it is above the commit index, the leader
+    /// does not add, remove or promote any member.
+    index: Index,
+    /// The IDs in `latest` other than this node's, sorted.
+    peers: Arc<[NodeId]>,
+    /// What members have reported about themselves. Every key is in `latest`, and no report is from an earlier process
+    /// than the one recorded there.
+    updates: BTreeMap<NodeId, Member>,
+}
+
+impl MemberTracker {
+    pub(super) fn latest(&self) -> &Configuration {
+        &self.latest
+    }
+
+    pub(super) fn index(&self) -> Index {
+        self.index
+    }
+
+    /// An `Arc`, so that a caller can clone it cheaply and change the node while it iterates.
+    pub(super) fn peers(&self) -> &Arc<[NodeId]> {
+        &self.peers
+    }
+}
 
 impl<S: Storage> Raft<S> {
     /// Loads the newest configuration from the log or snapshot, or uses the founders if there is none. Must be called
     /// whenever that configuration may have changed.
-    pub(super) fn look_up_members(&mut self) -> Result<(), StorageError> {
+    pub(super) fn reload_members(&mut self) -> Result<()> {
         let entry = configuration_entry(&self.storage, self.storage.last_index())?;
-        self.members_index = entry.map_or(Index(0), Entry::index);
-        self.members = match entry {
+        self.members.index = entry.map_or(Index(0), Entry::index);
+        self.members.latest = match entry {
             None => self.config.founders.clone().unwrap_or_default(),
             Some(entry) => Configuration::decode(entry.payload()).map_err(|error| {
                 StorageError::Refused(format!(
-                    "entry {} says who belongs to the cluster, and this version of Keva cannot read it: {error}. Upgrade \
+                    "entry {} holds a cluster configuration that this version of Keva cannot read: {error}. Upgrade \
                      this node to the version that the other nodes run",
                     entry.id()
                 ))
             })?,
         };
-        let ids = self.members.members().iter().map(|member| member.id);
-        self.peers = ids.filter(|id| *id != self.config.id).collect();
-        self.news.retain(|id, said| {
-            self.members.get(*id).is_some_and(|known| said.process_id.can_follow(known.process_id))
-        });
+        let MemberTracker { latest, peers, updates, .. } = &mut self.members;
+        *peers = latest.members().iter().map(|member| member.id).filter(|id| *id != self.config.id).collect();
+        updates.retain(|id, it| latest.get(*id).is_some_and(|old| it.process_id.can_follow(old.process_id)));
         Ok(())
     }
 
@@ -62,19 +94,19 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// When storage fails.
-    pub fn set_founders(&mut self, now: Millis, founders: Option<Configuration>) -> Result<(), StorageError> {
-        if self.members_index > Index(0) || self.config.founders == founders {
+    pub fn set_founders(&mut self, now: Millis, founders: Option<Configuration>) -> Result<()> {
+        if self.members.index > Index(0) || self.config.founders == founders {
             return Ok(());
         }
         let was_member = self.is_member();
         self.config.founders = founders;
-        self.look_up_members()?;
+        self.reload_members()?;
         if !self.is_member() && !matches!(self.role, Role::Follower(_)) {
             self.become_follower(now, self.term(), None)?;
         }
         if self.is_member() != was_member {
-            self.hurry = Some(0);
-            self.reset_election_deadline(now);
+            self.timer.set_fast(true);
+            self.reset_election_timer(now);
         }
         Ok(())
     }
@@ -84,21 +116,21 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// When storage fails.
-    pub fn learn(&mut self, now: Millis, mut member: Member) -> Result<(), StorageError> {
+    pub fn learn(&mut self, now: Millis, mut member: Member) -> Result<()> {
         let Some(known) = self.last_met(member.id) else { return Ok(()) };
         if !member.process_id.can_follow(known.process_id) {
             return Ok(());
         }
         member.see_at(&known.address);
-        self.news.insert(member.id, member);
-        self.write_news(now)
+        self.members.updates.insert(member.id, member);
+        self.write_member_updates(now)
     }
 
     /// The latest information about a member, including an update that is not yet in the configuration.
     #[must_use]
     pub fn last_met(&self, id: NodeId) -> Option<&Member> {
-        let written = self.members.get(id)?;
-        Some(self.news.get(&id).unwrap_or(written))
+        let written = self.members.latest.get(id)?;
+        Some(self.members.updates.get(&id).unwrap_or(written))
     }
 
     /// Records that `keva recover` made a new cluster from this member's data, without the other members.
@@ -109,41 +141,36 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// When storage fails.
-    pub fn handle_separation(&mut self, now: Millis, id: NodeId) -> Result<(), StorageError> {
-        match self.last_met(id) {
-            Some(known) if !known.is_separate => {
-                let member = Member { is_separate: true, ..known.clone() };
-                self.learn(now, member)
-            }
-            _ => Ok(()),
-        }
+    pub fn handle_separation(&mut self, now: Millis, id: NodeId) -> Result<()> {
+        let Some(known) = self.last_met(id).filter(|known| !known.is_separate) else { return Ok(()) };
+        self.learn(now, Member { is_separate: true, ..known.clone() })
     }
 
     /// The members whose data was used for a new cluster. Includes those that only this node knows of, because a leader
     /// of an older version does not write this into the configuration.
     pub fn separated(&self) -> impl Iterator<Item = &Member> {
-        let is_known = |id| self.news.get(&id).is_some_and(|member| member.is_separate);
-        self.members.members().iter().filter(move |member| member.is_separate || is_known(member.id))
+        let is_known = |id| self.members.updates.get(&id).is_some_and(|member| member.is_separate);
+        self.members.latest.members().iter().filter(move |member| member.is_separate || is_known(member.id))
     }
 
     /// The members that have changed address or were separated since the configuration was written, as many as fit in a
     /// message. Names are left out, because the receiver has them.
     pub(super) fn moved(&self) -> Vec<Member> {
         let has_moved = |member: &&Member| {
-            self.members.get(member.id).is_some_and(|written| {
+            self.members.latest.get(member.id).is_some_and(|written| {
                 let is_newer = written.process_id.incarnation < member.process_id.incarnation;
                 is_newer && !written.has_address_of(member) || member.is_separate && !written.is_separate
             })
         };
-        let nameless = |member: &Member| Member { name: String::new(), ..member.clone() };
-        self.news.values().filter(has_moved).take(NODES_MAX).map(nameless).collect()
+        let without_name = |member: &Member| Member { name: String::new(), ..member.clone() };
+        self.members.updates.values().filter(has_moved).take(NODES_MAX).map(without_name).collect()
     }
 
     /// On the leader: writes pending member updates into the configuration. Postponed during a leadership transfer,
     /// whose target must catch up with the log.
-    pub(super) fn write_news(&mut self, now: Millis) -> Result<(), StorageError> {
-        let next = self.members.with_news(&self.news);
-        if next == self.members || !self.is_leader() || self.is_transferring() {
+    pub(super) fn write_member_updates(&mut self, now: Millis) -> Result<()> {
+        let next = self.members.latest.with_updates(&self.members.updates);
+        if next == self.members.latest || !self.is_leader() || self.is_transferring() {
             return Ok(());
         }
         self.change_members(now, &next)
@@ -154,12 +181,12 @@ impl<S: Storage> Raft<S> {
     /// # Errors
     /// With the reason why it cannot join.
     pub fn apply_for_membership(&mut self, now: Millis, member: Member) -> Result<(), JoinError> {
-        check_applicant(&self.members, |id| self.peer_health(now, id), &member)?;
-        let is_settled = self.members_index <= self.commit_index;
+        check_applicant(&self.members.latest, |id| self.peer_health(now, id), &member)?;
+        let is_committed = self.members.index <= self.commit_index;
         let Role::Leader(leader) = &mut self.role else { return Err(JoinError::NoLeader) };
-        if !leader.removed.contains(&member.id) || self.members.get(member.id).is_some() {
+        if !leader.removed.contains(&member.id) || self.members.latest.get(member.id).is_some() {
             leader.applicants.insert(member.id, member);
-        } else if is_settled {
+        } else if is_committed {
             return Err(JoinError::Removed);
         }
         Ok(())
@@ -171,23 +198,23 @@ impl<S: Storage> Raft<S> {
     /// # Errors
     /// With the reason why the member cannot be removed.
     pub fn remove(&mut self, now: Millis, name: &str) -> Result<(), RemoveError> {
-        let is_named = |id: NodeId| self.members.get(id).is_some_and(|member| member.name == name);
+        let is_named = |id: NodeId| self.members.latest.get(id).is_some_and(|member| member.name == name);
         // Do not record a duplicate of a completed request: it would remove the next member of this name.
-        if self.members.members().iter().all(|member| member.name != name) {
+        if !self.members.latest.has_name(name) {
             return Ok(());
         }
-        if self.members.voters().all(is_named) {
+        if self.members.latest.voters().all(is_named) {
             return Err(RemoveError::VotesAlone);
         }
         let is_own = is_named(self.config.id);
         let timeout = self.config.election_timeout_ms;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
         let (since, was_refused) = *leader.removals.entry(name.to_owned()).or_insert((now, false));
-        let is_refused = was_refused || now - since >= timeout && !self.can_do_without(now, name, since);
+        let is_refused = was_refused || now - since >= timeout && !self.can_remove(now, name, since);
         if let Role::Leader(leader) = &mut self.role {
             leader.removals.insert(name.to_owned(), (since, is_refused));
         }
-        if is_own && !is_refused && self.can_do_without(now, name, since) {
+        if is_own && !is_refused && self.can_remove(now, name, since) {
             self.transfer_leadership(now, None);
         }
         if is_refused { Err(RemoveError::IsNeeded) } else { Ok(()) }
@@ -196,19 +223,17 @@ impl<S: Storage> Raft<S> {
     /// Whether a majority of the remaining voters has responded after `since` and has disk space. Earlier responses do
     /// not count, because a voter may have just failed. These voters must also keep up with the log, unless the member
     /// to be removed is silent itself.
-    fn can_do_without(&self, now: Millis, name: &str, since: Millis) -> bool {
+    fn can_remove(&self, now: Millis, name: &str, since: Millis) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let voters = self.members.members().iter().filter(|member| member.votes);
+        let voters = self.members.latest.members().iter().filter(|member| member.votes);
         let (own, rest): (Vec<&Member>, Vec<&Member>) = voters.partition(|member| member.name == name);
-        let heard = |member: &Member| {
-            leader.progress.get(&member.id).filter(|progress| progress.last_contact > since)
-        };
+        let heard = |member: &Member| leader.progress.get(&member.id).filter(|it| it.last_contact > since);
         let is_silent = own.iter().all(|member| self.peer_health(now, member.id).is_silent);
-        let is_there = |member: &&&Member| {
+        let is_available = |member: &&&Member| {
             member.id == self.config.id && (!self.is_disk_stalled(now) || is_silent)
                 || heard(member).is_some_and(|it| it.is_full == Some(false) && (it.keeps_up() || is_silent))
         };
-        rest.iter().filter(is_there).count() >= majority(rest.len())
+        rest.iter().filter(is_available).count() >= majority(rest.len())
     }
 
     /// The health of a member as the leader sees it. The leader itself is always healthy, and a rolled-back peer never
@@ -218,10 +243,9 @@ impl<S: Storage> Raft<S> {
         if id == self.config.id {
             return PeerHealth { silent_ms: 0, is_silent: false, is_heard: true, keeps_up: true };
         }
-        let progress = leader.progress.get(&id);
         // The ID of a member that was never contacted is a placeholder, under which no node responds.
-        let is_somebody = self.members.get(id).is_some_and(Member::is_met);
-        let progress = progress.filter(|_| is_somebody && !self.suspects.contains(&id));
+        let is_met = self.members.latest.get(id).is_some_and(Member::is_met);
+        let progress = leader.progress.get(&id).filter(|_| is_met && !self.rolled_back.contains(&id));
         let silent_ms = progress.map_or(u64::MAX, |progress| now - progress.last_contact);
         let is_silent = silent_ms >= self.config.election_timeout_ms;
         // A new leader initializes `last_contact` before any response, so require an acknowledgement too.
@@ -231,9 +255,9 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Writes the next configuration, if a change is due and allowed.
-    pub(super) fn advance_plan(&mut self, now: Millis) -> Result<(), StorageError> {
+    pub(super) fn advance_plan(&mut self, now: Millis) -> Result<()> {
         // An earlier attempt may have failed on a full disk.
-        self.write_news(now)?;
+        self.write_member_updates(now)?;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
         let applicants = std::mem::take(&mut leader.applicants);
         // Forget old requests: the operator has received the refusal or has given up. Until then, a stored refusal
@@ -241,19 +265,19 @@ impl<S: Storage> Raft<S> {
         let timeout = self.config.election_timeout_ms;
         leader.removals.retain(|_, (since, _)| now - *since < timeout + timeout.max(2 * JOIN_PAUSE_MS));
         let removals = leader.removals.clone();
-        let is_settled = self.has_committed_in_term() && self.members_index <= self.commit_index;
-        if !is_settled || self.is_transferring() {
+        let is_committed = self.has_committed_in_term() && self.members.index <= self.commit_index;
+        if !is_committed || self.is_transferring() {
             return Ok(());
         }
         let peer_health = |id| self.peer_health(now, id);
-        let is_to_go = |member: &&Member| {
-            let wish = removals.get(&member.name).filter(|(_, is_refused)| !is_refused);
-            wish.is_some_and(|(since, _)| self.can_do_without(now, &member.name, *since))
+        let is_removable = |member: &&Member| {
+            let request = removals.get(&member.name).filter(|(_, is_refused)| !is_refused);
+            request.is_some_and(|(since, _)| self.can_remove(now, &member.name, *since))
         };
-        let gone = self.members.members().iter().filter(|member| member.id != self.config.id).find(is_to_go);
-        let next = match gone.map(|member| member.name.clone()) {
+        let mut others = self.members.latest.members().iter().filter(|member| member.id != self.config.id);
+        let next = match others.find(is_removable).map(|member| member.name.clone()) {
             Some(name) => Some(self.without_named(&name)),
-            None => next_configuration(&self.members, peer_health, applicants.into_values()),
+            None => next_configuration(&self.members.latest, peer_health, applicants.into_values()),
         };
         match next {
             // This leader is a learner that had the newest log, and the voter that it was to replace is back.
@@ -267,10 +291,9 @@ impl<S: Storage> Raft<S> {
     /// The configuration without the members called `name`. During a replacement there are two, at most one of them a
     /// voter. Both are removed at once, because the one that remained would cause the other to join again.
     fn without_named(&mut self, name: &str) -> Configuration {
-        let is_to_go = |member: &&Member| member.name == name && member.id != self.config.id;
-        let gone: Vec<NodeId> =
-            self.members.members().iter().filter(is_to_go).map(|member| member.id).collect();
-        let next = gone.iter().fold(self.members.clone(), |rest, id| rest.without(*id));
+        let named = self.members.latest.members().iter().filter(|member| member.name == name);
+        let gone: Vec<NodeId> = named.map(|member| member.id).filter(|id| *id != self.config.id).collect();
+        let next = gone.iter().fold(self.members.latest.clone(), |rest, id| rest.without(*id));
         if let Role::Leader(leader) = &mut self.role {
             leader.removed.extend(gone);
         }
@@ -281,7 +304,7 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// When the stored data is corrupt.
-    pub fn settled_configuration(&self) -> Result<Option<(Index, u32, Configuration)>, StorageError> {
+    pub fn settled_configuration(&self) -> Result<Option<(Index, u32, Configuration)>> {
         let entry = configuration_entry(&self.storage, self.commit_index)?;
         let read = |entry: Entry<'_>| {
             let configuration = Configuration::decode(entry.payload()).ok()?;
@@ -290,32 +313,31 @@ impl<S: Storage> Raft<S> {
         Ok(entry.and_then(read))
     }
 
-    fn change_members(&mut self, now: Millis, next: &Configuration) -> Result<(), StorageError> {
-        let is_step = next.voters_apart(&self.members) <= 1 && next.get(self.config.id).is_some();
-        assert!(is_step, "the next list of members is more than a step away: {next:?}");
+    fn change_members(&mut self, now: Millis, next: &Configuration) -> Result<()> {
+        let is_step = next.voters_apart(&self.members.latest) <= 1 && next.get(self.config.id).is_some();
+        assert!(is_step, "the next configuration changes several voters or removes the leader: {next:?}");
         // An entry that no node can decode would stop the cluster permanently.
         if let Err(reason) = next.check() {
-            log::error!("the members stay as they are: the next list {reason}");
+            log::error!("membership change cancelled: the new configuration {reason}");
             return Ok(());
         }
         let payload = next.encode();
         if !self.storage.reserve(ENTRY_HEADER_BYTES + payload.len(), Purpose::Upkeep)? {
             return Ok(());
         }
-        let changes = describe(&self.members, next);
+        let changes = describe(&self.members.latest, next);
         // A mere restart is not worth a log line.
         if !changes.is_empty() {
-            log::info!("the members change: {changes}");
+            log::info!("membership change: {changes}");
         }
         self.append_own(EntryKind::Configuration, &payload)?;
-        self.look_up_members()?;
+        self.reload_members()?;
         let next_index = self.storage.last_index().next();
         let Role::Leader(Leader { progress, removals, .. }) = &mut self.role else { return Ok(()) };
         // A later member of the same name is a different node, and a refused removal may be possible now.
-        let is_there = |name: &str| self.members.members().iter().any(|member| member.name == name);
-        removals.retain(|name, (_, is_refused)| !*is_refused && is_there(name));
-        progress.retain(|peer, _| self.peers.contains(peer));
-        for peer in self.peers.iter() {
+        removals.retain(|name, (_, is_refused)| !*is_refused && self.members.latest.has_name(name));
+        progress.retain(|peer, _| self.members.peers.contains(peer));
+        for peer in self.members.peers.iter() {
             progress.entry(*peer).or_insert_with(|| Progress::new(next_index, now));
         }
         // A smaller majority may already have acknowledged more entries and read rounds.
@@ -330,17 +352,16 @@ fn describe(before: &Configuration, after: &Configuration) -> String {
     let change = |member: &Member| {
         let Member { name, id, votes, .. } = member;
         match before.get(*id) {
-            None => Some(format!("{name} gets a copy")),
-            Some(old) if old.votes != *votes => Some(format!("{name} votes")),
-            Some(old) if old.place() != member.place() => Some(format!("{name} is at {}", member.place())),
+            None => Some(format!("{name} joins as a learner")),
+            Some(old) if old.votes != *votes => Some(format!("{name} becomes a voter")),
+            Some(old) if old.place() != member.place() => Some(format!("{name} moved to {}", member.place())),
             Some(_) => None,
         }
     };
     let gone = before.members().iter().filter(|member| after.get(member.id).is_none());
-    let has_successor = |name: &str| after.members().iter().any(|member| member.name == name);
-    let gone = gone.map(|Member { name, .. }| match has_successor(name) {
-        true => format!("the earlier working directory of {name} goes"),
-        false => format!("{name} goes"),
+    let gone = gone.map(|Member { name, .. }| match after.has_name(name) {
+        true => format!("the earlier working directory of {name} is removed"),
+        false => format!("{name} is removed"),
     });
     after.members().iter().filter_map(change).chain(gone).collect::<Vec<String>>().join(", ")
 }

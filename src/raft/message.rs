@@ -325,28 +325,28 @@ pub enum AppendOutcome {
 
 /// How a message relates to terms and to durable state.
 #[derive(PartialEq, Eq)]
-enum Class {
-    /// Like `OfTerm`, but the receiver relies on state that the sender must sync first (paper, section 5.1: "updated on
+enum MessageClass {
+    /// Like `InTerm`, but the receiver relies on state that the sender must sync first (paper, section 5.1: "updated on
     /// stable storage before responding").
-    Promise,
+    AfterSync,
     /// Valid only in its term. A receiver with a lower term moves to that term.
-    OfTerm,
+    InTerm,
     /// Valid in any term, and does not by itself change the receiver's term (thesis, section 9.6).
-    Timeless,
+    AnyTerm,
 }
 
 impl Message {
     /// Deliberately exhaustive, so that every new variant has to be classified.
-    fn class(&self) -> Class {
+    fn class(&self) -> MessageClass {
         match self {
             // The candidate's term, its vote for itself, and the log that it advertises.
-            Message::RequestVote { .. } => Class::Promise,
+            Message::RequestVote { .. } => MessageClass::AfterSync,
             // The voter's term and vote.
-            Message::RequestVoteResponse { .. } => Class::Promise,
+            Message::RequestVoteResponse { .. } => MessageClass::AfterSync,
             // The entries that the leader will count.
-            Message::AppendEntriesResponse { .. } => Class::Promise,
+            Message::AppendEntriesResponse { .. } => MessageClass::AfterSync,
             // Everything that the snapshot covers.
-            Message::InstallSnapshotResponse { .. } => Class::Promise,
+            Message::InstallSnapshotResponse { .. } => MessageClass::AfterSync,
             // The leader counts itself only after its own sync, so it may send entries earlier. A heartbeat response
             // says only that the sender knows no higher term. The remaining messages pass requests between followers
             // and the leader, and have lasting effects only through the log.
@@ -359,7 +359,7 @@ impl Message {
             | Message::TimeoutNow
             | Message::Forward { .. }
             | Message::TransferLeader { .. }
-            | Message::TransferLeaderResponse { .. } => Class::OfTerm,
+            | Message::TransferLeaderResponse { .. } => MessageClass::InTerm,
             Message::PreVote { .. }
             | Message::PreVoteResponse { .. }
             | Message::RolledBack
@@ -369,19 +369,19 @@ impl Message {
             | Message::Remove { .. }
             | Message::RemoveResponse { .. }
             | Message::Join { .. }
-            | Message::JoinResponse { .. } => Class::Timeless,
+            | Message::JoinResponse { .. } => MessageClass::AnyTerm,
         }
     }
 
     /// Whether the message is valid in any term.
-    pub(super) fn stands_outside_terms(&self) -> bool {
-        self.class() == Class::Timeless
+    pub(super) fn is_valid_in_any_term(&self) -> bool {
+        self.class() == MessageClass::AnyTerm
     }
 
     /// Whether the message may be sent only after a sync.
     #[must_use]
     pub fn requires_sync(&self) -> bool {
-        self.class() == Class::Promise
+        self.class() == MessageClass::AfterSync
     }
 
     /// Whether the message is an AppendEntries, a heartbeat or a snapshot chunk. These show that the sender is the

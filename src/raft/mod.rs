@@ -77,7 +77,9 @@
 
 mod append;
 mod backoff;
+mod durability;
 mod election;
+mod election_timer;
 pub mod entry;
 mod health;
 pub mod in_flight;
@@ -95,8 +97,8 @@ pub mod raft;
 mod read_index;
 mod read_queue;
 mod role;
-mod sending;
 mod snapshot;
+mod snapshot_sender;
 pub mod storage;
 mod transfer;
 pub mod types;

@@ -6,10 +6,9 @@
 //! Until then, its commit index does not advance, so it can neither serve linearizable reads nor learn the outcome of a
 //! write. It does not need space for data that was deleted in the meantime: see [`Raft::maybe_snapshot_full_peer`].
 
-use crate::raft::message::{AppendOutcome, Message};
 use crate::raft::progress::Progress;
 use crate::raft::raft::Raft;
-use crate::raft::storage::{Purpose, Storage, StorageError};
+use crate::raft::storage::{Purpose, Result, Storage};
 use crate::raft::types::{Index, NodeId};
 
 /// What did not fit on the disk.
@@ -25,76 +24,75 @@ impl<S: Storage> Raft<S> {
     /// Whether this node has no space for what the leader sends, so that its commit index cannot advance.
     #[must_use]
     pub fn falls_behind(&self) -> bool {
-        self.lack.is_some()
+        self.out_of_space.is_some()
     }
 
     /// Whether this node has space for `bytes` of entries from the leader.
     ///
     /// # Errors
     /// When storage fails.
-    pub fn could_store(&mut self, bytes: usize) -> Result<bool, StorageError> {
-        Ok(self.lack.is_none() && self.storage.reserve(bytes, Purpose::Upkeep)?)
+    pub fn could_store(&mut self, bytes: usize) -> Result<bool> {
+        Ok(self.out_of_space.is_none() && self.storage.reserve(bytes, Purpose::Upkeep)?)
     }
 
     /// Whether this node reports itself as full to the leader.
     pub(super) fn is_full(&self) -> bool {
-        self.storage.is_full() || self.lack.is_some()
+        self.storage.is_full() || self.out_of_space.is_some()
     }
 
     /// Reserves space for `bytes` of the leader's entries and records the result. Returns whether they fit.
-    pub(super) fn has_room(&mut self, bytes: usize) -> Result<bool, StorageError> {
-        let has_room = self.storage.reserve(bytes, Purpose::Upkeep)?;
-        self.note_out_of_space((!has_room).then_some(OutOfSpace::Entries(bytes)));
-        Ok(has_room)
+    pub(super) fn reserve_space(&mut self, bytes: usize) -> Result<bool> {
+        let fits = self.storage.reserve(bytes, Purpose::Upkeep)?;
+        self.set_out_of_space((!fits).then_some(OutOfSpace::Entries(bytes)));
+        Ok(fits)
     }
 
     /// Records what does not fit, if anything. Logs when the node runs out of space and when it has space again.
-    pub(super) fn note_out_of_space(&mut self, lack: Option<OutOfSpace>) {
-        match (self.lack, lack) {
+    pub(super) fn set_out_of_space(&mut self, missing: Option<OutOfSpace>) {
+        match (self.out_of_space, missing) {
             (None, Some(_)) => log::warn!(
-                "the disk is full: this node cannot take what the leader sends, and falls behind until there is space on it"
+                "the disk is full: this node cannot store what the leader sends, and falls behind until you free some space"
             ),
-            (Some(_), None) => log::info!("there is space on the disk again: this node catches up"),
+            (Some(_), None) => log::info!("the disk has space again: this node is catching up"),
             _ => {}
         }
-        self.lack = lack;
+        self.out_of_space = missing;
     }
 
     /// If there is space again, sends an unsolicited acknowledgement, which ends the leader's backoff.
-    pub(super) fn check_space_again(&mut self, leader: NodeId) -> Result<(), StorageError> {
-        if let Some(OutOfSpace::Entries(bytes)) = self.lack
-            && self.has_room(bytes)?
+    pub(super) fn check_space_again(&mut self, leader: NodeId) -> Result<()> {
+        if let Some(OutOfSpace::Entries(bytes)) = self.out_of_space
+            && self.reserve_space(bytes)?
             // There is nothing to acknowledge before the log was compared with this leader's.
             && self.verified_index > Index(0)
         {
-            let outcome = AppendOutcome::Accepted { match_index: self.verified_index };
-            self.send(leader, Message::AppendEntriesResponse { outcome });
+            self.acknowledge(leader, self.verified_index);
         }
         Ok(())
     }
 
     /// On the leader: switches a peer that is out of space to the newest snapshot if that is smaller than the missing
     /// entries that it covers, for example after many deletions. Does the same if those entries are compacted.
-    pub(super) fn spare_full_peer(&mut self, peer: NodeId) -> Result<(), StorageError> {
+    pub(super) fn maybe_snapshot_full_peer(&mut self, peer: NodeId) -> Result<()> {
         let refuses =
-            |it: &&mut Progress| it.is_full == Some(true) && it.is_resting() && !it.is_sending_snapshot();
+            |it: &&mut Progress| it.is_full == Some(true) && it.is_backing_off() && !it.is_sending_snapshot();
         let Some(progress) = self.role.progress_mut(peer).filter(refuses) else { return Ok(()) };
         let Some(snapshot) = self.storage.snapshot() else { return Ok(()) };
         let (mut bytes, mut index) = (0, progress.next_index());
         // This runs for every heartbeat response, so do not repeat the same comparison.
-        let looked_at = Some((index, snapshot));
-        if progress.spared == looked_at {
+        let compared = Some((index, snapshot));
+        if progress.smaller_than_snapshot == compared {
             return Ok(());
         }
-        let are_gone = index <= self.storage.log_start().index;
-        while !are_gone && index <= snapshot.last.index && bytes <= snapshot.bytes {
+        let is_compacted = index <= self.storage.log_start().index;
+        while !is_compacted && index <= snapshot.last.index && bytes <= snapshot.bytes {
             bytes += self.storage.entry(index)?.bytes().len() as u64;
             index = index.next();
         }
-        if are_gone || bytes > snapshot.bytes {
+        if is_compacted || bytes > snapshot.bytes {
             progress.start_snapshot(snapshot);
         } else {
-            progress.spared = looked_at;
+            progress.smaller_than_snapshot = compared;
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ use crate::util::time::Millis;
 impl<S: Storage> Raft<S> {
     /// Reports a new connection to the peer. Messages in flight on an earlier connection may be lost.
     pub fn handle_peer_connected(&mut self, peer: NodeId) {
-        if self.suspects.contains(&peer) {
+        if self.rolled_back.contains(&peer) {
             return self.send(peer, Message::RolledBack);
         }
         if let Some(progress) = self.role.progress_mut(peer) {
@@ -43,7 +43,7 @@ impl<S: Storage> Raft<S> {
         // The network may have just recovered, so retry the pre-vote now. Other nodes may do the same, so keep the
         // following timeouts short too.
         if matches!(self.role, Role::PreCandidate(_)) {
-            (self.election_deadline, self.hurry) = (Millis(0), Some(0));
+            self.timer.fire_now();
         }
     }
 
@@ -53,7 +53,7 @@ impl<S: Storage> Raft<S> {
     pub fn handle_question(&mut self, now: Millis, peer: NodeId) {
         if let Some(progress) = self.role.progress_mut(peer) {
             progress.last_contact = now;
-            progress.is_asking = true;
+            progress.has_waiting_client = true;
         }
     }
 
@@ -62,18 +62,16 @@ impl<S: Storage> Raft<S> {
     pub fn handle_peer_lost(&mut self, now: Millis, peer: NodeId) {
         if matches!(&self.role, Role::Follower(follower) if follower.leader == Some(peer)) {
             self.role = Role::Follower(Follower::of(None));
-            self.hurry = Some(0);
-            self.reset_election_deadline(now);
+            self.timer.set_fast(true);
+            self.reset_election_timer(now);
         }
     }
 
     /// Reports that the peer's disk was replaced by an older copy. Must be called before any message from the peer's
     /// new process is passed in. No message from its previous process may be passed in afterwards.
     pub fn handle_peer_rolled_back(&mut self, now: Millis, peer: NodeId) {
-        log::error!(
-            "the disk of {peer} went back in time: an older copy was put in its place, and it must start over"
-        );
-        self.suspect(now, peer);
+        log::error!("the disk of {peer} went back in time to an older copy: that node must start over");
+        self.mark_rolled_back(now, peer);
     }
 
     /// On the leader: the peer rejected an entry at or before `matched`, which it had acknowledged.
@@ -90,17 +88,17 @@ impl<S: Storage> Raft<S> {
     /// - A rejection counts as data loss only on a new connection, before the peer has confirmed its log there. Without
     ///   a new connection, the peer is still the same process and has lost nothing.
     /// - A node that knows that it lost data has already started over with a new ID.
-    pub(super) fn handle_peer_forgot(&mut self, now: Millis, peer: NodeId, matched: Index) {
+    pub(super) fn handle_lost_entries(&mut self, now: Millis, peer: NodeId, matched: Index) {
         log::error!(
-            "{peer} lost entries that it had acknowledged, up to {matched}: its disk went back in time, and it must start over"
+            "{peer} lost entries that it had acknowledged, up to {matched}: its disk went back in time, and that node must start over"
         );
-        self.suspect(now, peer);
+        self.mark_rolled_back(now, peer);
         self.send(peer, Message::RolledBack);
     }
 
     /// Ignores the peer from now on, and discards its votes and acknowledgements.
-    fn suspect(&mut self, now: Millis, peer: NodeId) {
-        self.suspects.insert(peer);
+    fn mark_rolled_back(&mut self, now: Millis, peer: NodeId) {
+        self.rolled_back.insert(peer);
         let next_index = self.storage.last_index().next();
         match &mut self.role {
             Role::PreCandidate(votes) | Role::Candidate(votes) => {
@@ -120,9 +118,7 @@ impl<S: Storage> Raft<S> {
     /// Handles the report that this node's own disk is an older copy: makes the storage start over, and returns the
     /// error that stops the node.
     pub fn handle_rolled_back(&mut self) -> StorageError {
-        self.storage.start_over(
-            "the others know more of this node than its disk does: an older copy of the working directory was put in its place"
-                .into(),
-        )
+        let reason = "this node has lost data: it was started on an older copy of the working directory";
+        self.storage.start_over(reason.into())
     }
 }

@@ -61,9 +61,9 @@ pub fn check_applicant(
         let is_gone = member.votes || silent_ms >= ADDRESS_SILENCE_MS || applicant.has_address_of(member);
         !is_silent || !is_gone
     };
-    let mut namesakes =
+    let mut same_name =
         current.members().iter().filter(|member| member.id != applicant.id && member.name == applicant.name);
-    if namesakes.any(is_in_use) {
+    if same_name.any(is_in_use) {
         return Err(JoinError::NameInUse);
     }
     names.sort_unstable();
@@ -79,33 +79,34 @@ pub fn next_configuration(
     peer_health: impl Fn(NodeId) -> PeerHealth,
     applicants: impl IntoIterator<Item = Member>,
 ) -> Option<Configuration> {
-    let copies = || current.members().iter().filter(|member| !member.votes);
+    let learners = || current.members().iter().filter(|member| !member.votes);
     let voter_named = |name: &str| current.members().iter().find(|it| it.votes && it.name == name);
-    for copy in copies() {
-        let Some(voter) = voter_named(&copy.name) else { continue };
+    for learner in learners() {
+        let Some(voter) = voter_named(&learner.name) else { continue };
         let PeerHealth { silent_ms, is_silent, is_heard, .. } = peer_health(voter.id);
         if is_heard {
-            return Some(current.without(copy.id));
+            return Some(current.without(learner.id));
         }
-        let is_due = is_silent && (silent_ms >= ADDRESS_SILENCE_MS || copy.has_address_of(voter));
-        if is_due && peer_health(copy.id).keeps_up {
+        let is_due = is_silent && (silent_ms >= ADDRESS_SILENCE_MS || learner.has_address_of(voter));
+        if is_due && peer_health(learner.id).keeps_up {
             return Some(current.without(voter.id));
         }
     }
-    let is_ready =
-        |copy: &&Member| copy.may_vote && peer_health(copy.id).keeps_up && voter_named(&copy.name).is_none();
+    let is_ready = |learner: &&Member| {
+        learner.may_vote && peer_health(learner.id).keeps_up && voter_named(&learner.name).is_none()
+    };
     let is_even = current.voters().count().is_multiple_of(2);
     let may_grow =
-        || copies().filter(is_ready).count() >= 2 && current.voters().all(|it| peer_health(it).keeps_up);
-    let promoted = copies().find(is_ready).filter(|_| is_even || may_grow());
-    if let Some(copy) = promoted {
-        return Some(current.with(Member { votes: true, ..copy.clone() }));
+        || learners().filter(is_ready).count() >= 2 && current.voters().all(|it| peer_health(it).keeps_up);
+    let promoted = learners().find(is_ready).filter(|_| is_even || may_grow());
+    if let Some(learner) = promoted {
+        return Some(current.with(Member { votes: true, ..learner.clone() }));
     }
-    let is_welcome =
+    let may_join =
         |it: &Member| current.get(it.id).is_none() && check_applicant(current, &peer_health, it).is_ok();
-    let applicant = applicants.into_iter().find(is_welcome)?;
+    let applicant = applicants.into_iter().find(may_join)?;
     // The applicant replaces a learner of the same name.
-    let earlier = copies().find(|copy| copy.name == applicant.name).map(|copy| copy.id);
+    let earlier = learners().find(|learner| learner.name == applicant.name).map(|learner| learner.id);
     let rest = earlier.map_or_else(|| current.clone(), |id| current.without(id));
     Some(rest.with(Member { votes: false, ..applicant }))
 }
@@ -121,11 +122,11 @@ mod tests {
     const STARTED_ONCE: ProcessId = ProcessId { incarnation: Incarnation(1), process: 1 };
     const READY: PeerHealth = PeerHealth { silent_ms: 0, is_silent: false, is_heard: true, keeps_up: true };
     const BUSY: PeerHealth = PeerHealth { keeps_up: false, ..READY };
-    const NEW_OFFICE: PeerHealth =
+    const NEW_LEADER: PeerHealth =
         PeerHealth { silent_ms: 9, is_silent: false, is_heard: false, keeps_up: false };
-    const SILENT: PeerHealth = PeerHealth { silent_ms: 2_000, is_silent: true, ..NEW_OFFICE };
+    const SILENT: PeerHealth = PeerHealth { silent_ms: 2_000, is_silent: true, ..NEW_LEADER };
     const GONE: PeerHealth = PeerHealth { silent_ms: ADDRESS_SILENCE_MS, ..SILENT };
-    const PRESENCES: [PeerHealth; 5] = [READY, BUSY, NEW_OFFICE, SILENT, GONE];
+    const HEALTH_STATES: [PeerHealth; 5] = [READY, BUSY, NEW_LEADER, SILENT, GONE];
 
     /// `a` is a voter called a, `+b` a learner called b, and `+b!` a read-only node. An apostrophe gives the same name
     /// a different address.
@@ -187,7 +188,7 @@ mod tests {
             ("a b c +c'", &[READY, READY, GONE, READY], "", "a1 b2 +c4"),
             ("a b c +c'", &[READY, READY, BUSY, READY], "", "a1 b2 c3"),
             // A new leader has not waited long enough to call the voter silent.
-            ("a b c +c", &[READY, READY, NEW_OFFICE, READY], "", "nothing"),
+            ("a b c +c", &[READY, READY, NEW_LEADER, READY], "", "nothing"),
             ("a b c", &[READY, READY, GONE], "c", "a1 b2 c3 +c9"),
             ("a b c +c", &[READY, READY, GONE, SILENT], "c", "a1 b2 c3 +c9"),
             // A restarting learner stays a member, unless the applicant has its address.
@@ -195,27 +196,27 @@ mod tests {
             ("a b c +d'", &[READY, READY, READY, SILENT], "d", "nothing"),
             ("a b c +d'", &[READY, READY, READY, GONE], "d", "a1 b2 c3 +d9"),
         ];
-        for (members, presences, applicant, expected) in rows {
-            let peer_health = |id: NodeId| presences[usize::try_from(id.0 - 1).expect("a few nodes")];
+        for (members, health, applicant, expected) in rows {
+            let peer_health = |id: NodeId| health[usize::try_from(id.0 - 1).expect("a few nodes")];
             let applicant = Some(applicant).filter(|name| !name.is_empty()).map(|name| member(9, name));
             let next = next_configuration(&list(members), peer_health, applicant);
             let next = next.map_or("nothing".into(), |next| text(&next));
-            assert_eq!(next, expected, "{members}: {presences:?}");
+            assert_eq!(next, expected, "{members}: {health:?}");
         }
     }
 
     /// An update is applied once, and changes neither name nor vote.
     #[test]
-    fn news() {
+    fn updates() {
         let process_id = ProcessId { incarnation: Incarnation(2), process: 2 };
-        let said = Member { address: "elsewhere".into(), votes: true, process_id, ..member(3, "+c") };
-        let renamed = BTreeMap::from([(NodeId(3), Member { name: "a".into(), ..said.clone() })]);
-        assert_eq!(list("a b +c").with_news(&renamed), list("a b +c"));
-        let news = BTreeMap::from([(NodeId(3), said)]);
-        let next = list("a b +c").with_news(&news);
+        let update = Member { address: "elsewhere".into(), votes: true, process_id, ..member(3, "+c") };
+        let renamed = BTreeMap::from([(NodeId(3), Member { name: "a".into(), ..update.clone() })]);
+        assert_eq!(list("a b +c").with_updates(&renamed), list("a b +c"));
+        let updates = BTreeMap::from([(NodeId(3), update)]);
+        let next = list("a b +c").with_updates(&updates);
         let moved = next.get(NodeId(3)).expect("it stays");
         assert_eq!((moved.address.as_str(), moved.votes, moved.process_id), ("elsewhere", false, process_id));
-        assert_eq!(next.with_news(&news), next);
+        assert_eq!(next.with_updates(&updates), next);
     }
 
     /// The level rises once all members support it, and never falls.
@@ -225,24 +226,24 @@ mod tests {
         let mut current = list("a b").with(unmet);
         for (id, level_max, expected) in [(1, 3, 1), (2, 4, 1), (3, 2, 2), (3, 3, 3), (1, 2, 3)] {
             let known = current.get(NodeId(id)).expect("it stays").clone();
-            let said = Member { level_max, process_id: STARTED_ONCE, ..known };
-            let news = BTreeMap::from([(said.id, said)]);
-            current = current.with_news(&news);
+            let update = Member { level_max, process_id: STARTED_ONCE, ..known };
+            let updates = BTreeMap::from([(update.id, update)]);
+            current = current.with_updates(&updates);
             assert_eq!(current.level, expected, "{current:?}");
         }
     }
 
     #[test]
-    fn backoff() {
+    fn applicants_are_checked() {
         let check =
             |members, peer_health, name| check_applicant(&list(members), |_| peer_health, &member(99, name));
         assert_eq!(check("a b c", READY, "c"), Err(JoinError::NameInUse));
-        assert_eq!(check("a b c", NEW_OFFICE, "c"), Err(JoinError::NameInUse), "it may be alive");
+        assert_eq!(check("a b c", NEW_LEADER, "c"), Err(JoinError::NameInUse), "it may be alive");
         assert_eq!(check("a b c", SILENT, "c"), Ok(()));
         let old = Member { level_max: 0, ..member(99, "d") };
         assert_eq!(check_applicant(&list("a"), |_| READY, &old), Err(JoinError::TooOld));
         assert_eq!(check("a b c d e f g h i", READY, "j"), Err(JoinError::Full));
-        assert_eq!(check("a b c d e f g h i", SILENT, "c"), Ok(()), "a place becomes free");
+        assert_eq!(check("a b c d e f g h i", SILENT, "c"), Ok(()), "a replacement adds no name");
     }
 
     /// Each step changes at most one voter, the leader remains a voter, and the plan terminates. The original live
@@ -252,19 +253,21 @@ mod tests {
         for members in ["a", "a +b +c", "a b c +c", "a b c +c +b'", "a b +c +d +b", "a b c +d +e"] {
             let first = list(members);
             let count = first.members().len() - 1;
-            for choice in 0..PRESENCES.len().pow(count as u32) {
+            for choice in 0..HEALTH_STATES.len().pow(count as u32) {
                 let peer_health = |id: NodeId| match id.0 {
                     1 => READY,
-                    id => PRESENCES[choice / PRESENCES.len().pow(id as u32 - 2) % PRESENCES.len()],
+                    id => {
+                        HEALTH_STATES[choice / HEALTH_STATES.len().pow(id as u32 - 2) % HEALTH_STATES.len()]
+                    }
                 };
                 let (mut current, mut steps) = (first.clone(), 0);
-                let carriers = first.voters().filter(|voter| peer_health(*voter).is_heard).count();
-                let can_carry = |list: &Configuration| carriers >= majority(list.voters().count());
+                let live_voters = first.voters().filter(|voter| peer_health(*voter).is_heard).count();
+                let has_quorum = |list: &Configuration| live_voters >= majority(list.voters().count());
                 while let Some(next) = next_configuration(&current, peer_health, None) {
                     assert!(next.voters_apart(&current) <= 1 && next.is_voter(NodeId(1)), "{next:?}");
-                    assert!(can_carry(&next) || !can_carry(&first) || carriers == 1, "{next:?}");
+                    assert!(has_quorum(&next) || !has_quorum(&first) || live_voters == 1, "{next:?}");
                     (current, steps) = (next, steps + 1);
-                    assert!(steps < 10, "{members} changes for ever");
+                    assert!(steps < 10, "{members} never stops changing");
                 }
             }
         }

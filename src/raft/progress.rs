@@ -23,7 +23,7 @@ use crate::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MESSAGES_MAX};
 use crate::raft::backoff::Backoff;
 use crate::raft::in_flight::InFlight;
 use crate::raft::message::ReadRound;
-use crate::raft::sending::Sending;
+use crate::raft::snapshot_sender::SnapshotSender;
 use crate::raft::storage::SnapshotMeta;
 use crate::raft::types::Index;
 use crate::util::time::Millis;
@@ -31,16 +31,23 @@ use crate::util::time::Millis;
 /// The leader's replication state for one peer. It lasts for one term.
 #[derive(Clone, Debug, Hash)]
 pub struct Progress {
+    /// The peer has acknowledged that its durable log matches the leader's up to this index. The commit rule counts these
+    /// values, so this is never a guess. It starts at 0 and only increases, unless the peer rejects an entry that it had
+    /// acknowledged: then it returns to 0.
     match_index: Index,
+    /// The first entry of the next AppendEntries. In Probe mode it is a guess, which rejections lower. In Replicate mode
+    /// it advances as soon as entries are sent, so the entries between `match_index` and it are in flight.
+    ///
+    /// Invariant: `match_index < next_index <= last_index + 1`, where `last_index` is the leader's.
     next_index: Index,
-    mode: Mode,
+    mode: ProgressMode,
     /// The highest commit index sent to the peer on this connection. It can exceed `match_index`.
     pub(super) commit_sent: Index,
     /// When the last AppendEntries was sent.
     pub(super) sent_at: Millis,
     /// The peer has forwarded a client request since the last periodic heartbeat, so it gets the commit index without
     /// delay.
-    pub(super) is_asking: bool,
+    pub(super) has_waiting_client: bool,
     /// The latest heartbeat round that the peer has answered. Never above the latest round sent.
     pub(super) round_acked: ReadRound,
     /// When the peer last responded. Until its first response, this is when the leader began to track it.
@@ -49,31 +56,38 @@ pub struct Progress {
     pub(super) is_full: Option<bool>,
     /// Since the last periodic heartbeat, something was sent or acknowledged, or a stalled snapshot was already
     /// counted. A heartbeat response while this is `false` suggests that messages were lost.
-    moved: bool,
+    was_active: bool,
     /// An empty AppendEntries is due, even if the window is full, to find out whether the messages in flight were lost.
-    pub(super) nudge: bool,
+    pub(super) needs_probe: bool,
     /// The peer has reconnected and has not yet confirmed `match_index`. Only then can a rejection mean that it lost
     /// data.
-    is_unsure: bool,
+    is_unconfirmed: bool,
     /// When the peer last accepted a snapshot chunk, or entries that follow the snapshot. Reset to `None` once the
     /// whole log has been sent. See [`Raft::is_sending_snapshot`](crate::raft::raft::Raft::is_sending_snapshot).
-    pub(super) snapshot_taken_at: Option<Millis>,
+    pub(super) snapshot_progress_at: Option<Millis>,
+    /// Pauses sending, in any mode, after the peer has refused data.
     backoff: Backoff,
     /// For a peer that is out of space: the `next_index` and the snapshot for which the missing entries were last found
     /// to be no larger than the snapshot.
-    pub(super) spared: Option<(Index, SnapshotMeta)>,
+    pub(super) smaller_than_snapshot: Option<(Index, SnapshotMeta)>,
     /// A recent time, and the leader's last index at that time. The peer keeps up if it reaches the index within an
     /// election timeout. Renewed at the first periodic heartbeat after it is reached or overdue.
-    goal: (Millis, Index),
+    target: (Millis, Index),
     /// Whether the peer reached the previous `target` within an election timeout.
-    was_in_time: bool,
+    met_target: bool,
 }
 
+/// How the leader sends to a peer.
 #[derive(Clone, Debug, Hash)]
-enum Mode {
+enum ProgressMode {
+    /// The leader is searching for the last index at which the logs match. It sends one message at a time, with at most
+    /// one entry. `sent`: that message is in flight, and sending is paused.
     Probe { sent: bool },
+    /// The logs match up to `match_index`, and the leader pipelines entries. `in_flight` holds the unacknowledged
+    /// messages. Sending is paused while it is at its limit on messages or bytes.
     Replicate { in_flight: InFlight },
-    Snapshot(Sending),
+    /// The leader sends its snapshot in chunks, and no entries. Rejections of earlier entries are ignored.
+    Snapshot(SnapshotSender),
 }
 
 /// How the leader interprets a rejected AppendEntries.
@@ -93,22 +107,22 @@ impl Progress {
         Progress {
             match_index: Index(0),
             next_index,
-            mode: Mode::Probe { sent: false },
+            mode: ProgressMode::Probe { sent: false },
             commit_sent: Index(0),
             sent_at: now,
-            is_asking: false,
+            has_waiting_client: false,
             round_acked: ReadRound(0),
             last_contact: now,
             is_full: None,
-            moved: false,
-            nudge: false,
-            is_unsure: false,
-            snapshot_taken_at: None,
+            was_active: false,
+            needs_probe: false,
+            is_unconfirmed: false,
+            snapshot_progress_at: None,
             backoff: Backoff::default(),
-            spared: None,
+            smaller_than_snapshot: None,
             // Even if the log is empty, the peer has to acknowledge an entry.
-            goal: (now, next_index.prev().max(Index(1))),
-            was_in_time: false,
+            target: (now, next_index.prev().max(Index(1))),
+            met_target: false,
         }
     }
 
@@ -128,60 +142,60 @@ impl Progress {
     /// section 4.2.1).
     #[must_use]
     pub fn keeps_up(&self) -> bool {
-        self.was_in_time || self.match_index >= self.goal.1
+        self.met_target || self.match_index >= self.target.1
     }
 
     /// Whether entries are pipelined: sent without waiting for responses.
     #[must_use]
     pub fn is_replicating(&self) -> bool {
-        matches!(self.mode, Mode::Replicate { .. })
+        matches!(self.mode, ProgressMode::Replicate { .. })
     }
 
     /// Whether the peer is being sent a snapshot.
     #[must_use]
     pub fn is_sending_snapshot(&self) -> bool {
-        matches!(self.mode, Mode::Snapshot(_))
+        matches!(self.mode, ProgressMode::Snapshot(_))
     }
 
     /// Whether sending is paused because the peer recently refused data.
     #[must_use]
-    pub fn is_resting(&self) -> bool {
-        self.backoff.is_resting()
+    pub fn is_backing_off(&self) -> bool {
+        self.backoff.is_paused()
     }
 
     /// Whether sending must wait for a response or for the end of the backoff.
     #[must_use]
     pub fn is_paused(&self) -> bool {
         let awaits_answer = match &self.mode {
-            Mode::Probe { sent } => *sent,
-            Mode::Replicate { in_flight } => {
+            ProgressMode::Probe { sent } => *sent,
+            ProgressMode::Replicate { in_flight } => {
                 in_flight.count() >= IN_FLIGHT_MESSAGES_MAX || in_flight.bytes() >= IN_FLIGHT_BYTES_MAX
             }
-            Mode::Snapshot(sending) => sending.next_part().is_none(),
+            ProgressMode::Snapshot(sender) => sender.next_chunk().is_none(),
         };
-        awaits_answer || self.is_resting()
+        awaits_answer || self.is_backing_off()
     }
 
     /// When to send `commit_index` to the peer even without entries. `None` if it was sent already, or if the peer is
     /// not in Replicate mode.
-    pub(super) fn commit_news_at(&self, commit_index: Index, pause: u64) -> Option<Millis> {
-        let is_news = self.is_replicating() && self.commit_sent < commit_index;
-        is_news.then(|| if self.is_asking { self.sent_at } else { self.sent_at.after(pause) })
+    pub(super) fn commit_due_at(&self, commit_index: Index, pause: u64) -> Option<Millis> {
+        let is_due = self.is_replicating() && self.commit_sent < commit_index;
+        is_due.then(|| if self.has_waiting_client { self.sent_at } else { self.sent_at.after(pause) })
     }
 
     /// Records an AppendEntries that ends at `last`. For a message without entries, `last` is `next_index - 1`.
     pub(super) fn on_sent(&mut self, last: Index, entry_bytes: usize) {
-        self.moved = true;
+        self.was_active = true;
         self.backoff.on_sent(entry_bytes);
         match &mut self.mode {
             // `next_index` stays, so the probe's entry is sent again unless the peer acknowledges it.
-            Mode::Probe { sent } => *sent = true,
-            Mode::Replicate { in_flight } if entry_bytes > 0 => {
+            ProgressMode::Probe { sent } => *sent = true,
+            ProgressMode::Replicate { in_flight } if entry_bytes > 0 => {
                 in_flight.add(last, entry_bytes);
                 self.next_index = last.next();
             }
-            Mode::Replicate { .. } => {}
-            Mode::Snapshot(_) => unreachable!("no entries travel while the snapshot does"),
+            ProgressMode::Replicate { .. } => {}
+            ProgressMode::Snapshot(_) => unreachable!("no entries are sent in Snapshot mode"),
         }
     }
 
@@ -189,52 +203,53 @@ impl Progress {
     /// `match_index` advanced. Any acknowledgement ends a backoff pause, because it may signal that the peer has space
     /// again.
     pub(super) fn on_accepted(&mut self, now: Millis, index: Index, floor: Index) -> bool {
-        self.backoff.try_again();
+        self.backoff.resume();
         if index < self.match_index {
             return false;
         }
-        let news = index > self.match_index;
-        if news {
+        let advanced = index > self.match_index;
+        if advanced {
             self.backoff = Backoff::default();
         }
-        self.is_unsure = false;
-        self.moved = true;
+        self.is_unconfirmed = false;
+        self.was_active = true;
         self.match_index = index;
-        if news && self.snapshot_taken_at.is_some() || self.is_sending_snapshot() && index >= floor {
-            self.snapshot_taken_at = Some(now);
+        if advanced && self.snapshot_progress_at.is_some() || self.is_sending_snapshot() && index >= floor {
+            self.snapshot_progress_at = Some(now);
         }
         match &mut self.mode {
-            Mode::Snapshot(_) if index < floor => self.next_index = self.next_index.max(index.next()),
-            Mode::Probe { .. } | Mode::Snapshot(_) => {
+            ProgressMode::Snapshot(_) if index < floor => self.next_index = self.next_index.max(index.next()),
+            ProgressMode::Probe { .. } | ProgressMode::Snapshot(_) => {
                 self.next_index = index.next();
-                self.mode = Mode::Replicate { in_flight: InFlight::default() };
+                self.mode = ProgressMode::Replicate { in_flight: InFlight::default() };
             }
-            Mode::Replicate { in_flight } => {
+            ProgressMode::Replicate { in_flight } => {
                 self.next_index = self.next_index.max(index.next());
                 in_flight.free_to(index);
             }
         }
-        news
+        advanced
     }
 
     /// Handles the peer's rejection of the entry at `prev_index`. `candidate` is the last index at which the logs may
     /// match.
     pub(super) fn on_rejected(&mut self, prev_index: Index, candidate: Index) -> Rejection {
-        let is_latest_probe = matches!(self.mode, Mode::Probe { .. }) && prev_index == self.next_index.prev();
+        let is_latest_probe =
+            matches!(self.mode, ProgressMode::Probe { .. }) && prev_index == self.next_index.prev();
         let mut rejection = Rejection::Retry;
         match &self.mode {
             // Every log matches at index 0.
             _ if prev_index == Index(0) => return Rejection::Late,
-            Mode::Snapshot(_) => return Rejection::Late,
-            Mode::Probe { .. } if !is_latest_probe => return Rejection::Late,
-            Mode::Replicate { .. } if prev_index <= self.match_index => return Rejection::Late,
-            Mode::Replicate { .. } => self.next_index = self.match_index.next(),
-            Mode::Probe { .. } => {
+            ProgressMode::Snapshot(_) => return Rejection::Late,
+            ProgressMode::Probe { .. } if !is_latest_probe => return Rejection::Late,
+            ProgressMode::Replicate { .. } if prev_index <= self.match_index => return Rejection::Late,
+            ProgressMode::Replicate { .. } => self.next_index = self.match_index.next(),
+            ProgressMode::Probe { .. } => {
                 // A peer that still has the entry at `match_index` neither rejects it nor hints at an earlier one: see
                 // `Raft::handle_lost_entries`.
                 if prev_index <= self.match_index || candidate < self.match_index {
                     // Only a restarted process can have lost entries, and it uses a new connection.
-                    if std::mem::take(&mut self.is_unsure) {
+                    if std::mem::take(&mut self.is_unconfirmed) {
                         rejection = Rejection::Lost;
                     }
                     (self.match_index, self.commit_sent) = (Index(0), Index(0));
@@ -242,7 +257,7 @@ impl Progress {
                 self.next_index = prev_index.min(candidate.next()).max(self.match_index.next());
             }
         }
-        self.mode = Mode::Probe { sent: false };
+        self.mode = ProgressMode::Probe { sent: false };
         rejection
     }
 
@@ -250,19 +265,19 @@ impl Progress {
     /// shows whether the peer needs a snapshot.
     pub(super) fn probe_at(&mut self, next_index: Index) {
         self.next_index = next_index;
-        self.mode = Mode::Probe { sent: false };
+        self.mode = ProgressMode::Probe { sent: false };
     }
 
     /// Records a periodic heartbeat. `last_index` is the leader's, and `timeout` is the election timeout in
     /// milliseconds.
     pub(super) fn on_heartbeat_sent(&mut self, now: Millis, last_index: Index, timeout: u64) {
-        (self.moved, self.is_asking) = (false, false);
+        (self.was_active, self.has_waiting_client) = (false, false);
         self.backoff.handle_time(now);
-        let (since, index) = self.goal;
+        let (since, index) = self.target;
         let (is_reached, is_late) = (self.match_index >= index, now - since >= timeout);
         if is_reached || is_late {
-            self.was_in_time = is_reached && !is_late;
-            self.goal = (now, last_index);
+            self.met_target = is_reached && !is_late;
+            self.target = (now, last_index);
         }
     }
 
@@ -272,20 +287,22 @@ impl Progress {
     pub(super) fn on_heartbeat_answered(&mut self, now: Millis, is_full: bool) {
         self.is_full = Some(is_full);
         match &mut self.mode {
-            Mode::Probe { sent: true } if !self.moved => {
-                self.mode = Mode::Probe { sent: false };
+            ProgressMode::Probe { sent: true } if !self.was_active => {
+                self.mode = ProgressMode::Probe { sent: false };
                 if is_full {
-                    self.backoff.add(now);
+                    self.backoff.on_refused(now);
                 }
             }
-            Mode::Probe { .. } => {}
-            Mode::Replicate { in_flight } => self.nudge = !self.moved && in_flight.count() > 0,
-            Mode::Snapshot(sending) if !self.moved => {
-                // Count at most once per interval: reads trigger heartbeats too.
-                self.moved = true;
-                sending.on_silence();
+            ProgressMode::Probe { .. } => {}
+            ProgressMode::Replicate { in_flight } => {
+                self.needs_probe = !self.was_active && in_flight.count() > 0;
             }
-            Mode::Snapshot(_) => {}
+            ProgressMode::Snapshot(sender) if !self.was_active => {
+                // Count at most once per interval: reads trigger heartbeats too.
+                self.was_active = true;
+                sender.on_silence();
+            }
+            ProgressMode::Snapshot(_) => {}
         }
     }
 
@@ -293,68 +310,68 @@ impl Progress {
 
     /// Switches to Snapshot mode, because the peer needs compacted entries or has no space for the entries.
     pub(super) fn start_snapshot(&mut self, snapshot: SnapshotMeta) {
-        self.backoff.try_again();
-        self.mode = Mode::Snapshot(Sending::new(snapshot));
+        self.backoff.resume();
+        self.mode = ProgressMode::Snapshot(SnapshotSender::new(snapshot));
     }
 
     /// The offset and length of the chunk of `newest` that may be sent now. If `newest` is not the snapshot that was
     /// being sent, sending restarts from the beginning.
-    pub(super) fn next_snapshot_part(&mut self, newest: SnapshotMeta) -> Option<(u64, usize)> {
-        let Mode::Snapshot(sending) = &mut self.mode else { return None };
-        if sending.snapshot != newest {
-            *sending = Sending::new(newest);
-            self.snapshot_taken_at = None;
+    pub(super) fn next_snapshot_chunk(&mut self, newest: SnapshotMeta) -> Option<(u64, usize)> {
+        let ProgressMode::Snapshot(sender) = &mut self.mode else { return None };
+        if sender.snapshot != newest {
+            *sender = SnapshotSender::new(newest);
+            self.snapshot_progress_at = None;
         }
-        sending.next_part().filter(|_| !self.backoff.is_resting())
+        sender.next_chunk().filter(|_| !self.backoff.is_paused())
     }
 
-    pub(super) fn on_snapshot_part_sent(&mut self, len: usize) {
-        self.moved = true;
+    pub(super) fn on_snapshot_chunk_sent(&mut self, len: usize) {
+        self.was_active = true;
         self.backoff.on_sent(len);
-        if let Mode::Snapshot(sending) = &mut self.mode {
-            sending.on_sent(len);
+        if let ProgressMode::Snapshot(sender) = &mut self.mode {
+            sender.on_sent(len);
         }
     }
 
-    fn sending(&mut self, snapshot: SnapshotMeta) -> Option<&mut Sending> {
+    fn sender(&mut self, snapshot: SnapshotMeta) -> Option<&mut SnapshotSender> {
         match &mut self.mode {
-            Mode::Snapshot(sending) if sending.snapshot == snapshot => Some(sending),
+            ProgressMode::Snapshot(sender) if sender.snapshot == snapshot => Some(sender),
             _ => None,
         }
     }
 
     pub(super) fn on_snapshot_receiving(&mut self, now: Millis, snapshot: SnapshotMeta, next_offset: u64) {
-        let is_news = self.sending(snapshot).is_some_and(|sending| sending.on_receiving(next_offset));
-        self.moved |= is_news;
-        if is_news && next_offset > 0 {
-            self.snapshot_taken_at = Some(now);
+        let advanced = self.sender(snapshot).is_some_and(|sender| sender.on_receiving(next_offset));
+        self.was_active |= advanced;
+        if advanced && next_offset > 0 {
+            self.snapshot_progress_at = Some(now);
         }
     }
 
     pub(super) fn on_snapshot_refused(&mut self, now: Millis, snapshot: SnapshotMeta) {
-        if self.sending(snapshot).is_some_and(Sending::on_refused) {
-            self.backoff.add(now);
+        if self.sender(snapshot).is_some_and(SnapshotSender::on_refused) {
+            self.backoff.on_refused(now);
         }
     }
 
     /// The peer was disconnected, however briefly. It keeps up again once it has reached `last_index`.
     pub(super) fn start_catching_up(&mut self, last_index: Index) {
-        (self.was_in_time, self.goal.1) = (false, last_index);
+        (self.met_target, self.target.1) = (false, last_index);
     }
 
     /// Handles a new connection. Messages in flight may be lost, and the reason for a backoff may be gone.
     pub(super) fn on_reconnected(&mut self) {
-        self.backoff.try_again();
+        self.backoff.resume();
         match &mut self.mode {
             // An unanswered probe revealed nothing, so repeat it at the same index.
-            Mode::Probe { sent } => *sent = false,
-            Mode::Replicate { .. } => self.probe_at(self.match_index.next()),
-            Mode::Snapshot(sending) if self.match_index == Index(0) => sending.ask_again(),
+            ProgressMode::Probe { sent } => *sent = false,
+            ProgressMode::Replicate { .. } => self.probe_at(self.match_index.next()),
+            ProgressMode::Snapshot(sender) if self.match_index == Index(0) => sender.probe_again(),
             // The peer may have lost acknowledged entries. Probe its log first; the snapshot resumes afterwards.
-            Mode::Snapshot(_) => self.probe_at(self.match_index.next()),
+            ProgressMode::Snapshot(_) => self.probe_at(self.match_index.next()),
         }
-        self.nudge = false;
-        self.is_unsure = true;
+        self.needs_probe = false;
+        self.is_unconfirmed = true;
         self.commit_sent = Index(0);
     }
 }
@@ -373,7 +390,7 @@ mod tests {
 
     /// The window closes at either limit. A stale acknowledgement leaves it closed, and a new one opens it.
     #[test]
-    fn the_window_is_bounded_in_messages_and_bytes() {
+    fn the_window_limits_messages_and_bytes() {
         let mut by_count = replicating(1);
         for index in 2..2 + IN_FLIGHT_MESSAGES_MAX as u64 {
             assert!(!by_count.is_paused());
@@ -394,7 +411,7 @@ mod tests {
 
     /// Late responses never decrease `match_index` or `next_index`.
     #[test]
-    fn late_answers_change_nothing() {
+    fn late_responses_change_nothing() {
         let mut progress = replicating(10);
         assert_eq!(progress.on_rejected(Index(10), Index(3)), Rejection::Late);
         assert_eq!(progress.on_rejected(Index(4), Index(3)), Rejection::Late);
@@ -412,11 +429,7 @@ mod tests {
         assert_eq!((progress.match_index(), progress.next_index()), (Index(0), Index(3)));
         progress.on_sent(Index(3), 0);
         assert_eq!(progress.on_rejected(Index(10), Index(2)), Rejection::Late);
-        assert_eq!(
-            progress.on_rejected(Index(0), Index(0)),
-            Rejection::Late,
-            "nothing comes before the first"
-        );
+        assert_eq!(progress.on_rejected(Index(0), Index(0)), Rejection::Late, "every log matches at index 0");
         assert!(progress.on_accepted(Millis(0), Index(2), Index(0)));
         assert_eq!((progress.match_index(), progress.next_index()), (Index(2), Index(3)));
     }
@@ -436,7 +449,7 @@ mod tests {
     /// Data loss is detected even if the acknowledged entry is compacted and the probe tests a later one. A peer that
     /// only lacks the later entry has lost nothing.
     #[test]
-    fn a_lost_entry_shows_behind_the_beginning_of_the_log() {
+    fn data_loss_is_detected_after_compaction() {
         for (candidate, rejection) in [(9, Rejection::Lost), (10, Rejection::Retry), (11, Rejection::Retry)] {
             let mut progress = replicating(10);
             progress.on_reconnected();
@@ -449,7 +462,7 @@ mod tests {
     /// Snapshot mode ends with any acknowledgement at or after the start of the leader's log, whether it answers the
     /// snapshot or an earlier AppendEntries.
     #[test]
-    fn a_snapshot_ends_when_the_logs_meet() {
+    fn snapshot_mode_ends_when_the_logs_match() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 100, crc: 1 };
         let (floor, start) = (Index(11), |progress: &mut Progress| progress.start_snapshot(snapshot));
         for (accepted, ends) in [(9, false), (10, false), (11, true), (12, true)] {
@@ -465,58 +478,58 @@ mod tests {
 
     /// Responses to the heartbeats that reads trigger do not count as stalled intervals, so chunks are not sent twice.
     #[test]
-    fn reads_do_not_hurry_a_snapshot() {
+    fn reads_do_not_restart_a_snapshot() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 1 << 30, crc: 1 };
         let mut progress = replicating(9);
         progress.start_snapshot(snapshot);
-        progress.on_snapshot_part_sent(0);
+        progress.on_snapshot_chunk_sent(0);
         progress.on_snapshot_receiving(Millis(0), snapshot, 0);
         progress.on_heartbeat_sent(Millis(1), Index(20), 100);
         (0..1000).for_each(|_| progress.on_heartbeat_answered(Millis(2), false));
-        assert_eq!(progress.next_snapshot_part(snapshot), Some((0, SNAPSHOT_CHUNK_BYTES)));
+        assert_eq!(progress.next_snapshot_chunk(snapshot), Some((0, SNAPSHOT_CHUNK_BYTES)));
     }
 
     /// After a snapshot, the peer counts as catching up until the rest of the log has been sent.
     #[test]
-    fn what_follows_a_snapshot_is_still_needed() {
+    fn catching_up_continues_after_the_snapshot() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 100, crc: 1 };
         let (floor, mut progress) = (Index(11), replicating(9));
-        assert_eq!(progress.snapshot_taken_at, None);
+        assert_eq!(progress.snapshot_progress_at, None);
         progress.on_accepted(Millis(1), Index(10), floor);
-        assert_eq!(progress.snapshot_taken_at, None, "no snapshot was needed");
+        assert_eq!(progress.snapshot_progress_at, None, "no snapshot was needed");
         progress.start_snapshot(snapshot);
-        assert_eq!(progress.snapshot_taken_at, None, "nothing was taken yet");
+        assert_eq!(progress.snapshot_progress_at, None, "nothing was accepted yet");
         progress.on_accepted(Millis(2), Index(11), floor);
-        assert_eq!(progress.snapshot_taken_at, Some(Millis(2)));
+        assert_eq!(progress.snapshot_progress_at, Some(Millis(2)));
         progress.on_sent(Index(12), 1);
         progress.on_accepted(Millis(3), Index(11), floor);
-        assert_eq!(progress.snapshot_taken_at, Some(Millis(2)), "it took nothing");
+        assert_eq!(progress.snapshot_progress_at, Some(Millis(2)), "nothing new was accepted");
         progress.on_accepted(Millis(4), Index(12), floor);
-        assert_eq!(progress.snapshot_taken_at, Some(Millis(4)));
+        assert_eq!(progress.snapshot_progress_at, Some(Millis(4)));
         progress.on_reconnected();
-        assert_eq!(progress.snapshot_taken_at, Some(Millis(4)), "it still lacks some");
-        progress.snapshot_taken_at = None;
+        assert_eq!(progress.snapshot_progress_at, Some(Millis(4)), "entries are still missing");
+        progress.snapshot_progress_at = None;
         progress.on_accepted(Millis(5), Index(13), floor);
-        assert_eq!(progress.snapshot_taken_at, None);
+        assert_eq!(progress.snapshot_progress_at, None);
     }
 
     /// After a reconnect, a peer that had acknowledged entries is probed first. It still counts as receiving a
     /// snapshot.
     #[test]
-    fn a_new_connection_asks_for_the_log_first() {
+    fn a_new_connection_probes_the_log_first() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 1 << 30, crc: 1 };
         for (match_index, is_probing) in [(0, false), (9, true)] {
             let mut progress = replicating(match_index);
             progress.start_snapshot(snapshot);
             let first = crate::limits::SNAPSHOT_CHUNK_BYTES as u64;
-            progress.on_snapshot_part_sent(0);
+            progress.on_snapshot_chunk_sent(0);
             progress.on_snapshot_receiving(Millis(1), snapshot, first);
             progress.on_reconnected();
             assert_eq!(progress.is_sending_snapshot(), !is_probing);
-            assert_eq!(progress.snapshot_taken_at, Some(Millis(1)));
+            assert_eq!(progress.snapshot_progress_at, Some(Millis(1)));
             if is_probing {
                 progress.start_snapshot(snapshot);
-                assert_eq!(progress.snapshot_taken_at, Some(Millis(1)));
+                assert_eq!(progress.snapshot_progress_at, Some(Millis(1)));
             }
         }
     }
@@ -528,8 +541,8 @@ mod tests {
         let mut progress = replicating(9);
         progress.start_snapshot(snapshot);
         let ask = |progress: &mut Progress| {
-            let part = progress.next_snapshot_part(snapshot);
-            part.inspect(|(_, len)| progress.on_snapshot_part_sent(*len))
+            let part = progress.next_snapshot_chunk(snapshot);
+            part.inspect(|(_, len)| progress.on_snapshot_chunk_sent(*len))
         };
         assert_eq!(ask(&mut progress), Some((0, 0)));
         assert_eq!(ask(&mut progress), None);
@@ -548,6 +561,6 @@ mod tests {
         assert_eq!(ask(&mut progress), None, "an answer about another snapshot");
         progress.on_snapshot_receiving(Millis(1), snapshot, 0);
         assert_eq!(ask(&mut progress), Some((0, 100)));
-        assert_eq!(progress.next_snapshot_part(other), Some((0, 0)), "another one begins from the start");
+        assert_eq!(progress.next_snapshot_chunk(other), Some((0, 0)), "a new snapshot starts at offset 0");
     }
 }

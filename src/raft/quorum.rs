@@ -27,7 +27,7 @@ pub fn majority(voters: usize) -> usize {
 /// When `values` is empty.
 #[must_use]
 pub fn reached_by_majority<T: Ord + Copy>(values: &mut [T]) -> T {
-    assert!(!values.is_empty(), "a quorum of nobody has no meaning");
+    assert!(!values.is_empty(), "a quorum needs at least one voter");
     values.sort_unstable();
     // This value and those after it are exactly a majority.
     values[values.len() - majority(values.len())]
@@ -73,7 +73,7 @@ mod tests {
 
     /// Only voters count.
     #[test]
-    fn votes_of_strangers_do_not_count() {
+    fn only_votes_of_voters_count() {
         let voters = [NodeId(1), NodeId(2), NodeId(3)];
         let votes = |list: &[(u64, bool)]| list.iter().map(|(node, vote)| (NodeId(*node), *vote)).collect();
         assert_eq!(

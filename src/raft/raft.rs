@@ -4,25 +4,26 @@
 //! |---|---|
 //! | elections, leadership transfer | `election`, `election_timer`, `transfer` |
 //! | log replication | `append`, `progress`, `durability` |
-//! | snapshots | `snapshot`, `sending` |
+//! | snapshots | `snapshot`, `snapshot_sender` |
 //! | linearizable reads | `read_index`, `read_queue` |
 //! | membership | `members`, `membership`, `plan` |
 //! | failures of peers and disks | `peers`, `out_of_space`, `health` |
 //! | accessors, invariants | `view`, `invariants` |
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use crate::limits::{COPY_PATIENCE, LEADER_LOST_PAUSE_MS};
+use crate::raft::durability::Durability;
+use crate::raft::election_timer::ElectionTimer;
 use crate::raft::entry::{ENTRY_HEADER_BYTES, EntryKind, encode_entry};
 use crate::raft::invariants::Watermarks;
-use crate::raft::members::{Configuration, Member};
+use crate::raft::members::Configuration;
+use crate::raft::membership::MemberTracker;
 use crate::raft::message::{Envelope, Message, ReadContext, ReadRound};
 use crate::raft::out_of_space::OutOfSpace;
 use crate::raft::role::{Follower, Role};
-use crate::raft::storage::{Purpose, SnapshotMeta, Storage, StorageError, snapshot_id};
+use crate::raft::snapshot::IncomingSnapshot;
+use crate::raft::storage::{Purpose, Result, SnapshotMeta, Storage, StorageError, snapshot_id};
 use crate::raft::types::{EntryId, HardState, Index, NodeId, Term};
-use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
 /// The settings of one node.
@@ -68,17 +69,6 @@ pub struct Synced {
     pub restore: Option<SnapshotMeta>,
 }
 
-/// What a sync sets free when it is over.
-#[derive(Clone, Debug)]
-pub(super) struct SyncPoint {
-    /// The last entry that was written when the sync began, and is still the same.
-    pub(super) last_index: Index,
-    term: Term,
-    pub(super) began: Millis,
-    /// The promises that were made until then.
-    messages: Vec<Envelope>,
-}
-
 /// The Raft state machine of one node. It owns its storage and acts only when it is called:
 ///
 /// - Input: [`step`](Raft::step), [`propose`](Raft::propose), [`read_index`](Raft::read_index),
@@ -91,47 +81,33 @@ pub(super) struct SyncPoint {
 #[derive(Clone, Debug)]
 pub struct Raft<S: Storage> {
     pub(super) config: Config,
-    /// Who belongs to the cluster.
-    pub(super) members: Configuration,
-    /// The entry that says so. 0: this node is about to found a cluster with them, or knows of none.
-    pub(super) members_index: Index,
-    /// The members without this node.
-    pub(super) peers: Arc<[NodeId]>,
+    /// The log, the newest snapshot and the hard state.
     pub(super) storage: S,
-    pub(super) role: Role,
-    /// As written; durable up to `synced_term`.
+    /// Term and vote as last written to `storage`, durable or not. The term never decreases, and a vote does not change
+    /// within its term.
     pub(super) hard_state: HardState,
+    /// The highest index known to be committed. It never decreases, and lies between the start and the end of the log. It
+    /// may be ahead of what is durable on this node, and of the copy in `hard_state`.
     pub(super) commit_index: Index,
-    /// This process has compared its log with that of the current term's leader up to here.
+    /// On a follower: up to here, this process has found its log to match that of the current leader. Reset to 0 in each
+    /// new term. A heartbeat cannot advance `commit_index` beyond it.
     pub(super) verified_index: Index,
-    /// The log is durable here up to this entry.
-    pub(super) synced_index: Index,
-    pub(super) synced_term: Term,
-    /// When a node that is not the leader campaigns.
-    pub(super) election_deadline: Millis,
-    /// When this node last heard from the leader that it follows.
-    pub(super) leader_contact: Millis,
-    /// Elections are held after short pauses, doubled each time, because the leader is known to be gone. The number
-    /// of tries so far.
-    pub(super) hurry: Option<u32>,
-    /// The snapshot of a leader that the storage's draft holds the beginning of.
-    pub(super) installing: Option<SnapshotMeta>,
-    /// Who has sent a part of it, and is to hear of it once the disk has it.
-    pub(super) owes_snapshot_answer: Option<NodeId>,
-    /// Installed, and not yet told.
-    pub(super) restored: Option<SnapshotMeta>,
-    /// Nodes whose disks went back in time.
-    pub(super) suspects: BTreeSet<NodeId>,
-    /// What members have said of themselves since they were started.
-    pub(super) news: BTreeMap<NodeId, Member>,
-    /// What the leader sent last found no space.
-    pub(super) lack: Option<OutOfSpace>,
-    pub(super) rng: Rng,
+    /// The role in the current term, with the state that belongs to it.
+    pub(super) role: Role,
+    pub(super) timer: ElectionTimer,
+    pub(super) members: MemberTracker,
+    pub(super) durability: Durability,
+    pub(super) incoming: IncomingSnapshot,
+    /// The peers whose disks were rolled back. Their messages are ignored for as long as this process runs.
+    pub(super) rolled_back: BTreeSet<NodeId>,
+    /// What the leader last sent, if it did not fit on the disk. Always `None` on a leader.
+    pub(super) out_of_space: Option<OutOfSpace>,
+    /// Output: the messages for the next [`drain_immediate`](Raft::drain_immediate). None of them requires a sync.
     pub(super) outbox: Vec<Envelope>,
-    pub(super) outbox_after_sync: Vec<Envelope>,
-    /// The sync that goes on.
-    pub(super) sync_point: Option<SyncPoint>,
+    /// Output: the next [`Synced::reads`].
     pub(super) confirmed_reads: Vec<(ReadContext, Index)>,
+    /// Output: the next [`Synced::restore`].
+    pub(super) restored: Option<SnapshotMeta>,
     pub(super) watermarks: Watermarks,
 }
 
@@ -141,7 +117,7 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// When the hard state and the log contradict each other, which means that files were lost or mixed up.
-    pub fn new(config: Config, storage: S, now: Millis) -> Result<Raft<S>, StorageError> {
+    pub fn new(config: Config, storage: S, now: Millis) -> Result<Raft<S>> {
         let hard_state = storage.hard_state();
         let (snapshot, last_index) = (snapshot_id(&storage), storage.last_index());
         if hard_state.commit_index > last_index {
@@ -156,37 +132,26 @@ impl<S: Storage> Raft<S> {
                 hard_state.term
             )));
         }
-        let commit_index = hard_state.commit_index.max(snapshot.index);
         let mut raft = Raft {
-            rng: Rng::new(config.seed),
-            members: Configuration::default(),
-            members_index: Index(0),
-            peers: Arc::default(),
+            timer: ElectionTimer::new(config.election_timeout_ms, config.seed, now),
             config,
             storage,
-            role: Role::Follower(Follower::of(None)),
             hard_state,
-            commit_index,
+            commit_index: hard_state.commit_index.max(snapshot.index),
             verified_index: Index(0),
-            synced_index: last_index,
-            synced_term: hard_state.term,
-            election_deadline: now,
-            leader_contact: now,
-            hurry: Some(0),
-            installing: None,
-            owes_snapshot_answer: None,
-            restored: None,
-            suspects: BTreeSet::new(),
-            news: BTreeMap::new(),
-            lack: None,
+            role: Role::Follower(Follower::of(None)),
+            members: MemberTracker::default(),
+            durability: Durability::new(last_index, hard_state.term),
+            incoming: IncomingSnapshot::default(),
+            rolled_back: BTreeSet::new(),
+            out_of_space: None,
             outbox: Vec::new(),
-            outbox_after_sync: Vec::new(),
-            sync_point: None,
             confirmed_reads: Vec::new(),
+            restored: None,
             watermarks: Watermarks::default(),
         };
-        raft.look_up_members()?;
-        raft.reset_election_deadline(now);
+        raft.reload_members()?;
+        raft.reset_election_timer(now);
         raft.check_invariants();
         Ok(raft)
     }
@@ -201,17 +166,20 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Panics
     /// When two nodes claim to lead the same term.
-    pub fn step(&mut self, now: Millis, envelope: Envelope) -> Result<(), StorageError> {
+    pub fn step(&mut self, now: Millis, envelope: Envelope) -> Result<()> {
         let Envelope { from, to, term, message } = envelope;
         if to != self.config.id || from == self.config.id {
             return Ok(());
         }
-        if self.suspects.contains(&from) {
+        if self.rolled_back.contains(&from) {
             self.send(from, Message::RolledBack);
             return Ok(());
         }
-        if !message.stands_outside_terms() && !self.enter_term(now, from, term, &message)? {
+        if !message.is_valid_in_any_term() && !self.enter_term(now, from, term, &message)? {
             return Ok(());
+        }
+        if message.is_from_leader() {
+            self.follow_leader(now, from)?;
         }
         match message {
             Message::PreVote { campaign_term, last, .. } => {
@@ -221,18 +189,12 @@ impl<S: Storage> Raft<S> {
                 self.handle_pre_vote_response(now, from, term, campaign_term, granted)?;
             }
             Message::RequestVote { last, .. } => self.handle_request_vote(now, from, last)?,
-            Message::RequestVoteResponse { granted } => {
-                self.handle_request_vote_response(now, from, granted)?;
-            }
+            Message::RequestVoteResponse { granted } => self.handle_vote_response(now, from, granted)?,
             Message::AppendEntries { prev, entries, commit_index } => {
-                self.follow_leader(now, from)?;
                 self.handle_append_entries(from, prev, &entries, commit_index)?;
             }
-            Message::AppendEntriesResponse { outcome } => {
-                self.handle_append_entries_response(now, from, outcome);
-            }
+            Message::AppendEntriesResponse { outcome } => self.handle_append_response(now, from, outcome),
             Message::Heartbeat { commit_index, round, is_full, .. } => {
-                self.follow_leader(now, from)?;
                 self.handle_heartbeat(from, commit_index, round, is_full)?;
             }
             Message::HeartbeatResponse { round, is_full, moved, .. } => {
@@ -241,7 +203,6 @@ impl<S: Storage> Raft<S> {
                 separated.map(|member| member.id).try_for_each(|id| self.handle_separation(now, id))?;
             }
             Message::InstallSnapshot { snapshot, offset, chunk } => {
-                self.follow_leader(now, from)?;
                 self.handle_install_snapshot(from, snapshot, offset, &chunk)?;
             }
             Message::InstallSnapshotResponse { snapshot, outcome } => {
@@ -249,7 +210,7 @@ impl<S: Storage> Raft<S> {
             }
             Message::RolledBack => return Err(self.handle_rolled_back()),
             Message::Replaced => {
-                let reason = "another working directory has this node's place in the cluster";
+                let reason = "another working directory has replaced this node in the cluster";
                 return Err(self.storage.start_over(reason.into()));
             }
             // Senders stay below the limit on pending contexts. Requests beyond it are dropped.
@@ -257,9 +218,7 @@ impl<S: Storage> Raft<S> {
                 self.handle_question(now, from);
                 self.register_read(from, context);
             }
-            Message::ReadIndexResponse { context, index } => {
-                self.handle_read_index_response(from, context, index);
-            }
+            Message::ReadIndexResponse { context, index } => self.handle_read_response(from, context, index),
             Message::TimeoutNow => self.handle_timeout_now(now, from)?,
             // Not part of the protocol: `Replica` handles these.
             Message::Forward { .. }
@@ -277,13 +236,7 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Steps down into the message's term if that is newer. Returns whether the message is to be processed.
-    fn enter_term(
-        &mut self,
-        now: Millis,
-        from: NodeId,
-        term: Term,
-        message: &Message,
-    ) -> Result<bool, StorageError> {
+    fn enter_term(&mut self, now: Millis, from: NodeId, term: Term, message: &Message) -> Result<bool> {
         if term < self.term() {
             self.handle_stale(from, message);
             return Ok(false);
@@ -300,16 +253,11 @@ impl<S: Storage> Raft<S> {
     /// A message from an earlier term changes no state. A stale leader or candidate gets a reply, from which it learns
     /// the current term. Without the reply, a leader could never reach a node whose term has run ahead.
     fn handle_stale(&mut self, from: NodeId, message: &Message) {
-        match message {
-            message if message.is_from_leader() => {
-                let (round, is_full) = (ReadRound(0), self.is_full());
-                self.send(
-                    from,
-                    Message::HeartbeatResponse { round, is_full, moved: Vec::new(), state_max: None },
-                );
-            }
-            Message::RequestVote { .. } => self.send(from, Message::RequestVoteResponse { granted: false }),
-            _ => {}
+        if message.is_from_leader() {
+            let (round, is_full, moved) = (ReadRound(0), self.is_full(), Vec::new());
+            self.send(from, Message::HeartbeatResponse { round, is_full, moved, state_max: None });
+        } else if matches!(message, Message::RequestVote { .. }) {
+            self.send(from, Message::RequestVoteResponse { granted: false });
         }
     }
 
@@ -335,10 +283,10 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// When storage fails.
-    pub fn handle_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
+    pub fn handle_deadline(&mut self, now: Millis) -> Result<()> {
         match &self.role {
             Role::Leader(_) => self.handle_leader_deadline(now)?,
-            _ if now >= self.election_deadline => self.handle_election_deadline(now)?,
+            _ if now >= self.timer.deadline() => self.handle_election_deadline(now)?,
             _ => {}
         }
         self.check_invariants();
@@ -349,9 +297,9 @@ impl<S: Storage> Raft<S> {
     /// collect or a sync to start. A running sync sets no deadline, because the storage wakes the caller when it ends.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
-        let must_sync = !self.outbox_after_sync.is_empty() || self.storage.is_dirty();
+        let must_sync = !self.durability.held().is_empty() || self.storage.is_dirty();
         let has_work = !self.outbox.is_empty() || !self.confirmed_reads.is_empty() || self.restored.is_some();
-        if has_work || must_sync && self.sync_point.is_none() {
+        if has_work || must_sync && self.durability.syncing_since().is_none() {
             return Millis(0);
         }
         match &self.role {
@@ -359,10 +307,10 @@ impl<S: Storage> Raft<S> {
                 let transfer = leader.transfer.iter().map(|transfer| transfer.deadline);
                 let peers = leader.progress.values();
                 let pause = self.config.commit_news_pause_ms;
-                let news = peers.filter_map(|progress| progress.commit_news_at(self.commit_index, pause));
-                transfer.chain(news).fold(leader.heartbeat_deadline, Millis::min)
+                let commits = peers.filter_map(|progress| progress.commit_due_at(self.commit_index, pause));
+                transfer.chain(commits).fold(leader.heartbeat_deadline, Millis::min)
             }
-            _ => self.election_deadline,
+            _ => self.timer.deadline(),
         }
     }
 
@@ -371,7 +319,7 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// When the log cannot be read.
-    pub fn drain_immediate(&mut self, now: Millis, out: &mut Vec<Envelope>) -> Result<(), StorageError> {
+    pub fn drain_immediate(&mut self, now: Millis, out: &mut Vec<Envelope>) -> Result<()> {
         self.maybe_start_read_round();
         self.replicate(now)?;
         self.maybe_finish_transfer(now);
@@ -387,21 +335,9 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn sync(&mut self, now: Millis) -> Result<Synced, StorageError> {
+    pub fn sync(&mut self, now: Millis) -> Result<Synced> {
         self.advance_installation()?;
-        let mut messages = self.pass_sync_point()?;
-        if self.sync_point.is_none() {
-            self.sync_point = Some(SyncPoint {
-                last_index: self.storage.last_index(),
-                term: self.term(),
-                began: now,
-                messages: std::mem::take(&mut self.outbox_after_sync),
-            });
-            if self.storage.is_dirty() {
-                self.storage.begin_sync()?;
-            }
-            messages.append(&mut self.pass_sync_point()?);
-        }
+        let mut messages = self.durability.sync(&mut self.storage, self.hard_state.term, now)?;
         // Drop held messages of earlier terms: they may refer to entries that have been truncated since.
         messages.retain(|envelope| envelope.term == self.term());
         // Drop the vote requests of an ended candidacy: a leader of the same term may have replaced the log that they
@@ -409,7 +345,7 @@ impl<S: Storage> Raft<S> {
         if !matches!(self.role, Role::Candidate(_)) {
             messages.retain(|envelope| !matches!(envelope.message, Message::RequestVote { .. }));
         }
-        if self.synced_term == self.term() {
+        if self.durability.term() == self.term() {
             self.count_own_vote(now)?;
         }
         self.maybe_commit();
@@ -418,30 +354,11 @@ impl<S: Storage> Raft<S> {
         Ok(Synced { messages, reads, restore: self.restored.take() })
     }
 
-    /// If the sync is over, takes note of what it has made durable, and returns the promises that may leave.
-    fn pass_sync_point(&mut self) -> Result<Vec<Envelope>, StorageError> {
-        if self.sync_point.is_none() || self.storage.is_syncing()? {
-            return Ok(Vec::new());
-        }
-        let point = self.sync_point.take().expect("looked at above");
-        self.synced_index = self.synced_index.max(point.last_index);
-        self.synced_term = point.term;
-        Ok(point.messages)
-    }
-
-    /// Entries behind `last_kept` are removed: those that take their places are not durable because they were.
-    pub(super) fn forget_synced_behind(&mut self, last_kept: Index) {
-        self.synced_index = self.synced_index.min(last_kept);
-        if let Some(point) = &mut self.sync_point {
-            point.last_index = point.last_index.min(last_kept);
-        }
-    }
-
     /// Makes the commit index durable, so that after a restart the node knows it without asking its peers.
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn checkpoint(&mut self) -> Result<(), StorageError> {
+    pub fn checkpoint(&mut self) -> Result<()> {
         self.set_hard_state(self.term(), self.hard_state.vote)?;
         self.storage.sync()
     }
@@ -451,8 +368,14 @@ impl<S: Storage> Raft<S> {
     /// Queues a message. All outgoing messages pass through here, including those of `Replica`. A message that depends
     /// on durable state is held until the next sync completes (paper, section 5.1).
     pub fn send(&mut self, to: NodeId, message: Message) {
-        let queue = if message.requires_sync() { &mut self.outbox_after_sync } else { &mut self.outbox };
-        queue.push(Envelope { from: self.config.id, to, term: self.hard_state.term, message });
+        let must_wait = message.requires_sync();
+        let envelope = Envelope { from: self.config.id, to, term: self.hard_state.term, message };
+        if must_wait { self.durability.hold(envelope) } else { self.outbox.push(envelope) }
+    }
+
+    /// Sends a message to every peer.
+    pub(super) fn broadcast(&mut self, message: &Message) {
+        self.members.peers().clone().iter().for_each(|peer| self.send(*peer, message.clone()));
     }
 
     pub(super) fn last_id(&self) -> EntryId {
@@ -460,7 +383,7 @@ impl<S: Storage> Raft<S> {
         EntryId::new(self.storage.term(index).expect("the term of the last entry is always known"), index)
     }
 
-    pub(super) fn append_own(&mut self, kind: EntryKind, payload: &[u8]) -> Result<EntryId, StorageError> {
+    pub(super) fn append_own(&mut self, kind: EntryKind, payload: &[u8]) -> Result<EntryId> {
         let id = EntryId::new(self.term(), self.storage.last_index().next());
         let mut bytes = Vec::with_capacity(payload.len() + ENTRY_HEADER_BYTES);
         self.storage.append(encode_entry(id, kind, payload, &mut bytes))?;
@@ -468,47 +391,31 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Writes term and vote atomically. The record also gets the commit index, limited to what is durable locally.
-    pub(super) fn set_hard_state(&mut self, term: Term, vote: Option<NodeId>) -> Result<(), StorageError> {
+    pub(super) fn set_hard_state(&mut self, term: Term, vote: Option<NodeId>) -> Result<()> {
         if term > self.term() {
             self.verified_index = Index(0);
         }
-        self.hard_state = HardState { term, vote, commit_index: self.commit_index.min(self.synced_index) };
+        self.hard_state =
+            HardState { term, vote, commit_index: self.commit_index.min(self.durability.index()) };
         self.storage.set_hard_state(self.hard_state)
     }
 
     /// Becomes a follower in `term`. The election timer keeps running, because a higher term alone is no reason to
     /// postpone an election. Only a former leader, whose timer was not running, restarts it.
-    pub(super) fn become_follower(
-        &mut self,
-        now: Millis,
-        term: Term,
-        leader: Option<NodeId>,
-    ) -> Result<(), StorageError> {
-        assert!(term >= self.term(), "terms never go back");
+    pub(super) fn become_follower(&mut self, now: Millis, term: Term, leader: Option<NodeId>) -> Result<()> {
+        assert!(term >= self.term(), "the term must not decrease");
         if term > self.term() {
             self.set_hard_state(term, None)?;
         }
         let was_leader = self.is_leader();
         self.role = Role::Follower(Follower::of(leader));
         if was_leader {
-            self.reset_election_deadline(now);
+            self.reset_election_timer(now);
         }
         Ok(())
     }
 
-    /// Waits for a random time in [T, 2T); when the leader is known to be gone, for a short time that doubles with
-    /// each try until it reaches T. Who has no vote leaves it to those who have: it is needed only when the newest log
-    /// is its own.
-    pub(super) fn reset_election_deadline(&mut self, now: Millis) {
-        let timeout = self.config.election_timeout_ms;
-        let mut wait = timeout;
-        if !self.is_voter() {
-            wait = COPY_PATIENCE * timeout;
-        } else if let Some(tries) = self.hurry {
-            let pause = LEADER_LOST_PAUSE_MS.checked_shl(tries).unwrap_or(timeout);
-            self.hurry = (pause < timeout).then_some(tries + 1);
-            wait = pause.min(timeout);
-        }
-        self.election_deadline = now.after(self.rng.range(wait, 2 * wait));
+    pub(super) fn reset_election_timer(&mut self, now: Millis) {
+        self.timer.reset(now, self.is_voter());
     }
 }

@@ -36,7 +36,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    pub(super) fn handle_read_index_response(&mut self, from: NodeId, context: ReadContext, index: Index) {
+    pub(super) fn handle_read_response(&mut self, from: NodeId, context: ReadContext, index: Index) {
         if self.leader() == Some(from) {
             self.confirmed_reads.push((context, index));
         }
@@ -53,17 +53,17 @@ impl<S: Storage> Raft<S> {
             return true;
         }
         let Role::Leader(leader) = &mut self.role else { return false };
-        let has_room = leader.reads.waiting_from(from) < READ_CONTEXTS_MAX;
-        if has_room {
+        let has_capacity = leader.reads.waiting_from(from) < READ_CONTEXTS_MAX;
+        if has_capacity {
             leader.reads.add(from, context, index);
         }
-        has_room
+        has_capacity
     }
 
     /// Whether this node and `other` form a majority of the voters.
     fn is_majority_with(&self, other: NodeId) -> bool {
-        let together = self.members.voters().filter(|voter| [self.config.id, other].contains(voter));
-        together.count() >= majority(self.members.voters().count())
+        let together = self.configuration().voters().filter(|voter| [self.config.id, other].contains(voter));
+        together.count() >= majority(self.configuration().voters().count())
     }
 
     fn confirm_read(&mut self, from: NodeId, context: ReadContext, index: Index) {
@@ -77,7 +77,7 @@ impl<S: Storage> Raft<S> {
     /// Releases every read whose round a majority has answered.
     pub(super) fn confirm_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let confirmed = leader.reached(&self.members, leader.reads.round, |progress| progress.round_acked);
+        let confirmed = leader.reached(self.members.latest(), leader.reads.round, |peer| peer.round_acked);
         for read in leader.reads.take_confirmed(confirmed) {
             self.confirm_read(read.from, read.context, read.index);
         }

@@ -11,7 +11,7 @@ pub(super) struct ReadQueue {
     /// The latest heartbeat round that was sent. Starts at 0 in each term, and only increases.
     pub(super) round: ReadRound,
     /// Reads that wait for the first commit of the term.
-    unready: Vec<(NodeId, ReadContext)>,
+    before_commit: Vec<(NodeId, ReadContext)>,
     /// Reads that wait for a majority to answer their round. Sorted by round, and never beyond `round + 1`.
     queue: VecDeque<Read>,
 }
@@ -31,7 +31,7 @@ pub(super) struct Read {
 impl ReadQueue {
     /// The number of pending reads from `node`.
     pub(super) fn waiting_from(&self, node: NodeId) -> usize {
-        self.unready.iter().filter(|(from, _)| *from == node).count()
+        self.before_commit.iter().filter(|(from, _)| *from == node).count()
             + self.queue.iter().filter(|read| read.from == node).count()
     }
 
@@ -43,14 +43,14 @@ impl ReadQueue {
     /// Adds a read. With an `index`, it waits for the next round. Without one, it waits for the first commit of the
     /// term.
     pub(super) fn add(&mut self, from: NodeId, context: ReadContext, index: Option<Index>) {
-        let Some(index) = index else { return self.unready.push((from, context)) };
+        let Some(index) = index else { return self.before_commit.push((from, context)) };
         let round = ReadRound(self.round.0 + 1);
         self.queue.push_back(Read { round, from, context, index });
     }
 
     /// Assigns `index` to the reads that waited for the first commit of the term.
-    pub(super) fn release_unready(&mut self, index: Index) {
-        for (from, context) in std::mem::take(&mut self.unready) {
+    pub(super) fn on_first_commit(&mut self, index: Index) {
+        for (from, context) in std::mem::take(&mut self.before_commit) {
             self.add(from, context, Some(index));
         }
     }

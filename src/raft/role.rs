@@ -37,6 +37,7 @@ impl Follower {
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Leader {
+    /// The replication state of each peer. The keys are exactly the members other than this node.
     pub(super) progress: BTreeMap<NodeId, Progress>,
     pub(super) reads: ReadQueue,
     /// Nodes that have asked to join since the last periodic heartbeat.
@@ -47,6 +48,7 @@ pub(super) struct Leader {
     /// The members that this leader removed on request. One that was still catching up may not know that it had been a
     /// member, and asks to join again.
     pub(super) removed: BTreeSet<NodeId>,
+    /// When the next periodic heartbeat and quorum check are due.
     pub(super) heartbeat_deadline: Millis,
     /// The index of the first entry of this leader's term.
     pub(super) noop_index: Index,
@@ -54,7 +56,7 @@ pub(super) struct Leader {
     /// A proposal was refused for lack of space. Smaller ones may still fit, so the disk does not count as full.
     pub(super) has_refused: bool,
     /// The earliest time for the next attempt to transfer leadership because of a full disk.
-    pub(super) full_deadline: Millis,
+    pub(super) full_transfer_at: Millis,
 }
 
 impl Leader {
@@ -66,8 +68,7 @@ impl Leader {
         own: T,
         of: impl Fn(&Progress) -> T,
     ) -> T {
-        let mut values: Vec<T> =
-            members.voters().map(|voter| self.progress.get(&voter).map_or(own, &of)).collect();
+        let mut values: Vec<T> = members.voters().map(|id| self.progress.get(&id).map_or(own, &of)).collect();
         reached_by_majority(&mut values)
     }
 }
@@ -75,11 +76,12 @@ impl Leader {
 /// A leadership transfer in progress. Proposals are refused while it lasts.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Transfer {
+    /// The voter that is to become leader.
     pub(super) to: NodeId,
     /// When the transfer is abandoned.
     pub(super) deadline: Millis,
     /// Whether TimeoutNow was sent.
-    pub(super) told: bool,
+    pub(super) timeout_now_sent: bool,
 }
 
 impl Role {

@@ -7,9 +7,25 @@ use crate::raft::message::{Message, SnapshotOutcome};
 use crate::raft::out_of_space::OutOfSpace;
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
-use crate::raft::storage::{SnapshotMeta, SnapshotProgress, Storage, StorageError};
+use crate::raft::storage::{Result, SnapshotMeta, SnapshotProgress, Storage};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
+
+/// A follower's state for receiving a snapshot. The content is in the storage's draft. Only this file changes the state.
+#[derive(Clone, Debug, Default)]
+pub(super) struct IncomingSnapshot {
+    /// The leader's snapshot for which a draft was started. A local snapshot may have replaced that draft since, which
+    /// [`Raft::receiving`] checks.
+    meta: Option<SnapshotMeta>,
+    /// The sender of the last chunk, while the response to it waits for the disk.
+    respond_to: Option<NodeId>,
+}
+
+impl IncomingSnapshot {
+    pub(super) fn meta(&self) -> Option<SnapshotMeta> {
+        self.meta
+    }
+}
 
 impl<S: Storage> Raft<S> {
     // ---- follower -------------------------------------------------------------------------------
@@ -22,44 +38,39 @@ impl<S: Storage> Raft<S> {
         snapshot: SnapshotMeta,
         offset: u64,
         chunk: &[u8],
-    ) -> Result<(), StorageError> {
+    ) -> Result<()> {
         let end = offset.checked_add(chunk.len() as u64);
-        let is_possible = snapshot.last.index > Index(0)
+        let is_valid = snapshot.last.index > Index(0)
             && snapshot.last.term <= self.term()
             && snapshot.bytes > 0
             && end.is_some_and(|end| end <= snapshot.bytes);
-        if !is_possible {
-            log::warn!("{from} sent an impossible part of a snapshot up to {}: ignored", snapshot.last);
+        if !is_valid {
+            log::warn!("ignoring an invalid chunk from {from} of the snapshot up to {}", snapshot.last);
             return Ok(());
         }
         let outcome = match self.match_without_snapshot(snapshot) {
             Some(match_index) => Some(SnapshotOutcome::Installed { match_index }),
-            None => self.take_chunk(from, snapshot, offset, chunk)?,
+            None => self.store_chunk(from, snapshot, offset, chunk)?,
         };
         self.drop_overtaken_installation()?;
-        self.answer_installation(from, snapshot, outcome);
+        self.respond_to_chunk(from, snapshot, outcome);
         Ok(())
     }
 
     /// Sends `outcome` to the leader. `None` means that the disk is still busy, and defers the response.
-    fn answer_installation(
-        &mut self,
-        from: NodeId,
-        snapshot: SnapshotMeta,
-        outcome: Option<SnapshotOutcome>,
-    ) {
-        self.owes_snapshot_answer = outcome.is_none().then_some(from);
+    fn respond_to_chunk(&mut self, from: NodeId, snapshot: SnapshotMeta, outcome: Option<SnapshotOutcome>) {
+        self.incoming.respond_to = outcome.is_none().then_some(from);
         if let Some(outcome) = outcome {
             self.send(from, Message::InstallSnapshotResponse { snapshot, outcome });
         }
     }
 
     /// Sends the deferred response, and installs a complete snapshot, once the disk has caught up.
-    pub(super) fn advance_installation(&mut self) -> Result<(), StorageError> {
-        let Some(from) = self.owes_snapshot_answer.take() else { return Ok(()) };
+    pub(super) fn advance_installation(&mut self) -> Result<()> {
+        let Some(from) = self.incoming.respond_to.take() else { return Ok(()) };
         let Some(snapshot) = self.receiving() else { return Ok(()) };
-        let outcome = self.advance_receive(from, snapshot)?;
-        self.answer_installation(from, snapshot, outcome);
+        let outcome = self.advance_draft(from, snapshot)?;
+        self.respond_to_chunk(from, snapshot, outcome);
         Ok(())
     }
 
@@ -80,47 +91,43 @@ impl<S: Storage> Raft<S> {
         Some(last.index)
     }
 
-    fn take_chunk(
+    fn store_chunk(
         &mut self,
         from: NodeId,
         snapshot: SnapshotMeta,
         offset: u64,
         chunk: &[u8],
-    ) -> Result<Option<SnapshotOutcome>, StorageError> {
+    ) -> Result<Option<SnapshotOutcome>> {
         if self.receiving() != Some(snapshot) {
             // Only a probe or the first chunk starts a draft. Any other chunk is late, or its predecessors were lost.
             if offset > 0 {
                 return Ok(Some(SnapshotOutcome::Receiving { next_offset: 0 }));
             }
             // This node's own snapshot will free space. Do not abandon it for one that did not fit before.
-            if self.lack == Some(OutOfSpace::Snapshot) && self.storage.snapshot_draft().is_some() {
+            if self.out_of_space == Some(OutOfSpace::Snapshot) && self.storage.snapshot_draft().is_some() {
                 return Ok(Some(SnapshotOutcome::Refused));
             }
             // Reserve the space now, so that a refusal comes before any content is sent.
             let has_space = self.storage.begin_snapshot(snapshot.last, snapshot.bytes)?;
-            self.note_out_of_space((!has_space).then_some(OutOfSpace::Snapshot));
+            self.set_out_of_space((!has_space).then_some(OutOfSpace::Snapshot));
             if !has_space {
                 return Ok(Some(SnapshotOutcome::Refused));
             }
-            self.installing = Some(snapshot);
+            self.incoming.meta = Some(snapshot);
         }
         if offset == self.draft_written() && !chunk.is_empty() {
             if offset == 0 {
                 let SnapshotMeta { last, bytes, .. } = snapshot;
-                log::info!("{from} sends its snapshot up to entry {}, {bytes} bytes", last.index);
+                log::info!("receiving a snapshot up to entry {} from {from}, {bytes} bytes", last.index);
             }
             self.storage.append_snapshot(chunk)?;
         }
-        self.advance_receive(from, snapshot)
+        self.advance_draft(from, snapshot)
     }
 
     /// The response for the current state of the draft. Installs the draft if it is complete. Returns `None` while the
     /// disk is busy, which keeps the leader from sending faster than the disk can write.
-    fn advance_receive(
-        &mut self,
-        from: NodeId,
-        snapshot: SnapshotMeta,
-    ) -> Result<Option<SnapshotOutcome>, StorageError> {
+    fn advance_draft(&mut self, from: NodeId, snapshot: SnapshotMeta) -> Result<Option<SnapshotOutcome>> {
         let written = self.draft_written();
         if self.storage.is_writing_snapshot()? {
             return Ok(None);
@@ -134,21 +141,17 @@ impl<S: Storage> Raft<S> {
     /// The leader's snapshot, if the storage's draft still belongs to it.
     fn receiving(&self) -> Option<SnapshotMeta> {
         let draft = self.storage.snapshot_draft()?;
-        self.installing.filter(|snapshot| (draft.last, draft.bytes) == (snapshot.last, snapshot.bytes))
+        self.incoming.meta.filter(|snapshot| (draft.last, draft.bytes) == (snapshot.last, snapshot.bytes))
     }
 
     fn draft_written(&self) -> u64 {
-        self.storage.snapshot_draft().expect("a draft that was begun").written
+        self.storage.snapshot_draft().expect("a draft was started").written
     }
 
-    fn install(
-        &mut self,
-        from: NodeId,
-        snapshot: SnapshotMeta,
-    ) -> Result<Option<SnapshotOutcome>, StorageError> {
+    fn install(&mut self, from: NodeId, snapshot: SnapshotMeta) -> Result<Option<SnapshotOutcome>> {
         // The log will restart in a new file, and the space for it may have been used up since the draft began.
         // Dropping the draft lets this node take its own snapshot, which frees space.
-        if !self.has_room(0)? {
+        if !self.reserve_space(0)? {
             self.drop_installation()?;
             return Ok(Some(SnapshotOutcome::Refused));
         }
@@ -156,37 +159,34 @@ impl<S: Storage> Raft<S> {
         if progress == SnapshotProgress::More {
             return Ok(None);
         }
-        self.installing = None;
+        self.incoming.meta = None;
         let SnapshotProgress::Done(installed) = progress else {
-            log::error!(
-                "the snapshot up to entry {} from {from} is not what was sent: it is asked for again",
-                snapshot.last.index
-            );
+            let index = snapshot.last.index;
+            log::error!("the snapshot up to entry {index} from {from} is corrupt: requesting it again");
             return Ok(Some(SnapshotOutcome::Refused));
         };
         let index = installed.last.index;
         self.commit_index = index;
         self.verified_index = self.verified_index.max(index);
-        self.forget_synced_behind(self.storage.last_index());
-        self.synced_index = self.synced_index.max(index);
+        self.durability.on_snapshot_installed(index, self.storage.last_index());
         self.restored = Some(installed);
-        self.look_up_members()?;
-        log::info!("the snapshot of {from} up to entry {index} is installed");
+        self.reload_members()?;
+        log::info!("installed the snapshot up to entry {index} from {from}");
         Ok(Some(SnapshotOutcome::Installed { match_index: index }))
     }
 
     /// Discards a partly received snapshot that is obsolete, or that no leader will finish.
-    pub(super) fn drop_installation(&mut self) -> Result<(), StorageError> {
+    pub(super) fn drop_installation(&mut self) -> Result<()> {
         if self.is_receiving_snapshot() {
             self.storage.drop_snapshot_draft()?;
         }
-        self.installing = None;
+        self.incoming.meta = None;
         Ok(())
     }
 
     /// Must be called when the commit index may have advanced.
-    pub(super) fn drop_overtaken_installation(&mut self) -> Result<(), StorageError> {
-        match self.installing {
+    pub(super) fn drop_overtaken_installation(&mut self) -> Result<()> {
+        match self.incoming.meta {
             Some(snapshot) if snapshot.last.index <= self.commit_index => self.drop_installation(),
             _ => Ok(()),
         }
@@ -203,11 +203,11 @@ impl<S: Storage> Raft<S> {
     // ---- leader ---------------------------------------------------------------------------------
 
     /// Sends the next chunk of the newest snapshot to the peer. Returns whether there may be more to send.
-    pub(super) fn send_snapshot_part(&mut self, peer: NodeId) -> Result<bool, StorageError> {
-        let newest = self.storage.snapshot().expect("a log without its beginning has a snapshot of it");
+    pub(super) fn send_snapshot_chunk(&mut self, peer: NodeId) -> Result<bool> {
+        let newest = self.storage.snapshot().expect("a compacted log has a snapshot");
         let Some(progress) = self.role.progress_mut(peer) else { return Ok(false) };
-        let Some((offset, len)) = progress.next_snapshot_part(newest) else { return Ok(false) };
-        progress.on_snapshot_part_sent(len);
+        let Some((offset, len)) = progress.next_snapshot_chunk(newest) else { return Ok(false) };
+        progress.on_snapshot_chunk_sent(len);
         let chunk = if len == 0 { Vec::new() } else { self.storage.read_snapshot(offset, len)?.to_vec() };
         self.send(peer, Message::InstallSnapshot { snapshot: newest, offset, chunk });
         Ok(len > 0)
@@ -240,7 +240,7 @@ impl<S: Storage> Raft<S> {
         let Role::Leader(leader) = &self.role else { return false };
         let recent = 2 * self.config.election_timeout_ms;
         // The next heartbeat is always close, so its deadline serves as the current time.
-        let takes = |at: Millis| leader.heartbeat_deadline - at < recent;
-        leader.progress.values().any(|progress| progress.snapshot_taken_at.is_some_and(takes))
+        let is_recent = |at: Millis| leader.heartbeat_deadline - at < recent;
+        leader.progress.values().any(|progress| progress.snapshot_progress_at.is_some_and(is_recent))
     }
 }

@@ -101,7 +101,7 @@ pub trait Storage {
     ///
     /// # Errors
     /// When the disk fails.
-    fn set_hard_state(&mut self, hard_state: HardState) -> Result<(), StorageError>;
+    fn set_hard_state(&mut self, hard_state: HardState) -> Result<()>;
 
     /// Records durably that this node has lost data and must restart as a new node. Returns the error that ends this
     /// process, with `reason` as its text.
@@ -125,13 +125,12 @@ pub trait Storage {
     ///
     /// # Panics
     /// When there is no such entry.
-    fn entry(&self, index: Index) -> Result<Entry<'_>, StorageError>;
+    fn entry(&self, index: Index) -> Result<Entry<'_>>;
 
     /// The index of the log's last configuration entry at or before `up_to`.
     fn configuration_index(&self, up_to: Index) -> Option<Index> {
-        let indexes = (self.log_start().index.0 + 1..=up_to.min(self.last_index()).0).rev().map(Index);
-        let is_one = |index: &Index| self.entry(*index).is_ok_and(|it| it.kind() == EntryKind::Configuration);
-        indexes.into_iter().find(is_one)
+        let indexes = (self.log_start().index.0 + 1..=up_to.min(self.last_index()).0).map(Index);
+        indexes.rev().find(|index| self.entry(*index).is_ok_and(|it| it.kind() == EntryKind::Configuration))
     }
 
     /// Appends an entry to the log.
@@ -141,20 +140,20 @@ pub trait Storage {
     ///
     /// # Panics
     /// When the entry does not follow the last one.
-    fn append(&mut self, entry: Entry<'_>) -> Result<(), StorageError>;
+    fn append(&mut self, entry: Entry<'_>) -> Result<()>;
 
     /// Removes all entries after `last_kept`. The removal is durable after the next sync.
     ///
     /// # Errors
     /// When the disk fails.
-    fn truncate_suffix(&mut self, last_kept: Index) -> Result<(), StorageError>;
+    fn truncate_suffix(&mut self, last_kept: Index) -> Result<()>;
 
     /// Reserves space for `bytes` of entries. Returns `false`, and changes nothing, if the disk is full. Later calls
     /// notice when space has been freed.
     ///
     /// # Errors
     /// When the disk fails.
-    fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<bool, StorageError>;
+    fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<bool>;
 
     /// Whether entries with [`Purpose::Growth`] are known to be refused for lack of space.
     fn is_full(&self) -> bool;
@@ -170,7 +169,7 @@ pub trait Storage {
     ///
     /// # Panics
     /// When there is no such chunk.
-    fn read_snapshot(&self, offset: u64, len: usize) -> Result<&[u8], StorageError>;
+    fn read_snapshot(&self, offset: u64, len: usize) -> Result<&[u8]>;
 
     /// Starts a draft for a snapshot of `bytes` that covers the log up to `last`. An existing draft is discarded.
     ///
@@ -179,7 +178,7 @@ pub trait Storage {
     ///
     /// # Errors
     /// When the disk fails.
-    fn begin_snapshot(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError>;
+    fn begin_snapshot(&mut self, last: EntryId, bytes: u64) -> Result<bool>;
 
     /// The snapshot that is being written.
     fn snapshot_draft(&self) -> Option<SnapshotDraft>;
@@ -192,13 +191,13 @@ pub trait Storage {
     ///
     /// # Panics
     /// When there is no draft, or the bytes exceed its length.
-    fn append_snapshot(&mut self, bytes: &[u8]) -> Result<(), StorageError>;
+    fn append_snapshot(&mut self, bytes: &[u8]) -> Result<()>;
 
     /// Whether the disk is still writing earlier parts of the draft. Appending more now would only fill memory.
     ///
     /// # Errors
     /// When the disk fails.
-    fn is_writing_snapshot(&mut self) -> Result<bool, StorageError> {
+    fn is_writing_snapshot(&mut self) -> Result<bool> {
         Ok(false)
     }
 
@@ -214,13 +213,13 @@ pub trait Storage {
     ///
     /// # Panics
     /// When there is no complete draft.
-    fn finish_snapshot(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError>;
+    fn finish_snapshot(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress>;
 
     /// Discards the draft.
     ///
     /// # Errors
     /// When the disk fails.
-    fn drop_snapshot_draft(&mut self) -> Result<(), StorageError>;
+    fn drop_snapshot_draft(&mut self) -> Result<()>;
 
     /// Whether any write is not yet durable. This includes redundant copies that protect against later corruption, so
     /// it can be true right after a sync. No message waits for the sync of those copies.
@@ -230,7 +229,7 @@ pub trait Storage {
     ///
     /// # Errors
     /// When the disk fails. Do not retry: the kernel may have dropped the pages that it could not write.
-    fn sync(&mut self) -> Result<(), StorageError>;
+    fn sync(&mut self) -> Result<()>;
 
     /// Starts to make all writes so far durable. [`Storage::is_syncing`] tells when that is done.
     ///
@@ -239,7 +238,7 @@ pub trait Storage {
     ///
     /// # Panics
     /// When an earlier sync is still running.
-    fn begin_sync(&mut self) -> Result<(), StorageError> {
+    fn begin_sync(&mut self) -> Result<()> {
         self.sync()
     }
 
@@ -247,7 +246,7 @@ pub trait Storage {
     ///
     /// # Errors
     /// When the disk fails.
-    fn is_syncing(&mut self) -> Result<bool, StorageError> {
+    fn is_syncing(&mut self) -> Result<bool> {
         Ok(false)
     }
 }
@@ -258,7 +257,7 @@ pub trait NodeStorage: Storage {
     ///
     /// # Errors
     /// When the operating system cannot start the background thread.
-    fn start_helper(&mut self, _wake: Wake) -> Result<(), StorageError> {
+    fn start_helper(&mut self, _wake: Wake) -> Result<()> {
         Ok(())
     }
 
@@ -267,13 +266,13 @@ pub trait NodeStorage: Storage {
     ///
     /// # Errors
     /// When the disk fails.
-    fn set_sole_voter(&mut self, _is_sole_voter: bool) -> Result<(), StorageError> {
+    fn set_sole_voter(&mut self, _is_sole_voter: bool) -> Result<()> {
         Ok(())
     }
 
     /// Whether `process_id` may be this process or an earlier one on this working directory. Also `true` if the stored
     /// history does not reach back far enough to tell.
-    fn may_have_had(&self, _life: ProcessId) -> bool {
+    fn may_have_had(&self, _process_id: ProcessId) -> bool {
         true
     }
 
@@ -286,7 +285,7 @@ pub trait NodeStorage: Storage {
     ///
     /// # Errors
     /// When the disk fails.
-    fn set_removed(&mut self, _is_removed: bool) -> Result<(), StorageError> {
+    fn set_removed(&mut self, _is_removed: bool) -> Result<()> {
         Ok(())
     }
 
@@ -302,7 +301,7 @@ pub trait NodeStorage: Storage {
     ///
     /// # Errors
     /// When the disk fails.
-    fn prepare(&mut self) -> Result<(), StorageError> {
+    fn prepare(&mut self) -> Result<()> {
         Ok(())
     }
 
@@ -312,7 +311,7 @@ pub trait NodeStorage: Storage {
     ///
     /// # Errors
     /// When the disk fails, and [`StorageError::Damaged`] when corruption is found.
-    fn maintain(&mut self, _has_all: bool) -> Result<(), StorageError> {
+    fn maintain(&mut self, _has_all: bool) -> Result<()> {
         Ok(())
     }
 
@@ -328,8 +327,11 @@ pub fn snapshot_id(storage: &impl Storage) -> EntryId {
 }
 
 const MAKE_SPACE: &str = "; make space on that disk, then start the node again";
-const MAKE_ADDRESSES: &str = "; this process has no addresses left to read its files at: raise its limit (ulimit -v), or run \
-                              it on a 64-bit system";
+const MAKE_ADDRESSES: &str = "; this process has no addresses left to map its files into memory: raise its limit \
+                              (ulimit -v), or run it on a 64-bit system";
+
+/// A result whose error is a [`StorageError`] unless another type is given.
+pub(super) type Result<T, E = StorageError> = std::result::Result<T, E>;
 
 /// Why storage failed. Every error stops the process. Its text tells the operator what happened and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -358,8 +360,8 @@ pub enum StorageError {
     /// The cluster has removed this node, or has continued without this copy of its files. The node does not start
     /// again while those files are there.
     #[error(
-        "this node was removed from its cluster, or its working directory is an older copy that the cluster went on without. \
-         Move that directory away, and start the node: it joins again. `keva recover` makes a new cluster of what is in it"
+        "this node was removed from its cluster, or its working directory is an older copy that the cluster no longer accepts. \
+         To join again, move that directory away and start the node. To make a new cluster from its data, run `keva recover`"
     )]
     Removed,
     /// The node has lost data and must give up its ID. The next process on this working directory starts as a new node.

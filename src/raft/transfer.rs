@@ -5,7 +5,7 @@ use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::raft::Raft;
 use crate::raft::role::{Follower, Role, Transfer};
-use crate::raft::storage::{Storage, StorageError};
+use crate::raft::storage::{Result, Storage};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
 
@@ -24,7 +24,7 @@ impl<S: Storage> Raft<S> {
         });
     }
 
-    fn transfer_to_best(&mut self, now: Millis, is_fit: impl Fn(NodeId, &Progress) -> bool) {
+    fn transfer_to_best(&mut self, now: Millis, is_suitable: impl Fn(NodeId, &Progress) -> bool) {
         let deadline = now.after(self.config.election_timeout_ms);
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.transfer.is_some() {
@@ -33,27 +33,26 @@ impl<S: Storage> Raft<S> {
         // Writes are blocked during a transfer, so skip peers that cannot catch up soon: those that are receiving a
         // snapshot, are out of space, or were rolled back and are about to start over.
         let can_lead = |id: &NodeId, progress: &Progress| {
-            let is_sound = self.members.is_voter(*id) && !self.suspects.contains(id);
-            is_sound && !progress.is_sending_snapshot() && !progress.is_resting()
+            let is_eligible = self.members.latest().is_voter(*id) && !self.rolled_back.contains(id);
+            is_eligible && !progress.is_sending_snapshot() && !progress.is_backing_off()
         };
-        let fit =
-            leader.progress.iter().filter(|(id, progress)| can_lead(id, progress) && is_fit(**id, progress));
-        if let Some((&to, _)) = fit.max_by_key(|(_, progress)| progress.match_index()) {
-            leader.transfer = Some(Transfer { to, deadline, told: false });
+        let peers = leader.progress.iter().filter(|(id, peer)| can_lead(id, peer) && is_suitable(**id, peer));
+        if let Some((&to, _)) = peers.max_by_key(|(_, peer)| peer.match_index()) {
+            leader.transfer = Some(Transfer { to, deadline, timeout_now_sent: false });
         }
     }
 
     /// If the disk is full, transfers leadership to a peer that is up to date and has space. Without such a peer, this
     /// node remains leader, serves reads, and refuses writes that grow the data. Attempts are spaced out, because each
     /// one blocks proposals.
-    pub(super) fn maybe_leave_full_disk(&mut self, now: Millis) {
+    pub(super) fn maybe_transfer_for_space(&mut self, now: Millis) {
         let (timeout, last_index) = (self.config.election_timeout_ms, self.storage.last_index());
         let is_full = self.storage.is_full();
         let Role::Leader(leader) = &mut self.role else { return };
         // A single large write that does not fit here may not fit on any node, so it triggers a transfer less often.
-        let patience = if is_full { 0 } else { 9 * timeout };
+        let extra_wait = if is_full { 0 } else { 9 * timeout };
         let is_wanted = is_full || leader.has_refused;
-        if !is_wanted || leader.transfer.is_some() || now < leader.full_deadline.after(patience) {
+        if !is_wanted || leader.transfer.is_some() || now < leader.full_transfer_at.after(extra_wait) {
             return;
         }
         self.transfer_to_best(now, |_, progress| {
@@ -63,8 +62,8 @@ impl<S: Storage> Raft<S> {
         if let Role::Leader(leader) = &mut self.role
             && leader.transfer.is_some()
         {
-            (leader.has_refused, leader.full_deadline) = (false, now.after(4 * timeout));
-            log::warn!("the disk is full: leadership is handed over to a node with space");
+            (leader.has_refused, leader.full_transfer_at) = (false, now.after(4 * timeout));
+            log::warn!("the disk is full: transferring leadership to a node that has space");
         }
     }
 
@@ -73,7 +72,7 @@ impl<S: Storage> Raft<S> {
     pub fn may_leave_full_disk(&self, now: Millis) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let has_space = |(id, progress): (&NodeId, &Progress)| {
-            self.members.is_voter(*id)
+            self.members.latest().is_voter(*id)
                 && progress.is_full != Some(true)
                 && now - progress.last_contact < self.config.election_timeout_ms
         };
@@ -100,17 +99,17 @@ impl<S: Storage> Raft<S> {
         let Some(transfer) = &mut leader.transfer else { return };
         let is_complete =
             leader.progress.get(&transfer.to).is_some_and(|peer| peer.match_index() == last_index);
-        if is_complete && !transfer.told && now < transfer.deadline {
-            transfer.told = true;
+        if is_complete && !transfer.timeout_now_sent && now < transfer.deadline {
+            transfer.timeout_now_sent = true;
             let to = transfer.to;
             self.send(to, Message::TimeoutNow);
         }
     }
 
-    pub(super) fn handle_timeout_now(&mut self, now: Millis, from: NodeId) -> Result<(), StorageError> {
+    pub(super) fn handle_timeout_now(&mut self, now: Millis, from: NodeId) -> Result<()> {
         let is_asked = matches!(&self.role, Role::Follower(Follower { leader, .. }) if *leader == Some(from));
         if is_asked && self.may_campaign()? {
-            self.hurry = Some(0);
+            self.timer.set_fast(true);
             self.become_candidate(now, true)?;
         }
         Ok(())

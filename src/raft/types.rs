@@ -11,9 +11,9 @@ use crate::limits::COUNTER_MAX;
 /// overflow.
 pub(super) fn counter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     let number = u64::deserialize(deserializer)?;
-    let is_possible = number <= COUNTER_MAX;
-    let refusal = "a term, an index, a round or a time is larger than any node gets to";
-    is_possible.then_some(number).ok_or_else(|| D::Error::custom(refusal))
+    let is_valid = number <= COUNTER_MAX;
+    let message = "a term, index, round or time is out of range";
+    is_valid.then_some(number).ok_or_else(|| D::Error::custom(message))
 }
 
 /// Identifies a node, or more exactly its working directory. It is chosen at random when the directory is created, is
@@ -184,7 +184,7 @@ mod tests {
 
     /// A lower incarnation, or the same incarnation with another process number, reveals a rollback.
     #[test]
-    fn lives_are_told_apart() {
+    fn a_rollback_is_detected() {
         let process_id = |incarnation, process| ProcessId { incarnation: Incarnation(incarnation), process };
         let steps = [(3, 1, true), (5, 2, true), (4, 3, false), (4, 3, true), (4, 4, false), (5, 5, true)];
         let mut known = process_id(3, 1);

@@ -36,31 +36,31 @@ impl<S: Storage> Raft<S> {
     /// The newest configuration in this node's log, committed or not. Empty if the node knows of none.
     #[must_use]
     pub fn configuration(&self) -> &Configuration {
-        &self.members
+        self.members.latest()
     }
 
     /// The index of that configuration's entry, or 0 if there is no such entry.
     #[must_use]
     pub fn configuration_index(&self) -> Index {
-        self.members_index
+        self.members.index()
     }
 
     /// Whether this node is in its own configuration.
     #[must_use]
     pub fn is_member(&self) -> bool {
-        self.members.get(self.config.id).is_some()
+        self.members.latest().get(self.config.id).is_some()
     }
 
     /// Whether this node is a voter in its own configuration.
     #[must_use]
     pub fn is_voter(&self) -> bool {
-        self.members.is_voter(self.config.id)
+        self.members.latest().is_voter(self.config.id)
     }
 
     /// Whether `node` is a member other than this node.
     #[must_use]
     pub fn has_peer(&self, node: NodeId) -> bool {
-        self.peers.contains(&node)
+        self.members.peers().contains(&node)
     }
 
     /// This node's role.
@@ -122,7 +122,7 @@ impl<S: Storage> Raft<S> {
     /// The index of the last entry that is durable on this node.
     #[must_use]
     pub fn synced_index(&self) -> Index {
-        self.synced_index
+        self.durability.index()
     }
 
     /// Feeds the protocol state to `hasher`, so that a model checker can recognize states that it has visited. Storage,
@@ -130,9 +130,9 @@ impl<S: Storage> Raft<S> {
     /// way, apart from timing.
     pub fn hash_state(&self, hasher: &mut impl Hasher) {
         (&self.role, self.hard_state, self.commit_index, self.verified_index).hash(hasher);
-        (self.synced_index, self.synced_term, self.installing, self.restored, self.lack).hash(hasher);
-        (&self.suspects, self.members_index, &self.members, &self.confirmed_reads).hash(hasher);
-        (&self.outbox, &self.outbox_after_sync).hash(hasher);
+        (self.durability.index(), self.durability.term(), self.incoming.meta(), self.restored).hash(hasher);
+        (self.out_of_space, &self.rolled_back, self.members.index(), self.members.latest()).hash(hasher);
+        (&self.confirmed_reads, &self.outbox, self.durability.held()).hash(hasher);
     }
 
     /// The progress of each peer, sorted by ID. Empty unless this node is the leader.

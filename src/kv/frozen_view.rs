@@ -20,65 +20,65 @@ use crate::kv::items::{Item, Items, item_bytes};
 use crate::raft::types::Index;
 
 /// The cost of skipping an item that is newer than the view, in bytes of the budget.
-const PASSED_OVER_BYTES: usize = 64;
+const SKIPPED_ITEM_BYTES: usize = 64;
 
 /// The items as they were at `index`.
 #[derive(Clone, Debug)]
-pub(super) struct Past {
+pub(super) struct FrozenView {
     /// The last entry whose effects are visible.
     pub(super) index: Index,
     /// The last key that was visited. `None` before the first.
     cursor: Option<Box<str>>,
     /// The old items of the keys after the cursor that were changed or deleted since `index`.
-    pub(super) aside: BTreeMap<Box<str>, Item>,
-    pub(super) aside_bytes: u64,
+    pub(super) saved: BTreeMap<Box<str>, Item>,
+    pub(super) saved_bytes: u64,
 }
 
-impl Past {
+impl FrozenView {
     /// A view of the current state, whose last applied entry is `index`.
-    pub(super) fn new(index: Index) -> Past {
-        Past { index, cursor: None, aside: BTreeMap::new(), aside_bytes: 0 }
+    pub(super) fn new(index: Index) -> FrozenView {
+        FrozenView { index, cursor: None, saved: BTreeMap::new(), saved_bytes: 0 }
     }
 
     /// Saves an item that an entry has replaced or deleted, if the view still needs it.
-    pub(super) fn keep_aside(&mut self, key: &str, old: &Item) {
+    pub(super) fn save_old(&mut self, key: &str, old: &Item) {
         let is_newer = old.revision > self.index;
-        let is_handed_out = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
-        if is_newer || is_handed_out {
+        let is_visited = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
+        if is_newer || is_visited {
             return;
         }
-        self.aside_bytes += item_bytes(key, old);
-        self.aside.insert(key.into(), old.clone());
+        self.saved_bytes += item_bytes(key, old);
+        self.saved.insert(key.into(), old.clone());
     }
 
     /// Passes the next items to `visit` until `budget` bytes are used. `visit` returns the cost of each item, and the
     /// last item may exceed the budget. `items` is the current state. Returns whether all items were visited.
-    pub(super) fn hand_out(
+    pub(super) fn scan(
         &mut self,
         items: &Items,
         budget: usize,
-        mut give: impl FnMut(&str, &Item) -> usize,
+        mut visit: impl FnMut(&str, &Item) -> usize,
     ) -> bool {
         let after = self.cursor.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let mut items = items.iter_from(after).peekable();
         let mut left = budget;
         let mut reached = None;
-        let is_whole = loop {
+        let is_complete = loop {
             if left == 0 {
                 break false;
             }
             let next = items.peek().map(|(key, _)| *key);
-            let is_next = |aside: &str| next.is_none_or(|next| aside <= next);
-            let cost = if self.aside.first_key_value().is_some_and(|(aside, _)| is_next(aside)) {
-                let (key, old) = self.aside.pop_first().expect("just seen");
-                self.aside_bytes -= item_bytes(&key, &old);
+            let is_next = |saved: &str| next.is_none_or(|next| saved <= next);
+            let cost = if self.saved.first_key_value().is_some_and(|(saved, _)| is_next(saved)) {
+                let (key, old) = self.saved.pop_first().expect("the map is not empty");
+                self.saved_bytes -= item_bytes(&key, &old);
                 items.next_if(|(next, _)| **next == *key);
-                let cost = give(&key, &old);
+                let cost = visit(&key, &old);
                 reached = Some(Cow::Owned(key.into_string()));
                 cost
             } else if let Some((key, item)) = items.next() {
                 reached = Some(Cow::Borrowed(key));
-                if item.revision <= self.index { give(key, item) } else { PASSED_OVER_BYTES }
+                if item.revision <= self.index { visit(key, item) } else { SKIPPED_ITEM_BYTES }
             } else {
                 break true;
             };
@@ -87,6 +87,6 @@ impl Past {
         if let Some(reached) = reached {
             self.cursor = Some(reached.into());
         }
-        is_whole
+        is_complete
     }
 }

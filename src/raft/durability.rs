@@ -1,0 +1,104 @@
+//! Tracks which writes are durable, and holds back the messages that depend on them (paper, section 5.1).
+//!
+//! A sync runs in the background while the node keeps writing. It covers only what was written before it began.
+
+use crate::raft::message::Envelope;
+use crate::raft::storage::{Result, Storage};
+use crate::raft::types::{Index, Term};
+use crate::util::time::Millis;
+
+/// The durable part of a node's state.
+///
+/// Invariant: a held message is released only when everything that was written before it is durable. Messages are released
+/// in the order in which they were held.
+#[derive(Clone, Debug)]
+pub(super) struct Durability {
+    /// The log is durable up to this index. Never above the last index; decreases only when the log is truncated.
+    index: Index,
+    /// The hard state's term is durable up to this one. Never above the current term; never decreases.
+    term: Term,
+    /// The messages that wait for the next sync to begin.
+    held: Vec<Envelope>,
+    /// The sync in progress. There is at most one.
+    running: Option<RunningSync>,
+}
+
+/// What a sync makes durable and releases when it completes.
+#[derive(Clone, Debug)]
+struct RunningSync {
+    /// The last index when the sync began, lowered by any truncation since.
+    last_index: Index,
+    /// The current term when the sync began.
+    term: Term,
+    began: Millis,
+    /// The messages that were held when the sync began.
+    messages: Vec<Envelope>,
+}
+
+impl Durability {
+    /// The state after a start, when everything in the storage is durable.
+    pub(super) fn new(index: Index, term: Term) -> Durability {
+        Durability { index, term, held: Vec::new(), running: None }
+    }
+
+    pub(super) fn index(&self) -> Index {
+        self.index
+    }
+
+    pub(super) fn term(&self) -> Term {
+        self.term
+    }
+
+    pub(super) fn held(&self) -> &[Envelope] {
+        &self.held
+    }
+
+    /// When the sync in progress began, if there is one.
+    pub(super) fn syncing_since(&self) -> Option<Millis> {
+        self.running.as_ref().map(|sync| sync.began)
+    }
+
+    /// Holds a message until everything written so far is durable.
+    pub(super) fn hold(&mut self, envelope: Envelope) {
+        self.held.push(envelope);
+    }
+
+    /// Begins a sync unless one is still running, and returns the messages that completed syncs have released. `term` is
+    /// the current term.
+    pub(super) fn sync(&mut self, disk: &mut impl Storage, term: Term, now: Millis) -> Result<Vec<Envelope>> {
+        let mut released = self.poll(disk)?;
+        if self.running.is_none() {
+            let messages = std::mem::take(&mut self.held);
+            self.running = Some(RunningSync { last_index: disk.last_index(), term, began: now, messages });
+            if disk.is_dirty() {
+                disk.begin_sync()?;
+            }
+            released.append(&mut self.poll(disk)?);
+        }
+        Ok(released)
+    }
+
+    /// If the running sync has completed, records what it made durable and returns its messages.
+    fn poll(&mut self, disk: &mut impl Storage) -> Result<Vec<Envelope>> {
+        if self.running.is_none() || disk.is_syncing()? {
+            return Ok(Vec::new());
+        }
+        let sync = self.running.take().expect("a sync was running");
+        (self.index, self.term) = (self.index.max(sync.last_index), sync.term);
+        Ok(sync.messages)
+    }
+
+    /// Records that the entries after `last_kept` were removed. The entries that replace them need a sync of their own.
+    pub(super) fn on_truncated(&mut self, last_kept: Index) {
+        self.index = self.index.min(last_kept);
+        if let Some(sync) = &mut self.running {
+            sync.last_index = sync.last_index.min(last_kept);
+        }
+    }
+
+    /// Records that a snapshot up to `covered` is durable. Installing it may have cut the log back to `last_index`.
+    pub(super) fn on_snapshot_installed(&mut self, covered: Index, last_index: Index) {
+        self.on_truncated(last_index);
+        self.index = self.index.max(covered);
+    }
+}

@@ -1,0 +1,65 @@
+//! The randomized election timer (paper, section 5.2). It affects only how soon a leader is elected, never safety.
+
+use crate::limits::{COPY_PATIENCE, LEADER_LOST_PAUSE_MS};
+use crate::util::rng::Rng;
+use crate::util::time::Millis;
+
+/// Decides when a node campaigns, and whether its leader counts as alive. It is the protocol's only source of randomness.
+#[derive(Clone, Debug)]
+pub(super) struct ElectionTimer {
+    /// The election timeout T, in milliseconds.
+    timeout_ms: u64,
+    /// When the node campaigns. Ignored while it is the leader.
+    deadline: Millis,
+    /// When the leader was last heard from. Meaningful only for a follower that knows its leader.
+    leader_contact: Millis,
+    /// `Some` in fast mode, which is used when there is probably no leader: the number of short timeouts so far.
+    fast_tries: Option<u32>,
+    rng: Rng,
+}
+
+impl ElectionTimer {
+    /// A timer in fast mode. It is due at once until it is [reset](ElectionTimer::reset).
+    pub(super) fn new(timeout_ms: u64, seed: u64, now: Millis) -> Self {
+        Self { timeout_ms, deadline: now, leader_contact: now, fast_tries: Some(0), rng: Rng::new(seed) }
+    }
+
+    pub(super) fn deadline(&self) -> Millis {
+        self.deadline
+    }
+
+    /// Restarts the timer with a random timeout in [T, 2T). In fast mode, the timeout starts short and doubles with each
+    /// reset; the mode ends when it reaches T. A learner always waits several times T, because it needs to campaign only
+    /// if no voter can win.
+    pub(super) fn reset(&mut self, now: Millis, is_voter: bool) {
+        let mut wait = self.timeout_ms;
+        if !is_voter {
+            wait *= COPY_PATIENCE;
+        } else if let Some(tries) = self.fast_tries {
+            wait = LEADER_LOST_PAUSE_MS.checked_shl(tries).unwrap_or(wait).min(wait);
+            self.fast_tries = (wait < self.timeout_ms).then_some(tries + 1);
+        }
+        self.deadline = now.after(self.rng.range(wait, 2 * wait));
+    }
+
+    /// Restarts or ends fast mode. Takes effect at the next reset.
+    pub(super) fn set_fast(&mut self, is_fast: bool) {
+        self.fast_tries = is_fast.then_some(0);
+    }
+
+    /// Makes the timer due at once, and restarts fast mode.
+    pub(super) fn fire_now(&mut self) {
+        (self.deadline, self.fast_tries) = (Millis(0), Some(0));
+    }
+
+    /// Records a message from the leader: ends fast mode and restarts the timer.
+    pub(super) fn on_leader_contact(&mut self, now: Millis, is_voter: bool) {
+        (self.leader_contact, self.fast_tries) = (now, None);
+        self.reset(now, is_voter);
+    }
+
+    /// Whether the leader was heard from within T.
+    pub(super) fn has_leader_contact(&self, now: Millis) -> bool {
+        now - self.leader_contact < self.timeout_ms
+    }
+}
