@@ -33,7 +33,7 @@ pub struct PeerAddress {
     /// The pause after that.
     lookup_pause: u64,
     /// That nobody knows the name was said since it was last known.
-    is_failure_told: bool,
+    is_failure_logged: bool,
     /// Where the answer comes from, while one is waited for.
     answer: Option<Receiver<io::Result<Vec<SocketAddr>>>>,
 }
@@ -53,15 +53,14 @@ impl PeerAddress {
             trying_since: None,
             lookup_at: Millis(0),
             lookup_pause: RESOLVE_PAUSE_MS_MIN,
-            is_failure_told: false,
+            is_failure_logged: false,
             answer: None,
         }
     }
 
     /// The same, when it is only tried: that nobody knows the name is no news.
-    #[must_use]
-    pub fn quiet(self) -> PeerAddress {
-        PeerAddress { is_failure_told: true, ..self }
+    pub fn mute_lookup_warning(&mut self) {
+        self.is_failure_logged = true;
     }
 
     /// The address in the configuration.
@@ -90,24 +89,24 @@ impl PeerAddress {
 
     /// Whether it could not be reached for so many milliseconds.
     #[must_use]
-    pub fn is_lost(&self, now: Millis, patience_ms: u64) -> bool {
-        self.trying_since.is_some_and(|since| now - since >= patience_ms)
+    pub fn has_timed_out(&self, now: Millis, timeout_ms: u64) -> bool {
+        self.trying_since.is_some_and(|since| now - since >= timeout_ms)
     }
 
     /// An attempt to reach it begins.
-    pub fn begin(&mut self, now: Millis) {
+    pub fn begin_attempt(&mut self, now: Millis) {
         self.trying_since.get_or_insert(now);
     }
 
     /// The current address did not work: the next one's turn. After the last one comes the first again.
     pub fn handle_failure(&mut self, now: Millis) {
         self.failures = self.failures.saturating_add(1);
-        self.begin(now);
+        self.begin_attempt(now);
         self.current = if self.addresses.is_empty() { 0 } else { (self.current + 1) % self.addresses.len() };
     }
 
     /// It is tried for a while again. How often that failed still counts for the name's next look-up.
-    pub fn try_again(&mut self) {
+    pub fn reset_timeout(&mut self) {
         self.trying_since = None;
     }
 
@@ -126,11 +125,11 @@ impl PeerAddress {
 
     /// Begins to ask the operating system, if the name should be looked up, and takes its answer. Says whether that is
     /// still to come.
-    pub fn is_looking_up(&mut self, now: Millis) -> bool {
+    pub fn poll_lookup(&mut self, now: Millis) -> bool {
         if self.answer.is_none() && self.wants_lookup(now) {
-            let (place, (sender, answer)) = ((self.host.clone(), self.port), channel());
+            let (target, (sender, answer)) = ((self.host.clone(), self.port), channel());
             let ask = move || {
-                let found = (place.0.as_str(), place.1).to_socket_addrs().map(Iterator::collect);
+                let found = target.to_socket_addrs().map(Iterator::collect);
                 // Nobody waits any more when the node ends.
                 let _ = sender.send(found);
             };
@@ -158,7 +157,7 @@ impl PeerAddress {
         self.failures = 0;
         let reason = match result {
             Ok(found) if !found.is_empty() => {
-                self.is_failure_told = false;
+                self.is_failure_logged = false;
                 if found != self.addresses {
                     log::info!("{} is {}", self.host, list(&found));
                     self.addresses = found;
@@ -170,8 +169,8 @@ impl PeerAddress {
             Err(error) => error.to_string(),
         };
         // The names of some hosts go when they do.
-        let level = if self.is_failure_told { log::Level::Debug } else { log::Level::Warn };
-        self.is_failure_told = true;
+        let level = if self.is_failure_logged { log::Level::Debug } else { log::Level::Warn };
+        self.is_failure_logged = true;
         log::log!(level, "cannot look up the name {}: {reason}", self.host);
     }
 }
@@ -182,10 +181,7 @@ fn known_addresses(host: &str, port: u16) -> Vec<SocketAddr> {
         return vec![SocketAddr::new(ip, port)];
     }
     if host.eq_ignore_ascii_case("localhost") {
-        return vec![
-            SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port),
-            SocketAddr::new(Ipv6Addr::LOCALHOST.into(), port),
-        ];
+        return vec![(Ipv4Addr::LOCALHOST, port).into(), (Ipv6Addr::LOCALHOST, port).into()];
     }
     Vec::new()
 }
@@ -236,7 +232,7 @@ mod tests {
         for _ in 0..FAILURES_BEFORE_LOOKUP {
             address.handle_failure(Millis(0));
             // After another place of the peer, which did not work, either.
-            address.try_again();
+            address.reset_timeout();
         }
         assert!(address.wants_lookup(Millis(1 << 40)));
         address.handle_success();
@@ -248,7 +244,7 @@ mod tests {
     fn nobody_waits_for_an_answer() {
         let mut address = PeerAddress::new("no such name", 370);
         let began = std::time::Instant::now();
-        while address.is_looking_up(Millis(7)) {
+        while address.poll_lookup(Millis(7)) {
             assert!(began.elapsed().as_secs() < 240, "the system has no answer");
             thread::yield_now();
         }

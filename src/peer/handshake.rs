@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use crate::net::slab::Key;
 use crate::peer::greeting::{Greeting, GreetingError, Hello, went_on_without};
-use crate::peer::link::{Direction, Link, LinkError, Stage};
-use crate::peer::peer::{Outgoing, Peer};
+use crate::peer::link::{Direction, Link, LinkError, LinkStage};
+use crate::peer::peer::{Outgoing, Peer, PeerKind, is_contact_name};
 use crate::peer::peers::{PeerEvent, Peers};
 use crate::peer::seal::SealError;
 use crate::raft::types::{NodeId, ProcessId};
@@ -22,7 +22,7 @@ impl Peers {
         key: Key,
         mut greeting: Greeting,
     ) -> Result<(), LinkError> {
-        let link = self.links.get_mut(key).expect("its bytes were just read");
+        let link = self.links.get_mut(key).expect("the link is open");
         let (direction, is_sealed) = (link.direction, link.is_sealed());
         if let Greeting::Hello(hello) | Greeting::Welcome(hello) = &mut greeting {
             hello.member.see_at(&link.remote.ip().to_canonical().to_string());
@@ -31,12 +31,12 @@ impl Peers {
             (_, Greeting::Refusal(reason)) => {
                 if let (Direction::Outgoing(peer), false) = (direction, is_sealed) {
                     // Perhaps only this secret, while the cluster gets another one.
-                    self.peer_mut(peer).refused_secrets += 1;
+                    self.peer_mut(peer).attempts.refused_secrets += 1;
                 }
                 if let Direction::Outgoing(peer) = direction
                     && (is_sealed || self.identity.secrets.is_empty())
                     && reason.starts_with(&went_on_without(&self.identity.own.name))
-                    && self.peer_mut(peer).is_missed()
+                    && self.peer_mut(peer).is_missing()
                 {
                     // Releases up to 0.2.0 say no more than that.
                     self.events.push_back(PeerEvent::Separated { peer });
@@ -46,7 +46,7 @@ impl Peers {
             (Direction::Incoming, Greeting::Opening(opening)) if !is_sealed => {
                 let accepted = link.accept_seal(&self.identity.secrets, &opening);
                 accepted.map_err(|error| match error {
-                    SealError::Unknown(id) => self.other_secret(Some(id)),
+                    SealError::Unknown(id) => self.secret_mismatch(Some(id)),
                     SealError::Broken => LinkError::Seal,
                 })?;
                 self.flush_link(now, key);
@@ -54,12 +54,12 @@ impl Peers {
             }
             (Direction::Outgoing(peer), Greeting::Answer(answer)) if !is_sealed => {
                 link.finish_seal(&answer).map_err(|_| LinkError::Seal)?;
-                self.peer_mut(peer).refused_secrets = 0;
-                self.say_hello(key, peer);
+                self.peer_mut(peer).attempts.refused_secrets = 0;
+                self.send_greeting(key, Some(peer), Greeting::Hello);
                 self.flush_link(now, key);
                 Ok(())
             }
-            _ if !is_sealed && !self.identity.secrets.is_empty() => Err(self.other_secret(None)),
+            _ if !is_sealed && !self.identity.secrets.is_empty() => Err(self.secret_mismatch(None)),
             (Direction::Incoming, Greeting::Hello(hello)) => self.handle_hello(now, key, &hello),
             (Direction::Outgoing(peer), Greeting::Welcome(hello)) => {
                 self.handle_welcome(now, key, peer, hello)
@@ -69,7 +69,7 @@ impl Peers {
     }
 
     /// The two sides cannot understand one another.
-    fn other_secret(&self, theirs: Option<SecretId>) -> LinkError {
+    fn secret_mismatch(&self, theirs: Option<SecretId>) -> LinkError {
         let named = |id: String| if id.is_empty() { "no secret".into() } else { format!("secret {id}") };
         let (ours, theirs) =
             (self.identity.secrets.to_string(), theirs.map_or_else(String::new, |id| id.to_string()));
@@ -82,33 +82,27 @@ impl Peers {
     }
 
     /// Begins a link to a peer: with who this node is, or with a seal for that.
-    pub(super) fn open_link(&mut self, key: Key, peer: NodeId) {
-        let (refused, secrets) = (self.peer_mut(peer).refused_secrets, &self.identity.secrets);
+    pub(super) fn start_handshake(&mut self, key: Key, peer: NodeId) {
+        self.peer_mut(peer).outgoing = Outgoing::Link(key);
+        let (refused, secrets) = (self.peer_mut(peer).attempts.refused_secrets, &self.identity.secrets);
         match secrets.iter().nth(refused).or(secrets.iter().next()) {
-            Some(secret) => self.links.get_mut(key).expect("just inserted").begin_seal(secret),
-            None => self.say_hello(key, peer),
+            Some(secret) => self.links.get_mut(key).expect("the link is open").begin_seal(secret),
+            None => self.send_greeting(key, Some(peer), Greeting::Hello),
         }
     }
 
-    fn say_hello(&mut self, key: Key, peer: NodeId) {
-        let remote = self.links.get(key).expect("the caller has it").remote.ip();
-        let hello = Greeting::Hello(self.hello(peer, remote));
-        hello.encode(self.links.get_mut(key).expect("the caller has it").output.tail());
-    }
-
-    /// What this node says to a peer, which it sees there.
-    fn hello(&mut self, peer: NodeId, seen_at: IpAddr) -> Hello {
-        let peer = self.peers.iter().find(|other| other.id == peer).expect("whoever has a link is known");
-        // Before it knows its cluster, a node looks for whoever is there: also for one that has another directory by now.
-        let is_wanted = peer.is_id_known && self.identity.membership.is_some();
-        self.identity.hello(is_wanted.then_some(peer.id), seen_at)
+    /// Queues this node's hello or welcome on a link, addressed to `peer`.
+    fn send_greeting(&mut self, key: Key, peer: Option<NodeId>, greeting: fn(Hello) -> Greeting) {
+        // A node without a cluster accepts any node at the address, even one that has a new working directory.
+        let to = peer.filter(|id| self.peer_mut(*id).is_id_known && self.identity.membership.is_some());
+        let remote = self.link_mut(key).remote.ip();
+        greeting(self.identity.hello(to, remote)).encode(self.link_mut(key).output.tail());
     }
 
     /// Somebody dialled this node.
     fn handle_hello(&mut self, now: Millis, key: Key, hello: &Hello) -> Result<(), LinkError> {
         let (id, process_id) = (hello.member.id, hello.member.process_id);
-        let link = self.links.get_mut(key).expect("its bytes were just read");
-        let remote = link.remote.ip();
+        let remote = self.link_mut(key).remote.ip();
         // This process itself, at an address that it was told to try. Its other end of the link takes it from there.
         let is_own = (id, process_id) == (self.identity.own.id, self.identity.own.process_id);
         // A member tries addresses because somebody is lost, and has found this node, which it knows. The link that stands
@@ -117,29 +111,23 @@ impl Peers {
             |peer: &Peer| peer.id == id && peer.process_id == Some(process_id) && peer.incoming.is_some();
         let is_search = hello.to.is_none() && hello.membership.is_some() && self.peers.iter().any(has_link);
         if is_own || is_search {
-            Greeting::Welcome(self.identity.hello(None, remote)).encode(link.output.tail());
+            self.send_greeting(key, None, Greeting::Welcome);
             self.flush_link(now, key);
             return if is_own { Ok(()) } else { Err(LinkError::Replaced) };
         }
         if let Err(reason) = self.identity.check(hello) {
-            if self.meet_relative(now, hello) {
+            if self.record_if_related(now, hello) {
                 // A refusal is text for people. So the other side sees which cluster this is.
-                let welcome = Greeting::Welcome(self.identity.hello(None, remote));
-                welcome.encode(self.links.get_mut(key).expect("its bytes were just read").output.tail());
+                self.send_greeting(key, None, Greeting::Welcome);
             }
-            self.note_refusal(&hello.member.name, &reason);
+            self.record_refusal(&hello.member.name, &reason);
             self.call_back(now, hello);
             return Err(LinkError::Unwanted(reason));
         }
-        self.know(now, &hello.member)?;
-        let peer = self.peer_mut(id);
-        peer.see_at(&hello.member.address, hello.member.keva_port);
-        if peer.address.is(&hello.member.address, hello.member.keva_port) {
-            // Its own file may have the earlier address, too.
-            peer.see_at(&remote.to_canonical().to_string(), hello.member.keva_port);
-        }
-        self.refuse_earlier(now, id, process_id)?;
-        self.peer_mut(id).call_from(remote, hello.member.keva_port);
+        self.admit(now, &hello.member)?;
+        self.peer_mut(id).addresses.add_reported(&hello.member.address, hello.member.keva_port, remote);
+        self.refuse_earlier_process(now, id, process_id)?;
+        self.peer_mut(id).addresses.handle_hello(remote, hello.member.keva_port);
         if let Some(older) = self.peer_mut(id).incoming {
             // The newer link takes its place first: that the older one ends says nothing about the peer. What the older
             // one has brought and nobody has looked at is dropped with it. It may be the promise of a process whose
@@ -147,59 +135,42 @@ impl Peers {
             self.peer_mut(id).incoming = Some(key);
             self.fail(now, older, LinkError::Replaced);
         }
-        let welcome = Greeting::Welcome(self.hello(id, remote));
-        let link = self.links.get_mut(key).expect("its bytes were just read");
-        welcome.encode(link.output.tail());
-        link.handle_greeted(now, id, process_id);
+        self.send_greeting(key, Some(id), Greeting::Welcome);
+        self.link_mut(key).handle_greeted(now, id, process_id);
         let peer = self.peer_mut(id);
         peer.incoming = Some(key);
         peer.version = Some(hello.version.clone());
         peer.membership = hello.membership;
         peer.last_contact = Some(now);
-        log::debug!(
-            "{} is connected to this node (start {})",
-            peer.name,
-            hello.member.process_id.incarnation
-        );
-        self.look_at_own_address(hello.seen_at.to_canonical());
-        self.meet(now, id, process_id);
+        log::debug!("{} is connected to this node (start {})", peer.name, process_id.incarnation);
+        self.update_own_address(hello.seen_at.to_canonical());
+        self.redial_after_hello(now, id, process_id);
         self.events.push_back(PeerEvent::Met(Box::new(hello.peer_info())));
         self.flush_link(now, key);
         Ok(())
     }
 
     /// Another node has reached this one there. It has tried the address first that this node's file names.
-    fn look_at_own_address(&mut self, reached_at: IpAddr) {
+    fn update_own_address(&mut self, reached_at: IpAddr) {
         let named: Result<IpAddr, _> = self.identity.own.address.parse();
         self.own_address = named.ok().filter(|named| *named != reached_at).map(|_| reached_at.to_string());
-    }
-
-    /// A member of a cluster means an earlier directory of this node. All that the member knows may be gone by now: then
-    /// nobody else tells it so, and it is no member whom the others look for. Or this node is new, and knows of no others.
-    fn call_back(&mut self, now: Millis, hello: &Hello) {
-        let place_of = |peers: &[Peer]| peers.iter().position(|peer| peer.id == hello.member.id);
-        let is_lost = self.identity.check(&Hello { to: None, ..hello.clone() }).is_ok();
-        if is_lost
-            && (self.identity.membership.is_some() || self.others.is_empty())
-            && place_of(&self.peers).is_none()
-            && self.know(now, &hello.member).is_ok()
-            && let Some(index) = place_of(&self.peers)
-            && matches!(self.peers[index].outgoing, Outgoing::Waiting { .. })
-        {
-            self.dial(now, index);
-        }
     }
 
     /// When a peer's starts are counted back, or one comes a second time, either its greeting comes late, from a
     /// process that has ended, or an older copy of its disk was put in place. Dialling it tells: only a process that
     /// lives answers. Until then it is not heard, so that what it says never comes before the news of what became of
     /// its disk.
-    fn refuse_earlier(&mut self, now: Millis, id: NodeId, process_id: ProcessId) -> Result<(), LinkError> {
+    fn refuse_earlier_process(
+        &mut self,
+        now: Millis,
+        id: NodeId,
+        process_id: ProcessId,
+    ) -> Result<(), LinkError> {
         let peer = self.peer_mut(id);
         if peer.process_id.is_none_or(|known| known == process_id || is_later(process_id, known)) {
             return Ok(());
         }
-        if let Outgoing::Waiting { .. } = peer.outgoing {
+        if peer.outgoing_link().is_none() {
             peer.dial_at(now);
         }
         Err(LinkError::Unwanted(
@@ -209,28 +180,27 @@ impl Peers {
 
     /// A peer that dials is there: no reason to wait any longer before dialling it, nor to trust a link to an earlier
     /// process of it. A link to another address may work: address translation can give each connection its own.
-    fn meet(&mut self, now: Millis, id: NodeId, process_id: ProcessId) {
+    fn redial_after_hello(&mut self, now: Millis, id: NodeId, process_id: ProcessId) {
         let peer = self.peer_mut(id);
-        let is_news = peer.process_id.is_some_and(|known| is_later(process_id, known));
-        let outgoing = peer.outgoing;
-        if is_news {
+        let has_restarted = peer.process_id.is_some_and(|known| is_later(process_id, known));
+        peer.process_id = Some(process_id);
+        if has_restarted {
             self.events.push_back(PeerEvent::Connected { peer: id, process_id });
         }
-        let peer = self.peer_mut(id);
-        peer.process_id = Some(process_id);
-        if let Outgoing::Link(key) = outgoing {
+        if let Some(key) = self.peer_mut(id).outgoing_link() {
             // A link that is still to be greeted may have been dialled before that process was there, and the first packet of
             // one that does not stand may have been lost before the network was back.
-            let is_to_it = self.process_id_of(key).map_or(!is_news, |known| !is_later(process_id, known));
-            let stands = self.links.get(key).is_some_and(|link| link.stage != Stage::Connecting);
-            if is_to_it && stands {
+            let is_to_this_process =
+                self.process_id_of(key).map_or(!has_restarted, |known| !is_later(process_id, known));
+            let is_connected = self.links.get(key).is_some_and(|link| link.stage != LinkStage::Connecting);
+            if is_to_this_process && is_connected {
                 return;
             }
             self.fail(now, key, LinkError::Replaced);
         }
         let peer = self.peer_mut(id);
-        peer.failures = 0;
-        peer.place().try_again();
+        peer.attempts.failures = 0;
+        peer.addresses.current().reset_timeout();
         peer.dial_at(now);
     }
 
@@ -246,16 +216,16 @@ impl Peers {
         let is_self = (id, process_id) == (self.identity.own.id, self.identity.own.process_id);
         let is_known = is_self || self.peers.iter().any(|peer| peer.id == id);
         let own_name = self.identity.own.name.clone();
-        let remote = self.links.get(key).expect("its bytes were just read").remote;
+        let remote = self.link_mut(key).remote;
         let peer = self.peer_mut(dialled);
         let is_contact = peer.is_contact();
         if is_contact && is_known || is_self && peer.name == own_name {
             // An address to try that leads to somebody who is known already, or one that this node had earlier.
-            peer.is_guest = true;
-            if let Some(known) = self.peers.iter_mut().find(|peer| peer.id == id) {
+            peer.set_wanted(false);
+            if let Some(known) = self.find_peer(id) {
                 // Looked for in its place, also when it is away.
-                known.is_guest = false;
-                known.see_at(&remote.ip().to_string(), remote.port());
+                known.set_wanted(true);
+                known.addresses.add(&remote.ip().to_string(), remote.port());
             }
             return Err(LinkError::Replaced);
         }
@@ -263,9 +233,9 @@ impl Peers {
             return Err(LinkError::Unwanted("the address leads back to this node; correct it".into()));
         }
         if let Err(reason) = self.identity.check(&hello) {
-            if self.meet_relative(now, &hello) {
+            if self.record_if_related(now, &hello) {
                 if is_contact {
-                    self.peer_mut(dialled).is_guest = true;
+                    self.peer_mut(dialled).kind = PeerKind::SpentContact;
                     return Err(LinkError::Replaced);
                 }
                 self.handle_separation(dialled, hello.membership);
@@ -273,7 +243,7 @@ impl Peers {
             return Err(LinkError::Unwanted(reason));
         }
         if is_contact {
-            self.peer_mut(dialled).name.clone_from(&hello.member.name);
+            self.peer_mut(dialled).set_name(&hello.member.name);
         }
         let has_cluster = self.identity.membership.is_some();
         let peer = self.peer_mut(dialled);
@@ -281,34 +251,30 @@ impl Peers {
         if peer.name != hello.member.name || is_other {
             return Err(LinkError::Unwanted(format!("{} answers in its place", hello.member.name)));
         }
-        self.adopt(now, dialled, hello.member.id)?;
-        let dialled = id;
-        self.drop_earlier_incoming(now, dialled, process_id)?;
-        let link = self.links.get_mut(key).expect("its bytes were just read");
-        link.handle_greeted(now, dialled, process_id);
-        let remote = link.remote;
-        let peer = self.peer_mut(dialled);
+        self.assign_id(now, dialled, id)?;
+        self.drop_earlier_incoming(now, id, process_id)?;
+        self.link_mut(key).handle_greeted(now, id, process_id);
+        let peer = self.peer_mut(id);
         // A link that comes and goes is told of once, when it goes.
-        let level = if peer.brief_links > 0 { log::Level::Debug } else { log::Level::Info };
+        let level = if peer.attempts.brief_links > 0 { log::Level::Debug } else { log::Level::Info };
         log::log!(
             level,
             "{} is up: {remote}, Keva {}, start {}",
             peer.name,
             hello.version,
-            hello.member.process_id.incarnation
+            process_id.incarnation
         );
-        peer.place().handle_success();
-        peer.stood_elsewhere = Some(peer.is_elsewhere);
-        peer.was_up = true;
+        peer.addresses.handle_success();
+        peer.attempts.was_up = true;
         peer.membership = hello.membership;
         peer.last_contact = Some(now);
         peer.process_id = Some(process_id);
         // Of those that only have an address, it may be any.
-        self.backoff.retain(|name, _| *name != hello.member.name && !name.contains(':'));
-        self.relatives.remove(&hello.member.name);
-        self.events.push_back(PeerEvent::Connected { peer: dialled, process_id });
+        self.refusals.retain(|name, _| *name != hello.member.name && !is_contact_name(name));
+        self.related_nodes.remove(&hello.member.name);
+        self.events.push_back(PeerEvent::Connected { peer: id, process_id });
         self.events.push_back(PeerEvent::Met(Box::new(hello.peer_info())));
-        self.peer_mut(dialled).version = Some(hello.version);
+        self.peer_mut(id).version = Some(hello.version);
         Ok(())
     }
 
@@ -331,22 +297,37 @@ impl Peers {
         }
     }
 
-    /// Whoever speaks no Keva is most likely an HTTP client at the wrong port.
-    pub(super) fn explain_port(&self, link: &mut Link) {
-        let text = format!(
-            "this is keva_port, for other nodes; clients use user_port: {}\n",
-            self.identity.own.place()
-        );
-        let head = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain; charset=utf-8";
-        let answer = format!("{head}\r\nContent-Length: {}\r\n\r\n{text}", text.len());
-        link.output.extend(answer.as_bytes());
+    /// An incoming connection ended before it was up. If it was refused, sends the reason, as far as the socket accepts it.
+    pub(super) fn refuse_stranger(&mut self, now: Millis, mut link: Link, error: &LinkError) {
+        let remote = link.remote;
+        if !error.is_permanent() {
+            return log::debug!("a connection from {remote} ended before its greeting: {error}");
+        }
+        match error {
+            LinkError::Refused(_) => {}
+            // Most likely an HTTP client at the wrong port.
+            LinkError::Greeting(GreetingError::NotKeva) => {
+                let own = self.identity.own.place();
+                let text = format!("this is keva_port, for other nodes; clients use user_port: {own}\n");
+                let head = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain; charset=utf-8";
+                link.output
+                    .extend(format!("{head}\r\nContent-Length: {}\r\n\r\n{text}", text.len()).as_bytes());
+            }
+            _ => Greeting::Refusal(error.to_string()).encode(link.output.tail()),
+        }
+        if let Err(error) = link.flush() {
+            log::debug!("cannot send the refusal to {remote}: {error}");
+        }
+        if self.stranger_warnings.permits(now) {
+            log::warn!("refused a connection from {remote} to keva_port: {error}");
+        }
     }
 
     /// Which process is at the other end of a link, once that is known.
     fn process_id_of(&self, key: Key) -> Option<ProcessId> {
         match self.links.get(key)?.stage {
-            Stage::Up(_, process_id) => Some(process_id),
-            Stage::Connecting | Stage::Greeting => None,
+            LinkStage::Up(_, process_id) => Some(process_id),
+            LinkStage::Connecting | LinkStage::Greeting => None,
         }
     }
 }

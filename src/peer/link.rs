@@ -29,7 +29,7 @@ pub(super) enum Direction {
 
 /// How far a link is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Stage {
+pub(super) enum LinkStage {
     /// The system is still establishing the connection.
     Connecting,
     /// The other side's greeting is awaited.
@@ -84,7 +84,7 @@ impl From<io::Error> for LinkError {
 
 impl LinkError {
     /// Trying again soon is pointless: somebody has to change a configuration first.
-    pub(super) fn is_lasting(&self) -> bool {
+    pub(super) fn is_permanent(&self) -> bool {
         matches!(self, LinkError::Refused(_) | LinkError::Unwanted(_) | LinkError::Greeting(_))
     }
 }
@@ -94,9 +94,9 @@ pub(super) struct Link {
     pub(super) socket: Box<dyn Socket>,
     pub(super) remote: SocketAddr,
     pub(super) direction: Direction,
-    pub(super) stage: Stage,
+    pub(super) stage: LinkStage,
     /// When the greeting must be there.
-    pub(super) greet_by: Millis,
+    pub(super) greeting_deadline: Millis,
     /// When it was greeted.
     up_since: Option<Millis>,
     /// What was received: greetings, and then frames.
@@ -119,7 +119,7 @@ impl Link {
         socket: Box<dyn Socket>,
         remote: SocketAddr,
         direction: Direction,
-        greet_by: Millis,
+        greeting_deadline: Millis,
         traffic: Rc<Traffic>,
     ) -> Link {
         let is_connected = direction == Direction::Incoming;
@@ -127,8 +127,8 @@ impl Link {
             socket,
             remote,
             direction,
-            stage: if is_connected { Stage::Greeting } else { Stage::Connecting },
-            greet_by,
+            stage: if is_connected { LinkStage::Greeting } else { LinkStage::Connecting },
+            greeting_deadline,
             up_since: None,
             input: Buffer::new(),
             seal: Seal::None,
@@ -140,25 +140,25 @@ impl Link {
         }
     }
 
-    /// Whether the link still has to be greeted.
-    pub(super) fn awaits_greeting(&self) -> bool {
-        !matches!(self.stage, Stage::Up(..))
+    /// Whether the greetings are complete.
+    pub(super) fn is_up(&self) -> bool {
+        matches!(self.stage, LinkStage::Up(..))
     }
 
     /// When it is given up unless it gets further, and why.
     pub(super) fn deadline(&self) -> Option<(Millis, LinkError)> {
         match self.stage {
-            Stage::Connecting => {
-                let connect_by = self.greet_by.0 - (GREETING_TIMEOUT_MS - CONNECT_TIMEOUT_MS);
+            LinkStage::Connecting => {
+                let connect_by = self.greeting_deadline.0 - (GREETING_TIMEOUT_MS - CONNECT_TIMEOUT_MS);
                 Some((Millis(connect_by), LinkError::Silent))
             }
-            Stage::Greeting => Some((self.greet_by, LinkError::Timeout)),
-            Stage::Up(..) => None,
+            LinkStage::Greeting => Some((self.greeting_deadline, LinkError::Timeout)),
+            LinkStage::Up(..) => None,
         }
     }
 
     /// Whether the link has stood for so long that its end is an event and no symptom.
-    pub(super) fn is_settled(&self, now: Millis) -> bool {
+    pub(super) fn is_stable(&self, now: Millis) -> bool {
         self.up_since.is_some_and(|since| now - since >= PEER_SETTLED_MS)
     }
 
@@ -177,11 +177,11 @@ impl Link {
     /// The socket can be written, or is over: a connection that was being established stands, or never will. Sends what
     /// waits.
     pub(super) fn handle_writable(&mut self) -> Result<(), LinkError> {
-        if self.stage == Stage::Connecting {
+        if self.stage == LinkStage::Connecting {
             if !self.socket.is_connected()? {
                 return Ok(());
             }
-            self.stage = Stage::Greeting;
+            self.stage = LinkStage::Greeting;
         }
         self.is_writable = true;
         self.flush()
@@ -257,7 +257,7 @@ impl Link {
     /// The greeting was accepted. Bytes behind it are the first frames.
     pub(super) fn handle_greeted(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
         self.up_since = Some(now);
-        self.stage = Stage::Up(peer, process_id);
+        self.stage = LinkStage::Up(peer, process_id);
     }
 
     /// Gives the socket what it takes.
@@ -305,11 +305,12 @@ mod tests {
         let remote = listener.local_addr().expect("it listens");
         let registry = poll.registry().try_clone().expect("another handle");
         let socket = Tcp(Rc::new(registry)).connect(remote).expect("it begins");
-        let greet_by = Millis(GREETING_TIMEOUT_MS);
-        let mut link = Link::new(socket, remote, Direction::Outgoing(NodeId(2)), greet_by, Rc::default());
+        let greeting_deadline = Millis(GREETING_TIMEOUT_MS);
+        let mut link =
+            Link::new(socket, remote, Direction::Outgoing(NodeId(2)), greeting_deadline, Rc::default());
         let end = |link: &Link| link.deadline().map(|(at, error)| (at.0, error.to_string()));
         assert_eq!(end(&link), Some((CONNECT_TIMEOUT_MS, "it does not answer".into())));
-        link.stage = Stage::Greeting;
+        link.stage = LinkStage::Greeting;
         assert!(end(&link).is_some_and(|(at, text)| at == GREETING_TIMEOUT_MS && text.contains("keva_port")));
     }
 }

@@ -1,22 +1,25 @@
 //! Links to and from the other nodes.
 //!
-//! Every node dials every other member's `keva_port` and sends its messages over the link it dialled; over a link that it
-//! accepted it only receives. So between two nodes stand two links, and each node knows of each direction whether it
-//! works. Whoever calls and is no member is called back: it may be new, or have joined while this node was away. A link
-//! begins with a greeting in both directions ([`greeting`]) that keeps strangers out, and goes on with frames
-//! ([`crate::peer::frame`]), each of which carries a [`Message`](crate::raft::message::Message).
+//! Each node dials the `keva_port` of every other member. It sends on the links that it dialled and receives on the links
+//! that it accepted. Two nodes therefore have two links between them, and each node knows which direction works.
 //!
-//! A message to a peer without a standing link is dropped: the protocol sends again whatever matters, and
-//! [`PeerEvent::Connected`] tells it when that makes sense.
+//! A message is dropped if the link to its receiver is not up. Raft sends again what matters, and
+//! [`PeerEvent::Connected`] tells it when to do so.
 //!
-//! When a process ends, its system closes its sockets. A peer is therefore *lost* - surely gone, not just slow - when
-//! the link to it broke, dialling it again is refused, and no link from it stands any more. That takes
-//! milliseconds, and lets followers replace a dead leader without waiting for their election timeout.
+//! | to learn | read |
+//! |---|---|
+//! | **how nodes are found and dialled**, and when a peer counts as lost | `discovery.rs` |
+//! | what this node knows about one peer | `peer.rs`, `addresses.rs` |
+//! | how messages are received and sent | `peers.rs`, `link.rs`, [`frame`] |
+//! | how a link starts, and which nodes are refused | [`greeting`] (format and checks), `handshake.rs` (steps) |
+//! | what happens when `keva recover` has split a cluster | `related_clusters.rs` |
 //!
-//! Nodes that share a secret seal their links ([`seal`]): nobody else can read them or speak as a member. Without a secret
-//! whoever can reach a node's `keva_port` and knows the configuration can, so that port must not leave its host then.
+//! Nodes that share a secret encrypt and authenticate their links ([`seal`]). Without a secret, any process that can reach
+//! `keva_port` and knows the configuration can act as a member, so the port must then be reachable only from its own host.
 
-mod dialling;
+mod addresses;
+mod debug_log;
+mod discovery;
 pub mod frame;
 pub mod greeting;
 mod handshake;
@@ -24,11 +27,10 @@ mod link;
 #[allow(clippy::module_inception, reason = "the type Peer lives in the file named after it")]
 mod peer;
 mod peers;
-mod relatives;
+mod related_clusters;
 pub mod seal;
 mod status;
-mod summary;
 
 pub use peers::{PeerEvent, Peers};
-pub use relatives::two_clusters;
+pub use related_clusters::two_clusters;
 pub use status::PeerLinkStatus;

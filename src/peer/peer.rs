@@ -1,168 +1,168 @@
-//! What a node knows of another one, and of the links between them.
+//! What this node knows about one other node, and about the links between the two.
 
-use std::net::IpAddr;
-
-use crate::limits::{
-    ADDRESS_TIMEOUT_MS, CALLER_TIMEOUT_MS, PEER_SILENCE_FACTOR_MAX, PEER_SILENCE_MS_MAX,
-    PEER_SILENCES_APART_MS_MAX,
-};
-use crate::net::resolver::PeerAddress;
+use crate::limits::{PEER_SILENCE_FACTOR_MAX, PEER_SILENCE_MS_MAX, PEER_SILENCES_APART_MS_MAX};
 use crate::net::slab::Key;
 use crate::net::throttle::Throttle;
+use crate::peer::addresses::Addresses;
 use crate::raft::members::{Member, Membership};
 use crate::raft::types::{Incarnation, NodeId, ProcessId};
 use crate::util::time::Millis;
 
+/// Why a peer is in the table. `discovery.rs` describes how the kind changes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum PeerKind {
+    /// A member of the cluster or, until the members are known, a node of the configuration file. It is always redialled.
+    Member,
+    /// A node that is not a member, as far as this node knows. It is removed when it has no link left.
+    Guest,
+    /// Only an address to try: the node behind it is not known yet.
+    Contact,
+    /// A contact that is not worth another attempt. It is removed when it has no link left.
+    SpentContact,
+}
+
+impl PeerKind {
+    fn of(name: &str, is_wanted: bool) -> PeerKind {
+        match (is_contact_name(name), is_wanted) {
+            (false, true) => PeerKind::Member,
+            (false, false) => PeerKind::Guest,
+            (true, true) => PeerKind::Contact,
+            (true, false) => PeerKind::SpentContact,
+        }
+    }
+}
+
+/// A contact is named `host:port`. The name of a node cannot contain a colon.
+pub(super) fn is_contact_name(name: &str) -> bool {
+    name.contains(':')
+}
+
 /// One other node.
 #[derive(Debug)]
 pub(super) struct Peer {
-    /// Its number; one that stands for it until it is met, if only its address is known.
+    pub(super) kind: PeerKind,
+    /// The node's ID, or a random placeholder while `is_id_known` is false.
     pub(super) id: NodeId,
     pub(super) is_id_known: bool,
-    /// It is no member that this node knows of, and has called: known as long as there is a link.
-    pub(super) is_guest: bool,
+    /// Change it with [`Peer::set_name`], which keeps `kind` consistent.
     pub(super) name: String,
-    /// Which cluster it belongs to, by its last greeting.
-    pub(super) membership: Option<Membership>,
-    /// Where this node's file has it, or it was met first.
-    pub(super) address: PeerAddress,
-    /// Where it may be as well: it has said so, or was met there.
-    pub(super) elsewhere: Option<PeerAddress>,
-    /// It is dialled there.
-    pub(super) is_elsewhere: bool,
-    /// Whether the last link to it stood there. `None`: no link stood since that address is known.
-    pub(super) stood_elsewhere: Option<bool>,
-    /// Where its last greeting came from.
-    pub(super) seen_at: Option<IpAddr>,
+    pub(super) addresses: Addresses,
     pub(super) outgoing: Outgoing,
-    /// The process of it that greeted last.
-    pub(super) process_id: Option<ProcessId>,
-    /// The latest start of it that others have told of.
-    pub(super) heard: Incarnation,
-    /// The link from it, once greeted.
+    /// The link from the peer, once its hello is accepted.
     pub(super) incoming: Option<Key>,
-    /// Attempts to reach it that failed, since the last link that stood for a while.
-    pub(super) failures: u32,
-    /// So many of this node's secrets it has refused in a row.
-    pub(super) refused_secrets: usize,
-    /// A link to it stood since it was last reported as lost.
-    pub(super) was_up: bool,
-    /// So many links to it in a row ended soon after they began.
-    pub(super) brief_links: u32,
-    pub(super) silences: Silences,
+    pub(super) attempts: Attempts,
+    /// The peer's cluster, from its last greeting.
+    pub(super) membership: Option<Membership>,
+    /// The peer's process, from its last greeting.
+    pub(super) process_id: Option<ProcessId>,
+    /// The peer's program version, from its last greeting.
     pub(super) version: Option<String>,
+    /// The peer's latest incarnation according to the log or to other nodes.
+    pub(super) reported_incarnation: Incarnation,
+    /// When the last greeting or message arrived from the peer.
     pub(super) last_contact: Option<Millis>,
-    pub(super) warnings: Throttle,
-}
-
-/// The link to a peer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Outgoing {
-    /// To be dialled at this time. `is_refused`: its host refused the last attempt.
-    Waiting { until: Millis, is_refused: bool },
-    /// Being dialled, or up.
-    Link(Key),
 }
 
 impl Peer {
-    /// Only an address to try: nobody's name has a colon.
+    /// A member or contact, to be dialled at once. `configured` is its entry in the configuration file, or else `member`.
+    pub(super) fn new(member: &Member, configured: &Member) -> Peer {
+        let mut addresses = Addresses::new(&configured.address, configured.keva_port);
+        addresses.add(&member.address, member.keva_port);
+        Peer {
+            kind: PeerKind::of(&member.name, true),
+            id: member.id,
+            is_id_known: member.is_met(),
+            name: member.name.clone(),
+            addresses,
+            outgoing: Outgoing::Waiting { until: Millis(0), is_refused: false },
+            incoming: None,
+            attempts: Attempts::default(),
+            membership: None,
+            process_id: None,
+            version: None,
+            reported_incarnation: member.process_id.incarnation,
+            last_contact: None,
+        }
+    }
+
     pub(super) fn is_contact(&self) -> bool {
-        self.name.contains(':')
+        matches!(self.kind, PeerKind::Contact | PeerKind::SpentContact)
     }
 
-    /// A member that does not call this node.
-    pub(super) fn is_missed(&self) -> bool {
-        !self.is_guest && self.incoming.is_none()
+    /// Whether the peer stays in the table, and is redialled, when it has no link.
+    pub(super) fn is_wanted(&self) -> bool {
+        matches!(self.kind, PeerKind::Member | PeerKind::Contact)
     }
 
-    /// Nobody that this node has to reach, and no link is left.
-    pub(super) fn is_gone(&self) -> bool {
-        self.is_guest && self.incoming.is_none() && matches!(self.outgoing, Outgoing::Waiting { .. })
+    /// Switches between member and guest, or between contact and spent contact.
+    pub(super) fn set_wanted(&mut self, is_wanted: bool) {
+        self.kind = PeerKind::of(&self.name, is_wanted);
     }
 
-    /// It may be there. That counts only when it cannot be reached where this node's file has it: what is between the nodes
-    /// may lead elsewhere on purpose.
-    pub(super) fn see_at(&mut self, host: &str, port: u16) {
-        if !self.is_at(host, port) {
-            (self.elsewhere, self.stood_elsewhere) = (Some(PeerAddress::new(host, port)), None);
-        }
+    /// With the name of a node, a contact becomes a member and a spent contact becomes a guest.
+    pub(super) fn set_name(&mut self, name: &str) {
+        (self.kind, self.name) = (PeerKind::of(name, self.is_wanted()), name.to_owned());
     }
 
-    /// It calls from there. When it has called from elsewhere before, that is where to dial it next. When it is back
-    /// where it was, it is dialled where that worked last.
-    pub(super) fn call_from(&mut self, ip: IpAddr, port: u16) {
-        if self.seen_at.replace(ip).is_some_and(|before| before != ip) {
-            self.see_at(&ip.to_canonical().to_string(), port);
-            (self.is_elsewhere, self.stood_elsewhere) = (!self.address.is_at(ip), None);
-        } else {
-            self.is_elsewhere = self.stood_elsewhere.unwrap_or(self.is_elsewhere);
-        }
+    /// Whether the peer is wanted but has no link to this node.
+    pub(super) fn is_missing(&self) -> bool {
+        self.is_wanted() && self.incoming.is_none()
     }
 
-    /// The address that was given up, and the one that is dialled instead.
-    pub(super) fn moved(&self) -> Option<[&str; 2]> {
-        let elsewhere = self.elsewhere.as_ref().filter(|_| self.is_elsewhere)?;
-        Some([self.address.host(), elsewhere.host()])
+    /// Whether the peer is not wanted and has no link left.
+    pub(super) fn is_removable(&self) -> bool {
+        !self.is_wanted() && self.incoming.is_none() && self.outgoing_link().is_none()
     }
 
-    /// Where it is, or may be.
-    pub(super) fn places(&self) -> impl Iterator<Item = &PeerAddress> {
-        [&self.address].into_iter().chain(&self.elsewhere)
+    /// The link to the peer, whether it is up or still being established.
+    pub(super) fn outgoing_link(&self) -> Option<Key> {
+        if let Outgoing::Link(key) = self.outgoing { Some(key) } else { None }
     }
 
-    /// Whether that is one of them.
-    pub(super) fn is_at(&self, host: &str, port: u16) -> bool {
-        self.places().any(|place| place.is(host, port))
-    }
-
-    /// Others say this of it. What was said of a later process is newer.
-    pub(super) fn hear_of(&mut self, member: &Member) {
-        let newest = self.process_id.map_or(self.heard, |process_id| process_id.incarnation.max(self.heard));
-        if newest <= member.process_id.incarnation {
-            self.heard = member.process_id.incarnation;
-            // Heartbeats leave the names out.
+    /// Takes the name and address that the log or another node reports, unless a later incarnation is already known.
+    pub(super) fn update_from(&mut self, member: &Member) {
+        let incarnation = member.process_id.incarnation;
+        if self.reported_incarnation <= incarnation
+            && self.process_id.is_none_or(|known| known.incarnation <= incarnation)
+        {
+            self.reported_incarnation = incarnation;
+            // Heartbeats do not carry names.
             if !member.name.is_empty() {
-                self.name.clone_from(&member.name);
+                self.set_name(&member.name);
             }
-            self.see_at(&member.address, member.keva_port);
+            self.addresses.add(&member.address, member.keva_port);
         }
     }
 
-    /// Where it is dialled.
-    pub(super) fn place(&mut self) -> &mut PeerAddress {
-        match &mut self.elsewhere {
-            Some(elsewhere) if self.is_elsewhere => elsewhere,
-            _ => &mut self.address,
-        }
-    }
-
-    /// An attempt to reach it failed. Says whether that goes on for a while: then its other address is tried for as long,
-    /// or briefly if the last link did not stand there. It is more likely to come back where it was.
-    pub(super) fn handle_failure(&mut self, now: Millis) -> bool {
-        let patience_ms = if self.incoming.is_some() || self.is_address_unlikely() {
-            CALLER_TIMEOUT_MS
-        } else {
-            ADDRESS_TIMEOUT_MS
-        };
-        self.place().handle_failure(now);
-        let is_lost = self.place().is_lost(now, patience_ms);
-        if is_lost && self.elsewhere.is_some() {
-            self.is_elsewhere = !self.is_elsewhere;
-            self.place().try_again();
-        }
-        is_lost
-    }
-
-    /// Whether it is dialled at the other address than the one at which the last link stood.
-    pub(super) fn is_address_unlikely(&self) -> bool {
-        self.stood_elsewhere == Some(!self.is_elsewhere)
-    }
-
-    /// Its next dialling is due at `until`.
+    /// Schedules the next attempt for `until`.
     pub(super) fn dial_at(&mut self, until: Millis) {
         let is_refused = matches!(self.outgoing, Outgoing::Waiting { is_refused: true, .. });
         self.outgoing = Outgoing::Waiting { until, is_refused };
     }
+}
+
+/// The state of the link to a peer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Outgoing {
+    /// The peer is dialled at `until`. `is_refused`: its host refused the last TCP connection.
+    Waiting { until: Millis, is_refused: bool },
+    /// The link is being established, or is up.
+    Link(Key),
+}
+
+/// How recent links to a peer went. This decides the backoff, the timeouts and what is logged.
+#[derive(Default, Debug)]
+pub(super) struct Attempts {
+    /// Failed attempts since the last stable link, or since a hello from the peer restarted the dialling.
+    pub(super) failures: u32,
+    /// How many of this node's secrets the peer has refused in a row.
+    pub(super) refused_secrets: usize,
+    /// A link has come up since the peer was last reported as lost.
+    pub(super) was_up: bool,
+    /// How many links in a row ended soon after they came up.
+    pub(super) brief_links: u32,
+    pub(super) silences: Silences,
+    pub(super) warnings: Throttle,
 }
 
 /// Links to a peer that have lately ended because its host acknowledged nothing.

@@ -28,10 +28,10 @@ impl Peers {
         self.peers.iter().map(|peer| PeerLinkStatus {
             id: peer.id,
             is_connected: self.is_up(peer),
-            moved: peer.moved().filter(|_| self.is_up(peer)),
+            moved: peer.addresses.moved().filter(|_| self.is_up(peer)),
             last_contact: peer.last_contact,
             version: peer.version.as_deref(),
-            refusal: self.backoff.get(&peer.name).map(String::as_str),
+            refusal: self.refusals.get(&peer.name).map(String::as_str),
         })
     }
 
@@ -53,7 +53,7 @@ impl Peers {
     /// The other nodes that this node was told of, by name or address, with the reason why it and they do not speak with one
     /// another, if that is no failure.
     pub fn named(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
-        let refusal = |name: &str| self.backoff.get(name).map(String::as_str);
-        self.others.iter().map(move |other| (other.name.as_str(), refusal(&other.name)))
+        let refusal = |name: &str| self.refusals.get(name).map(String::as_str);
+        self.configured.iter().map(move |other| (other.name.as_str(), refusal(&other.name)))
     }
 }

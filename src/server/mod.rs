@@ -34,10 +34,11 @@ pub mod signals;
 
 mod client_socket;
 mod memory;
-mod observer;
+
 mod requests;
-mod service_manager;
 mod setup;
+mod status_tracker;
+mod systemd;
 #[cfg(feature = "tls")]
 pub mod tls_acceptor;
 
@@ -57,9 +58,9 @@ use crate::replica::io::NodeStorage;
 use crate::server::clock::Clock;
 use crate::server::memory::Memory;
 use crate::server::node::{Node, Step};
-use crate::server::service_manager::notify_ready;
 use crate::server::setup::reserve_descriptors;
 use crate::server::signals::Signals;
+use crate::server::systemd::notify_ready;
 use crate::util::time::Millis;
 
 /// Runs a node until a signal asks it to stop, and gives its storage back, with everything durable, to be closed.

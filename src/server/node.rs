@@ -20,9 +20,9 @@ use crate::replica::replica::Replica;
 use crate::server::backup::Backups;
 use crate::server::client::ClientContext;
 use crate::server::clients::Clients;
-use crate::server::observer::Observer;
 use crate::server::requests::HUB_TICKET;
 use crate::server::setup::NodeSetup;
+use crate::server::status_tracker::StatusTracker;
 use crate::util::time::Millis;
 use crate::watch::Hub;
 
@@ -70,7 +70,7 @@ pub struct Node<S: NodeStorage> {
     pub hub: Hub,
     /// The snapshot that a client is being given.
     pub backups: Backups,
-    pub(super) observer: Observer,
+    pub(super) tracker: StatusTracker,
     /// How much of the snapshot in the making is written at once.
     snapshot_bytes: usize,
     /// When housekeeping is due.
@@ -102,7 +102,7 @@ impl<S: NodeStorage> Node<S> {
         let seed = setup.seed.wrapping_add(1);
         let peers = Peers::new(setup.identity(), &setup.sought(), network, heartbeat_ms, seed);
         let own = setup.node.member(setup.id, setup.process_id);
-        let observer = Observer::new([own].into_iter().chain(others).collect());
+        let tracker = StatusTracker::new([own].into_iter().chain(others).collect());
         let replica = Replica::new(setup.replica_config(), setup.storage, now)?;
         let status = replica.status();
         context.set_names(&setup.node.identity, None);
@@ -125,7 +125,7 @@ impl<S: NodeStorage> Node<S> {
             replies: Vec::new(),
             context,
             turns: TurnTimes::default(),
-            observer,
+            tracker,
             step: Step::Read,
             now,
             is_asked_to_stop: false,
@@ -270,13 +270,13 @@ impl<S: NodeStorage> Node<S> {
         let (index, configuration) = (raft.configuration_index(), raft.configuration());
         let membership = self.replica.membership();
         self.peers.set_membership(self.now, membership);
-        let has_news = membership.is_some() && self.observer.look_at_members(index, configuration);
+        let has_news = membership.is_some() && self.tracker.look_at_members(index, configuration);
         if has_news {
             self.peers.set_members(self.now, configuration.members());
         }
         let status = self.replica.status();
-        if self.observer.look(self.now, &status) || has_news {
-            self.context.set_names(self.observer.own_name(), self.observer.leader());
+        if self.tracker.look(self.now, &status) || has_news {
+            self.context.set_names(self.tracker.own_name(), self.tracker.leader());
         }
     }
 

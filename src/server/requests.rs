@@ -73,7 +73,7 @@ impl<S: NodeStorage> Node<S> {
 
     /// `to`: the identity of the node that is to lead.
     fn transfer_leader(&mut self, ticket: Ticket, to: Option<&str>, timeout_ms: Option<u64>) {
-        let member = to.and_then(|name| self.observer.members().iter().find(|node| node.name == name));
+        let member = to.and_then(|name| self.tracker.members().iter().find(|node| node.name == name));
         let request = Request::TransferLeader { to: member.map(|node| node.id) };
         match to.filter(|_| member.is_none()) {
             None => self.submit(ticket, request, timeout_ms, Render::TransferLeader),
@@ -90,7 +90,7 @@ impl<S: NodeStorage> Node<S> {
 
     fn view<'a>(&'a self) -> NodeView<'a> {
         let (raft, status) = (self.replica.raft(), self.replica.status());
-        let nodes = self.observer.members();
+        let nodes = self.tracker.members();
         let link = |id| self.peers.status().chain([self.peers.own_status()]).find(|link| link.id == id);
         let troubles = self.replica.troubles(self.now);
         let member = |node: &'a members::Member| {
@@ -99,7 +99,7 @@ impl<S: NodeStorage> Node<S> {
         NodeView {
             members: nodes.iter().map(member).collect(),
             named: self.peers.named().collect(),
-            relatives: self.peers.relatives().collect(),
+            relatives: self.peers.related_nodes().collect(),
             in_flight: self.replica.in_flight(),
             synced_index: raft.synced_index(),
             is_disk_stalled: raft.is_disk_stalled(self.now),
@@ -146,7 +146,7 @@ impl<S: NodeStorage> Node<S> {
     }
 
     fn render(&self, how: Render, reply: Reply) -> Response {
-        render(how, reply, self.observer.leader(), self.replica.logical_now(self.now))
+        render(how, reply, self.tracker.leader(), self.replica.logical_now(self.now))
     }
 
     /// Whoever is to hear that there is nothing new hears it when this node knows.

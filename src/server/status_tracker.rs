@@ -9,7 +9,7 @@ use crate::util::time::Millis;
 
 /// What was seen at the last look.
 #[derive(Debug)]
-pub(super) struct Observer {
+pub(super) struct StatusTracker {
     /// This node's name.
     own_name: String,
     members: Vec<Member>,
@@ -25,12 +25,12 @@ pub(super) struct Observer {
     replay_told: Option<Millis>,
 }
 
-impl Observer {
+impl StatusTracker {
     /// Of the first of these nodes, which the configuration names.
     #[must_use]
-    pub(super) fn new(members: Vec<Member>) -> Observer {
+    pub(super) fn new(members: Vec<Member>) -> StatusTracker {
         learn_names(&members);
-        Observer {
+        StatusTracker {
             own_name: members[0].name.clone(),
             members,
             members_index: Index(0),

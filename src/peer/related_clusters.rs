@@ -7,7 +7,7 @@
 use crate::limits::{REFUSALS_TOLD_MAX, RELATIVES_TIMEOUT_MS};
 use crate::peer::greeting::Hello;
 use crate::peer::peers::{PeerEvent, Peers};
-use crate::raft::members::{Member, Membership};
+use crate::raft::members::Membership;
 use crate::raft::types::NodeId;
 use crate::replica::recover::leap_from;
 use crate::util::time::Millis;
@@ -30,37 +30,26 @@ pub(super) fn is_successor(own: Membership, theirs: Membership) -> bool {
 
 impl Peers {
     /// The names of nodes that belong to other clusters which began with the same data as this one (`keva recover`).
-    pub fn relatives(&self) -> impl Iterator<Item = &str> {
-        self.relatives.keys().map(String::as_str)
-    }
-
-    /// Whether this node was told of others that are no members, as far as it can see. They may have a cluster of their own.
-    fn knows_strangers(&self) -> bool {
-        let is_name = |other: &&Member| !other.name.contains(':');
-        let is_met = |other: &Member| self.peers.iter().any(|peer| peer.name == other.name);
-        let contacts = self.others.iter().filter(|other| !is_name(other)).count();
-        contacts > self.peers.len() + 1 || !self.others.iter().filter(is_name).all(is_met)
+    pub fn related_nodes(&self) -> impl Iterator<Item = &str> {
+        self.related_nodes.keys().map(String::as_str)
     }
 
     /// Looks for other clusters, and forgets those that are gone.
-    pub(super) fn look_for_relatives(&mut self, now: Millis) {
-        self.relatives.retain(|_, heard| now - *heard < RELATIVES_TIMEOUT_MS);
-        // Not in each turn.
-        if self.seek_at <= now && self.identity.membership.is_some() && self.knows_strangers() {
-            self.seek(now);
-        }
+    pub(super) fn expire_related_nodes(&mut self, now: Millis) {
+        self.related_nodes.retain(|_, heard| now - *heard < RELATIVES_TIMEOUT_MS);
     }
 
     /// Takes note of a node whose cluster began with the same data as this one's, if it is such a node.
-    pub(super) fn meet_relative(&mut self, now: Millis, hello: &Hello) -> bool {
+    pub(super) fn record_if_related(&mut self, now: Millis, hello: &Hello) -> bool {
         let (Some(own), Some(theirs)) = (self.identity.membership, hello.membership) else { return false };
         let name = &hello.member.name;
-        let has_room = self.relatives.len() < REFUSALS_TOLD_MAX || self.relatives.contains_key(name);
-        let is_relative = own.is_related(theirs) && has_room;
-        if is_relative && self.relatives.insert(name.clone(), now).is_none() {
+        let has_capacity =
+            self.related_nodes.len() < REFUSALS_TOLD_MAX || self.related_nodes.contains_key(name);
+        let is_related = own.is_related(theirs) && has_capacity;
+        if is_related && self.related_nodes.insert(name.clone(), now).is_none() {
             log::warn!("{}", two_clusters(name));
         }
-        is_relative
+        is_related
     }
 
     /// Where this node looks for a member, a node answers that belongs to another cluster with the same beginning. Only that
@@ -68,7 +57,7 @@ impl Peers {
     /// its directory.
     pub(super) fn handle_separation(&mut self, dialled: NodeId, theirs: Option<Membership>) {
         let (Some(own), Some(theirs)) = (self.identity.membership, theirs) else { return };
-        if is_successor(own, theirs) && self.peer_mut(dialled).is_missed() {
+        if is_successor(own, theirs) && self.peer_mut(dialled).is_missing() {
             self.events.push_back(PeerEvent::Separated { peer: dialled });
         }
     }
@@ -81,7 +70,7 @@ mod tests {
 
     /// What was made of one cluster's data. A claim to be a successor needs revisions that only `keva recover` gives.
     #[test]
-    fn relatives() {
+    fn related_nodes() {
         let own = Membership {
             cluster: ClusterId(7),
             before: Some(ClusterId(6)),
