@@ -1,12 +1,12 @@
 //! A queue of bytes between a socket and a parser: bytes are added at the end and taken from the front.
 
-/// An empty buffer gives back its memory when it has more than this many bytes of it.
+/// An empty buffer frees its allocation if that is larger than this.
 const KEEP_BYTES_MAX: usize = 16 << 10;
 
 /// A queue of bytes that keeps a small allocation for the next message and frees a large one.
 ///
-/// Taking bytes moves a cursor; the rest is moved to the front only when the end of the memory is reached and at
-/// least half of it was taken already, so that every byte is moved a constant number of times.
+/// Consuming bytes moves a cursor. The remaining bytes are moved to the front only after at least half of the contents
+/// are consumed, so the amortized cost for each byte is constant.
 #[derive(Debug, Default)]
 pub struct Buffer {
     bytes: Vec<u8>,
@@ -14,7 +14,7 @@ pub struct Buffer {
 }
 
 impl Buffer {
-    /// An empty buffer. It allocates when the first bytes come.
+    /// An empty buffer. It allocates on first use.
     #[must_use]
     pub fn new() -> Buffer {
         Buffer::default()
@@ -26,7 +26,7 @@ impl Buffer {
         &self.bytes[self.start..]
     }
 
-    /// How many bytes are in the queue.
+    /// The number of bytes in the queue.
     #[must_use]
     pub fn len(&self) -> usize {
         self.bytes.len() - self.start
@@ -38,7 +38,7 @@ impl Buffer {
         self.len() == 0
     }
 
-    /// How much memory the buffer has, used or not, in bytes.
+    /// The size of the allocation, in bytes.
     #[must_use]
     pub fn capacity(&self) -> usize {
         self.bytes.capacity()
@@ -46,20 +46,20 @@ impl Buffer {
 
     /// Adds bytes at the end.
     pub fn extend(&mut self, bytes: &[u8]) {
-        self.make_room(bytes.len());
+        self.compact(bytes.len());
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// For writing at the end in place. Nothing but appending is meant.
+    /// The underlying vector, for writing in place. The caller must only append.
     pub fn tail(&mut self) -> &mut Vec<u8> {
-        self.make_room(0);
+        self.compact(0);
         &mut self.bytes
     }
 
-    /// Takes `count` bytes from the front.
+    /// Removes `count` bytes from the front.
     ///
     /// # Panics
-    /// When there are fewer.
+    /// If the queue has fewer bytes.
     pub fn consume(&mut self, count: usize) {
         assert!(count <= self.len(), "took {count} bytes from a buffer of {}", self.len());
         self.start += count;
@@ -68,7 +68,7 @@ impl Buffer {
         }
     }
 
-    /// Throws everything away.
+    /// Removes all bytes.
     pub fn clear(&mut self) {
         self.start = 0;
         if self.bytes.capacity() > KEEP_BYTES_MAX {
@@ -78,7 +78,7 @@ impl Buffer {
         }
     }
 
-    fn make_room(&mut self, count: usize) {
+    fn compact(&mut self, count: usize) {
         let full = self.bytes.len() + count > self.bytes.capacity();
         if self.start > 0 && (full || self.start > KEEP_BYTES_MAX) && self.start >= self.len() {
             self.bytes.drain(..self.start);
@@ -91,7 +91,7 @@ impl Buffer {
 mod tests {
     use super::*;
 
-    /// The queue against the obvious model, through growth, compaction and shrinking.
+    /// Compares the queue with a plain vector, through growth, compaction and shrinking.
     #[test]
     fn behaves_like_a_queue() {
         let mut buffer = Buffer::new();

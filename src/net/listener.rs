@@ -11,28 +11,28 @@ use crate::limits::ACCEPT_PAUSE_MS;
 use crate::net::throttle::Throttle;
 use crate::util::time::Millis;
 
-/// Connections that the system takes before the node does: as many as Linux allows by default. One more is not answered, and
-/// its client tries again after a second, then after two, four and more.
+/// The listen backlog: Linux's default maximum. When it is full, a new connection gets no answer, and the client retries
+/// after 1, 2, 4 and more seconds.
 const WAITING_CONNECTIONS_MAX: i32 = 4096;
 
-/// A listening socket that remembers whether connections may be waiting: edge-triggered events are told only once.
+/// A listening socket that remembers whether connections may be waiting, because edge-triggered events come only once.
 #[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
     local: SocketAddr,
     setting: &'static str,
     is_ready: bool,
-    /// The system had no room for another connection: nothing is accepted until then.
+    /// No connections are accepted before this time.
     paused_until: Millis,
     warnings: Throttle,
 }
 
 impl Listener {
-    /// Listens on the first of `addresses` that this host can use at all; the others are for hosts without IPv6.
-    /// `setting` is the port's name in the configuration.
+    /// Listens on the first of `addresses` that this host supports. The later ones are fallbacks for hosts without IPv6.
+    /// `setting` is the name of the port in the configuration.
     ///
     /// # Errors
-    /// When the port is taken or not allowed, or no address works. The text says what to change.
+    /// If the port is in use or not permitted, or no address works. The text says what to change.
     pub fn bind(addresses: &[IpAddr], port: u16, setting: &'static str) -> Result<Listener, String> {
         let mut problem = String::new();
         for ip in addresses {
@@ -54,87 +54,89 @@ impl Listener {
         Err(problem)
     }
 
-    /// Where the socket listens.
+    /// The address that the socket listens on.
     #[must_use]
     pub fn local_address(&self) -> SocketAddr {
         self.local
     }
 
-    /// Begins to report connections to the poll.
+    /// Registers the socket with the poll.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// If the system call fails.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         registry.register(&mut self.socket, token, Interest::READABLE)
     }
 
-    /// The poll reports connections.
+    /// The poll has reported waiting connections.
     pub fn handle_event(&mut self) {
         self.is_ready = true;
     }
 
-    /// The next connection. `None` when there is none, or none can be taken at the moment. An event of the poll tells
-    /// of the former's end, [`Listener::next_deadline`] of the latter's.
+    /// The next connection. Returns `None` if none is waiting (wait for a poll event) or if accepting is paused (wait for
+    /// [`Listener::next_deadline`]).
     pub fn accept(&mut self, now: Millis) -> Option<(TcpStream, SocketAddr)> {
         while self.next_deadline() <= now {
             match self.socket.accept() {
                 Ok(connection) => return Some(connection),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_ready = false,
-                // The client gave up while it waited: the next one's turn.
+                // The client gave up while it waited. Try the next connection.
                 Err(error)
                     if matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::ConnectionAborted) => {}
-                Err(error) => self.pause(now, &error),
+                Err(error) => self.handle_accept_error(now, &error),
             }
         }
         None
     }
 
-    /// There is no room for another connection at the moment: those that come wait.
-    pub fn rest(&mut self, now: Millis) {
+    /// Stops accepting for [`ACCEPT_PAUSE_MS`]. New connections wait in the backlog.
+    pub fn pause(&mut self, now: Millis) {
         self.paused_until = now.after(ACCEPT_PAUSE_MS);
     }
 
-    /// No descriptors or no memory, most likely. The event is used up and trying again at once would spin.
-    fn pause(&mut self, now: Millis, error: &io::Error) {
-        self.rest(now);
+    /// The process is most likely out of file descriptors or memory. No new event will come, and an immediate retry would
+    /// spin.
+    fn handle_accept_error(&mut self, now: Millis, error: &io::Error) {
+        self.pause(now);
         if self.warnings.permits(now) {
             log::warn!(
                 "cannot accept connections on {} ({}): {error}; trying again every {ACCEPT_PAUSE_MS} ms; \
-                 if it lasts, raise the limit of open files (ulimit -n, LimitNOFILE=)",
+                 if this continues, raise the limit of open files (ulimit -n, LimitNOFILE=)",
                 self.local,
                 self.setting
             );
         }
     }
 
-    /// When connections may be waiting that can be accepted.
+    /// When [`Listener::accept`] should be called next.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
         if self.is_ready { self.paused_until } else { Millis::NEVER }
     }
 }
 
-/// Why a node cannot listen there, and what to change.
+/// Explains why the node cannot listen on `address`, and what to change.
 fn explain(address: SocketAddr, setting: &str, error: &io::Error) -> String {
     let advice = match error.kind() {
         ErrorKind::AddrInUse => format!(
-            "another process uses this port: stop it if it is another Keva, or give this node another {setting} in its \
+            "another process uses this port: stop it if it is another Keva, or set a different {setting} in this node's \
              [[node]] table in keva.toml (--config-file)"
         ),
         ErrorKind::PermissionDenied => format!(
-            "only root may use this port: give this node a {setting} of 1024 or more in keva.toml, or the program the \
+            "only root may use this port: set {setting} to 1024 or more in keva.toml, or give the program the \
              capability CAP_NET_BIND_SERVICE"
         ),
         ErrorKind::AddrNotAvailable => String::from(
-            "no interface of this host has that address: set this node's bind_address in keva.toml to one that it has, or \
-             to 0.0.0.0",
+            "no interface of this host has that address: set this node's bind_address in keva.toml to an address of \
+             this host, or to 0.0.0.0",
         ),
         _ => format!("check {setting} and bind_address of this node in keva.toml"),
     };
     format!("cannot listen on {address} ({setting}): {error}; {advice}")
 }
 
-/// As the standard library does it, but the wildcard of IPv6 takes IPv4, too, whatever the host's `bindv6only` says.
+/// Like the standard library's `bind`, but the IPv6 wildcard always accepts IPv4 too, regardless of the host's
+/// `bindv6only`.
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -148,7 +150,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(TcpListener::from_std(socket.into()))
 }
 
-/// This host does not know such addresses; it may know others.
+/// Whether the host lacks this address or its address family, so that another address may work.
 fn is_address_unusable(error: &io::Error) -> bool {
     let no_such_family = rustix::io::Errno::AFNOSUPPORT.raw_os_error();
     error.kind() == ErrorKind::AddrNotAvailable || error.raw_os_error() == Some(no_such_family)
@@ -172,29 +174,32 @@ mod tests {
         assert!(error.contains(&format!("127.0.0.1:{port} (keva_port)")), "{error}");
         assert!(error.contains("another process uses this port"), "{error}");
         let fallback = Listener::bind(&[LOOPBACK, Ipv4Addr::UNSPECIFIED.into()], port, "keva_port");
-        assert!(fallback.is_err(), "a taken port is no reason to listen elsewhere");
+        assert!(fallback.is_err(), "a port in use does not trigger the fallback");
     }
 
     #[test]
-    fn an_address_that_the_host_does_not_have_is_passed_over() {
+    fn an_address_that_the_host_does_not_have_is_skipped() {
         let listener = Listener::bind(&[NOT_HERE, LOOPBACK], 0, "user_port").unwrap();
         assert_eq!(listener.local_address().ip(), LOOPBACK);
         let error = Listener::bind(&[NOT_HERE], 0, "user_port").unwrap_err();
         assert!(error.contains("bind_address"), "{error}");
     }
 
-    /// After an error the socket rests instead of spinning, and is tried again although no event comes.
+    /// After an error the listener pauses instead of spinning, and then retries without a new event.
     #[test]
-    fn accepting_rests_after_an_error() {
+    fn accepting_pauses_after_an_error() {
         let mut listener = Listener::bind(&[LOOPBACK], 0, "user_port").unwrap();
         let _client = StdStream::connect(listener.local_address()).unwrap();
         assert!(listener.accept(Millis(0)).is_none(), "no event yet");
         listener.handle_event();
-        listener.pause(Millis(0), &io::Error::from_raw_os_error(rustix::io::Errno::MFILE.raw_os_error()));
+        listener.handle_accept_error(
+            Millis(0),
+            &io::Error::from_raw_os_error(rustix::io::Errno::MFILE.raw_os_error()),
+        );
         assert!(listener.accept(Millis(1)).is_none());
         assert_eq!(listener.next_deadline(), Millis(ACCEPT_PAUSE_MS));
         assert!(listener.accept(Millis(ACCEPT_PAUSE_MS)).is_some());
         assert!(listener.accept(Millis(ACCEPT_PAUSE_MS)).is_none());
-        assert_eq!(listener.next_deadline(), Millis::NEVER, "an event will tell");
+        assert_eq!(listener.next_deadline(), Millis::NEVER, "the next event restarts accepting");
     }
 }

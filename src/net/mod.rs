@@ -1,6 +1,6 @@
-//! Sockets, TLS and name look-ups, and the buffers and tables that connections of both clients and peers need.
+//! Sockets, TLS and name lookups, and the buffers and tables that client connections and peer links share.
 //!
-//! Nothing here knows HTTP or Raft. [`socket`] has the traits that the simulator replaces with a network in memory.
+//! This module does not depend on HTTP or Raft. [`socket`] has the traits that the simulator implements in memory.
 
 pub mod buffer;
 pub mod listener;

@@ -1,8 +1,8 @@
-//! From a node's address in the configuration to socket addresses.
+//! Resolves a node's configured address to socket addresses.
 //!
-//! IP addresses, and `localhost`, are understood here and cost nothing. Any other name is looked up by the operating
-//! system. That may take seconds when a name server does not answer, so a thread of its own waits for it. A name is
-//! looked up at the start, and again only while its node cannot be reached, with growing pauses.
+//! IP addresses and `localhost` need no lookup. The operating system resolves all other names. That can take seconds if a
+//! name server does not answer, so it runs on a separate thread. A name is looked up at the start, and again (with
+//! backoff) only while its node cannot be reached.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -12,34 +12,34 @@ use std::thread;
 use crate::limits::{RESOLVE_PAUSE_MS_MAX, RESOLVE_PAUSE_MS_MIN};
 use crate::util::time::Millis;
 
-/// A name is looked up again after this many attempts in a row to reach its addresses.
+/// A name is looked up again after this many failed connection attempts in a row.
 const FAILURES_BEFORE_LOOKUP: u32 = 3;
 
-/// Where a peer can be reached.
+/// A peer's host and port, with the socket addresses that they resolve to.
 #[derive(Debug)]
 pub struct PeerAddress {
     host: String,
     port: u16,
     addresses: Vec<SocketAddr>,
     current: usize,
-    /// Failed attempts since the last success or look-up.
+    /// Failed attempts since the last success or lookup.
     failures: u32,
     /// When the first attempt since the last success began.
     trying_since: Option<Millis>,
     /// The host is a name that has to be looked up.
     is_name: bool,
-    /// When that may happen again.
+    /// The earliest time for the next lookup.
     lookup_at: Millis,
-    /// The pause after that.
+    /// The backoff after the next lookup, in milliseconds.
     lookup_pause: u64,
-    /// That nobody knows the name was said since it was last known.
+    /// A failed lookup has been logged since the last successful one.
     is_failure_logged: bool,
-    /// Where the answer comes from, while one is waited for.
+    /// Receives the result of the lookup in progress.
     answer: Option<Receiver<io::Result<Vec<SocketAddr>>>>,
 }
 
 impl PeerAddress {
-    /// The address of a node as the configuration gives it: an IP address or a name.
+    /// `host` is an IP address or a name.
     #[must_use]
     pub fn new(host: &str, port: u16) -> PeerAddress {
         let addresses = known_addresses(host, port);
@@ -58,59 +58,59 @@ impl PeerAddress {
         }
     }
 
-    /// The same, when it is only tried: that nobody knows the name is no news.
+    /// Logs failed lookups only at debug level, until one succeeds. For an address that is only a guess.
     pub fn mute_lookup_warning(&mut self) {
         self.is_failure_logged = true;
     }
 
-    /// The address in the configuration.
+    /// The host, as given to [`PeerAddress::new`].
     #[must_use]
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// Whether it was made of these.
+    /// Whether it was created with this host and port.
     #[must_use]
     pub fn is(&self, host: &str, port: u16) -> bool {
         (self.host.as_str(), self.port) == (host, port)
     }
 
-    /// The socket address to try next, `None` while the name is unknown.
+    /// The socket address to try next. `None` until the name is resolved.
     #[must_use]
     pub fn current(&self) -> Option<SocketAddr> {
         self.addresses.get(self.current).copied()
     }
 
-    /// Whether this is one of its addresses, as far as they are known.
+    /// Whether the host is known to have the address `ip`.
     #[must_use]
     pub fn is_at(&self, ip: IpAddr) -> bool {
         self.addresses.iter().any(|address| address.ip() == ip.to_canonical())
     }
 
-    /// Whether it could not be reached for so many milliseconds.
+    /// Whether attempts have been failing for at least `timeout_ms`.
     #[must_use]
     pub fn has_timed_out(&self, now: Millis, timeout_ms: u64) -> bool {
         self.trying_since.is_some_and(|since| now - since >= timeout_ms)
     }
 
-    /// An attempt to reach it begins.
+    /// Starts the timeout, unless it is already running.
     pub fn begin_attempt(&mut self, now: Millis) {
         self.trying_since.get_or_insert(now);
     }
 
-    /// The current address did not work: the next one's turn. After the last one comes the first again.
+    /// The current socket address failed. Moves to the next one, and from the last back to the first.
     pub fn handle_failure(&mut self, now: Millis) {
         self.failures = self.failures.saturating_add(1);
         self.begin_attempt(now);
         self.current = if self.addresses.is_empty() { 0 } else { (self.current + 1) % self.addresses.len() };
     }
 
-    /// It is tried for a while again. How often that failed still counts for the name's next look-up.
+    /// Resets the timeout. Earlier failures still count towards the next lookup.
     pub fn reset_timeout(&mut self) {
         self.trying_since = None;
     }
 
-    /// The current address works, and is the one to try first from here on.
+    /// The current socket address works, and is tried first from now on.
     pub fn handle_success(&mut self) {
         self.failures = 0;
         self.trying_since = None;
@@ -123,14 +123,13 @@ impl PeerAddress {
         is_needed && self.is_name && self.lookup_at <= now
     }
 
-    /// Begins to ask the operating system, if the name should be looked up, and takes its answer. Says whether that is
-    /// still to come.
+    /// Starts a lookup if one is due, and collects its result. Returns whether a lookup is still in progress.
     pub fn poll_lookup(&mut self, now: Millis) -> bool {
         if self.answer.is_none() && self.wants_lookup(now) {
             let (target, (sender, answer)) = ((self.host.clone(), self.port), channel());
             let ask = move || {
                 let found = target.to_socket_addrs().map(Iterator::collect);
-                // Nobody waits any more when the node ends.
+                // The receiver is gone if the peer was removed or the node has stopped.
                 let _ = sender.send(found);
             };
             if let Err(error) = thread::Builder::new().name("names".into()).spawn(ask) {
@@ -150,7 +149,7 @@ impl PeerAddress {
         }
     }
 
-    /// Takes the result of a look-up. Known addresses are kept when it failed.
+    /// Handles the result of a lookup. If it failed, the known addresses are kept.
     fn handle_lookup(&mut self, result: io::Result<Vec<SocketAddr>>, now: Millis) {
         self.lookup_at = now.after(self.lookup_pause);
         self.lookup_pause = (self.lookup_pause * 2).min(RESOLVE_PAUSE_MS_MAX);
@@ -159,7 +158,7 @@ impl PeerAddress {
             Ok(found) if !found.is_empty() => {
                 self.is_failure_logged = false;
                 if found != self.addresses {
-                    log::info!("{} is {}", self.host, list(&found));
+                    log::info!("{} resolves to {}", self.host, list(&found));
                     self.addresses = found;
                     self.current = 0;
                 }
@@ -168,14 +167,15 @@ impl PeerAddress {
             Ok(_) => "it has no address".to_owned(),
             Err(error) => error.to_string(),
         };
-        // The names of some hosts go when they do.
+        // Some names stop resolving while their host is down, so warn only once.
         let level = if self.is_failure_logged { log::Level::Debug } else { log::Level::Warn };
         self.is_failure_logged = true;
         log::log!(level, "cannot look up the name {}: {reason}", self.host);
     }
 }
 
-/// Addresses that need no look-up. `localhost` is both loopback addresses, whatever the system's files say.
+/// The addresses of a host that needs no lookup. `localhost` is always both loopback addresses, regardless of
+/// `/etc/hosts`.
 fn known_addresses(host: &str, port: u16) -> Vec<SocketAddr> {
     if let Ok(ip) = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
         return vec![SocketAddr::new(ip, port)];
@@ -231,7 +231,7 @@ mod tests {
         assert!(!address.wants_lookup(Millis(1 << 40)), "it works");
         for _ in 0..FAILURES_BEFORE_LOOKUP {
             address.handle_failure(Millis(0));
-            // After another place of the peer, which did not work, either.
+            // As after the peer's other address has failed too.
             address.reset_timeout();
         }
         assert!(address.wants_lookup(Millis(1 << 40)));
@@ -239,13 +239,13 @@ mod tests {
         assert!(!address.wants_lookup(Millis(1 << 40)));
     }
 
-    /// Whoever asks goes on at once, and takes the answer when it is there.
+    /// The caller continues at once, and collects the result later.
     #[test]
-    fn nobody_waits_for_an_answer() {
+    fn a_lookup_does_not_block() {
         let mut address = PeerAddress::new("no such name", 370);
         let began = std::time::Instant::now();
         while address.poll_lookup(Millis(7)) {
-            assert!(began.elapsed().as_secs() < 240, "the system has no answer");
+            assert!(began.elapsed().as_secs() < 240, "the lookup does not finish");
             thread::yield_now();
         }
         assert!(address.current().is_none() && !address.wants_lookup(Millis(7 + 999)));
@@ -253,13 +253,14 @@ mod tests {
     }
 
     #[test]
-    fn look_ups_get_rarer() {
+    fn lookups_back_off() {
         let failed = || Err(io::Error::from(io::ErrorKind::NotFound));
         let mut address = PeerAddress::new("host2", 370);
         let (mut now, mut pauses) = (0, Vec::new());
         for _ in 0..8 {
             address.handle_lookup(failed(), Millis(now));
-            let pause = (0..).find(|pause| address.wants_lookup(Millis(now + pause))).expect("some day");
+            let pause =
+                (0..).find(|pause| address.wants_lookup(Millis(now + pause))).expect("a lookup becomes due");
             pauses.push(pause);
             now += pause;
         }

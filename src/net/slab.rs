@@ -1,99 +1,99 @@
-//! A table of connections whose keys are never mistaken for one another.
+//! A table of connections with generational keys.
 //!
-//! A place in the table is used again after its value is removed, but under a new generation: a key that was kept
-//! somewhere (an event of the same poll, a timer, a waiting request) finds nothing instead of a stranger.
+//! A slot is reused after its value is removed, but with a new generation. A stale key (in an event of the same poll, a
+//! timer or a pending request) then finds nothing instead of another connection.
 
-/// Bits of a [`Key`], the same on every architecture: two bits of a 32-bit poll token tell what kind of key it is.
+/// Bits in a [`Key`], the same on every architecture. The other two bits of a 32-bit poll token give the kind of key.
 pub const KEY_BITS: u32 = 30;
-/// Those of them that are the generation.
+/// The low bits of a key, which hold the generation.
 const GENERATION_BITS: u32 = 12;
 const GENERATION_MASK: u32 = (1 << GENERATION_BITS) - 1;
-/// Most values in one [`Slab`].
+/// The capacity of a [`Slab`].
 pub const SLAB_VALUES_MAX: usize = 1 << (KEY_BITS - GENERATION_BITS);
 
-/// A place in a [`Slab`], and behind it the generation of the value in it.
+/// The index of a slot in a [`Slab`], followed by the generation of its value.
 ///
-/// Generations repeat after 4096 removals from one place. Keys are kept no longer than their value except by the events
-/// of one poll, and places are given free only after those are handled, so no kept key lives that long.
+/// Generations repeat after 4096 removals from one slot. That is safe because only the events of one poll keep a key
+/// longer than its value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct Key(pub u32);
 
 impl Key {
-    fn place(self) -> usize {
+    fn slot(self) -> usize {
         (self.0 >> GENERATION_BITS) as usize
     }
 
-    /// For the next value in the same place.
+    /// The key of the next value in the same slot.
     fn next(self) -> Key {
         Key(self.0 & !GENERATION_MASK | (self.0 + 1) & GENERATION_MASK)
     }
 }
 
-/// Values under keys that are given out by the table.
+/// A table that assigns a key to each inserted value.
 #[derive(Debug)]
 pub struct Slab<T> {
-    /// Each place with the key of its value, or of its next one.
-    places: Vec<(Key, Option<T>)>,
-    /// The keys of places without a value.
+    /// Each slot has the key of its value or, if it is empty, of its next value.
+    slots: Vec<(Key, Option<T>)>,
+    /// The keys of the empty slots.
     free: Vec<Key>,
 }
 
 impl<T> Default for Slab<T> {
     fn default() -> Slab<T> {
-        Slab { places: Vec::new(), free: Vec::new() }
+        Slab { slots: Vec::new(), free: Vec::new() }
     }
 }
 
 impl<T> Slab<T> {
-    /// How many values there are.
+    /// The number of values.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.slots.len() - self.free.len()
     }
 
     /// Adds a value.
     ///
     /// # Panics
-    /// When there are [`SLAB_VALUES_MAX`] values already: callers limit connections far below.
+    /// If the table already has [`SLAB_VALUES_MAX`] values. Callers limit connections to far fewer.
     pub fn insert(&mut self, value: T) -> Key {
         if let Some(key) = self.free.pop() {
-            self.places[key.place()].1 = Some(value);
+            self.slots[key.slot()].1 = Some(value);
             return key;
         }
-        assert!(self.places.len() < SLAB_VALUES_MAX, "more than {SLAB_VALUES_MAX} values in one table");
-        let key = Key((self.places.len() as u32) << GENERATION_BITS);
-        self.places.push((key, Some(value)));
+        assert!(self.slots.len() < SLAB_VALUES_MAX, "more than {SLAB_VALUES_MAX} values in one table");
+        let key = Key((self.slots.len() as u32) << GENERATION_BITS);
+        self.slots.push((key, Some(value)));
         key
     }
 
     /// The value under `key`, unless it was removed.
     #[must_use]
     pub fn get(&self, key: Key) -> Option<&T> {
-        let (current, value) = self.places.get(key.place())?;
+        let (current, value) = self.slots.get(key.slot())?;
         value.as_ref().filter(|_| *current == key)
     }
 
-    /// The value under `key` for changing, unless it was removed.
+    /// Like [`Slab::get`], but mutable.
     pub fn get_mut(&mut self, key: Key) -> Option<&mut T> {
-        let (current, value) = self.places.get_mut(key.place())?;
+        let (current, value) = self.slots.get_mut(key.slot())?;
         value.as_mut().filter(|_| *current == key)
     }
 
-    /// Takes the value out. Its key finds nothing from here on.
+    /// Removes the value and invalidates its key.
     pub fn remove(&mut self, key: Key) -> Option<T> {
-        let (current, value) = self.places.get_mut(key.place())?;
+        let (current, value) = self.slots.get_mut(key.slot())?;
         let value = value.take_if(|_| *current == key)?;
         *current = key.next();
         self.free.push(*current);
         Some(value)
     }
 
-    /// All values with their keys, by place.
+    /// All values with their keys, in slot order.
     pub fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
-        self.places.iter().filter_map(|(key, value)| Some((*key, value.as_ref()?)))
+        self.slots.iter().filter_map(|(key, value)| Some((*key, value.as_ref()?)))
     }
 
-    /// The keys of all values, by place.
+    /// The keys of all values, in slot order.
     #[must_use]
     pub fn keys(&self) -> Vec<Key> {
         self.iter().map(|(key, _)| key).collect()
@@ -105,13 +105,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_does_not_find_the_next_value_of_its_place() {
+    fn a_stale_key_does_not_find_the_next_value_in_its_slot() {
         let mut slab = Slab::default();
         let first = slab.insert("first");
         assert_eq!(slab.remove(first), Some("first"));
         assert_eq!(slab.remove(first), None, "removed twice");
         let second = slab.insert("second");
-        assert_eq!(first.place(), second.place(), "places are used again");
+        assert_eq!(first.slot(), second.slot(), "slots are reused");
         assert_eq!((slab.get(first), slab.get(second)), (None, Some(&"second")));
         assert_eq!(slab.get_mut(first), None);
         assert_eq!(slab.remove(first), None);
@@ -127,14 +127,14 @@ mod tests {
             slab.remove(key).expect("just inserted");
             key = slab.insert(value);
             assert_ne!(key, first, "generation {value}");
-            assert_eq!(key.place(), first.place());
+            assert_eq!(key.slot(), first.slot());
         }
         slab.remove(key).expect("just inserted");
         assert_eq!(slab.insert(0), first, "every generation is used before one repeats");
     }
 
     #[test]
-    fn only_living_values_are_listed() {
+    fn removed_values_are_not_listed() {
         let mut slab = Slab::default();
         let keys: Vec<Key> = (0..4).map(|value| slab.insert(value)).collect();
         slab.remove(keys[1]);

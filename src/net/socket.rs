@@ -1,7 +1,7 @@
-//! Sockets as the tables of connections see them, and the system's own.
+//! The socket traits, and their implementation over TCP.
 //!
-//! The tables of clients and of peers know the traits [`Network`] and [`Socket`] and nothing of the system. A node runs
-//! them over [`Tcp`]; the simulator runs the same tables over a network in memory, where every fault can be made.
+//! The tables of clients and peers use only the traits [`Network`] and [`Socket`]. A real node runs them over [`Tcp`].
+//! The simulator runs the same tables over an in-memory network, where it can inject any fault.
 
 use std::fmt::Debug;
 use std::io::{self, Read, Write};
@@ -16,66 +16,67 @@ use rustix::net::sockopt;
 
 use crate::net::source::Source;
 
-/// Of this many probes in the time of silence that is allowed, the first comes after half of it.
+/// Keepalive probes are sent at intervals of the silence timeout divided by this, starting after half of the timeout.
 const PROBES: u32 = 10;
 
-/// Where connections to other hosts come from.
+/// Opens connections to other hosts.
 pub trait Network: Debug {
-    /// Begins to connect. Once its socket is registered, an event tells that [`Socket::is_connected`] has news.
+    /// Starts to connect. Register the socket, and check [`Socket::is_connected`] after its next event.
     ///
     /// # Errors
-    /// When that is clear at once.
+    /// If the attempt fails immediately.
     fn connect(&self, remote: SocketAddr) -> io::Result<Box<dyn Socket>>;
 }
 
-/// One connection. Nothing blocks: what cannot be done at once is [`io::ErrorKind::WouldBlock`], and an event tells
-/// when it can. Dropping it closes it.
+/// One non-blocking connection. An operation that cannot proceed returns [`io::ErrorKind::WouldBlock`], and an event
+/// follows when it can. Dropping the socket closes it.
 pub trait Socket: Read + Debug {
-    /// Has its events reported, once each, as those of `source`. Small messages leave at once. The connection is given
-    /// up when the other host, sent nothing or anything, does not answer for `silence_ms`.
+    /// Registers the socket for edge-triggered events from `source`, and turns off Nagle's algorithm. Keepalive probes
+    /// fail the connection if the other host does not answer for `silence_ms`.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// If a system call fails.
     fn register(&mut self, source: Source, silence_ms: u64) -> io::Result<()>;
 
-    /// Gives the connection up also when the other side takes nothing of what is sent for `silence_ms`: whether its
-    /// host is gone, or it only does not read.
+    /// Also fails the connection if the other side accepts no sent data for `silence_ms`, whether its host is gone or it
+    /// only stopped reading.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// If the system call fails.
     fn expect_reader(&self, silence_ms: u64) -> io::Result<()>;
 
-    /// Whether a connection that was begun stands. One that was accepted does.
+    /// Whether the connection is established. Always true for an accepted connection.
     ///
     /// # Errors
-    /// When it never will.
+    /// If the connection attempt has failed.
     fn is_connected(&self) -> io::Result<bool> {
         Ok(true)
     }
 
-    /// Whether nobody can read on the way what it carries.
+    /// Whether the traffic is safe from eavesdropping: it is encrypted, or stays on this host.
     fn is_private(&self) -> bool {
         true
     }
 
-    /// Takes note of an event: what was known of the socket before is out of date.
+    /// Handles a poll event, which invalidates any cached readiness.
     fn handle_event(&mut self, _readiness: Readiness) {}
 
-    /// How much work the last reads were besides their bytes: as much as reading so many more.
+    /// The extra work (such as a TLS handshake) that reads have caused since the last call, as an equivalent number of
+    /// bytes.
     fn take_effort(&mut self) -> usize {
         0
     }
 
-    /// Sends some of these bytes, and says how many.
+    /// Sends a prefix of `bytes`, and returns its length.
     ///
     /// # Errors
-    /// When the connection is over, or takes nothing now.
+    /// If the connection has ended, or the write would block.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize>;
 
-    /// Nothing more is written. Reading goes on.
+    /// Shuts down the writing half. Reading continues.
     ///
     /// # Errors
-    /// When the connection is over.
+    /// If the connection has ended.
     fn shut_down_write(&mut self) -> io::Result<()>;
 }
 
@@ -84,11 +85,11 @@ pub trait Socket: Read + Debug {
 pub struct Readiness {
     /// There may be something to read.
     pub is_readable: bool,
-    /// It may take more.
+    /// The socket may accept more bytes.
     pub is_writable: bool,
-    /// The other side sends nothing behind what can be read.
+    /// The other side has closed its writing half. Earlier data can still be read.
     pub is_read_closed: bool,
-    /// It broke, or is closed in both directions.
+    /// The connection has failed, or is closed in both directions.
     pub is_over: bool,
 }
 
@@ -103,12 +104,12 @@ impl From<&Event> for Readiness {
     }
 }
 
-/// The system's network. Its events come out of the poll that the registry belongs to.
+/// The operating system's network. Its events come from the poll that owns the registry.
 #[derive(Clone, Debug)]
 pub struct Tcp(pub Rc<Registry>);
 
 impl Tcp {
-    /// A connection that the system gave.
+    /// Wraps a TCP stream.
     #[must_use]
     pub fn socket(&self, stream: TcpStream) -> Box<dyn Socket> {
         Box::new(self.tcp_socket(stream))
@@ -134,8 +135,8 @@ struct TcpSocket {
     registry: Rc<Registry>,
     /// The other end is on this host.
     is_local: bool,
-    /// The last read got less than it had room for: so there was no more, and an event tells when there is (epoll(7),
-    /// questions 9 and 12). Half of all reads would be in vain.
+    /// The last read did not fill its buffer, so the socket is empty and an event will announce more data (epoll(7),
+    /// questions 9 and 12). Without this flag, half of all reads would return nothing.
     is_drained: bool,
     is_ending: bool,
 }
@@ -148,8 +149,8 @@ impl Socket for TcpSocket {
         sockopt::set_tcp_keepidle(&self.stream, silence / 2)?;
         sockopt::set_tcp_keepintvl(&self.stream, silence / PROBES)?;
         sockopt::set_tcp_keepcnt(&self.stream, PROBES / 2)?;
-        // Both at once, for the whole life of the connection: as events are told once, that costs nothing while it is
-        // idle.
+        // Register both interests for the connection's whole lifetime. Events are edge-triggered, so an idle connection
+        // costs nothing.
         let interest = Interest::READABLE | Interest::WRITABLE;
         self.registry.register(&mut self.stream, Token::from(source), interest)
     }
@@ -175,7 +176,7 @@ impl Socket for TcpSocket {
 
     fn handle_event(&mut self, readiness: Readiness) {
         self.is_drained = false;
-        // The end is to be read as well, and no other event tells of it.
+        // The end of the stream must still be read, and no further event will announce it.
         self.is_ending |= readiness.is_read_closed || readiness.is_over;
     }
 
@@ -205,8 +206,7 @@ mod tests {
 
     use super::*;
 
-    /// The system gives up a connection whose host vanished without a word in the time that any other silence may
-    /// last, also when nothing is sent to it.
+    /// Keepalive detects a vanished host within the silence timeout, even on an idle connection.
     #[test]
     fn silent_hosts_are_noticed() {
         let registry = Rc::new(mio::Poll::new().unwrap().registry().try_clone().unwrap());
@@ -217,7 +217,7 @@ mod tests {
             socket.register(Source::Signals, silence_ms).unwrap();
             assert!(sockopt::socket_keepalive(&socket.stream).unwrap());
             assert_eq!(sockopt::tcp_keepidle(&socket.stream).unwrap().as_secs(), probe_after_s);
-            assert_eq!(sockopt::tcp_user_timeout(&socket.stream).unwrap(), 0, "whoever reads may pause");
+            assert_eq!(sockopt::tcp_user_timeout(&socket.stream).unwrap(), 0, "a reader may pause");
             socket.expect_reader(silence_ms).unwrap();
             assert_eq!(u64::from(sockopt::tcp_user_timeout(&socket.stream).unwrap()), silence_ms);
         }

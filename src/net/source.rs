@@ -1,4 +1,4 @@
-//! What a poll event is about, packed into mio's token.
+//! The source of a poll event, packed into mio's token.
 
 use mio::Token;
 
@@ -11,9 +11,9 @@ pub enum Source {
     ClientListener,
     /// The listening socket for peers.
     PeerListener,
-    /// SIGTERM and SIGINT.
+    /// A signal has arrived.
     Signals,
-    /// The disk has done what it was given.
+    /// A disk thread has finished its job.
     Disk,
     /// A client's connection.
     Client(Key),
@@ -43,7 +43,7 @@ impl Source {
     /// The source that was packed into `token`.
     ///
     /// # Panics
-    /// When no source was: the kernel gives back what was registered.
+    /// If `token` was not made from a source. The kernel returns only tokens that were registered.
     #[must_use]
     pub fn of(token: Token) -> Source {
         let number = token.0 & ((1 << KEY_BITS) - 1);

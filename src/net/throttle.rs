@@ -1,9 +1,9 @@
-//! Keeps a lasting trouble from filling the log.
+//! Keeps a persistent problem from flooding the log.
 
 use crate::limits::{REPEATED_WARNING_PAUSE_MS_MAX, REPEATED_WARNING_PAUSE_MS_MIN};
 use crate::util::time::Millis;
 
-/// Lets the first message of one kind through, then one after pauses that double.
+/// Permits the first message of one kind, and later ones after pauses that double.
 #[derive(Debug)]
 pub struct Throttle {
     not_before: Millis,
@@ -17,7 +17,7 @@ impl Default for Throttle {
 }
 
 impl Throttle {
-    /// Whether a message may be logged at `now`. The next one waits.
+    /// Whether a message may be logged at `now`. If so, the next pause starts.
     pub fn permits(&mut self, now: Millis) -> bool {
         if now < self.not_before {
             return false;
@@ -27,8 +27,8 @@ impl Throttle {
         true
     }
 
-    /// The trouble is over: the next message is let through, but not before `now` plus `grace` milliseconds, so that
-    /// what passes by itself is not worth a line.
+    /// Starts again with the shortest pause. The next message is permitted after `grace` milliseconds, so that a short
+    /// problem is not logged.
     pub fn reset(&mut self, now: Millis, grace: u64) {
         *self = Throttle { not_before: now.after(grace), ..Throttle::default() };
     }
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lasting_trouble_is_logged_ever_more_rarely() {
+    fn a_persistent_problem_is_logged_less_and_less_often() {
         let mut throttle = Throttle::default();
         let hour = 3_600_000;
         let times: Vec<u64> = (0..hour).step_by(100).filter(|now| throttle.permits(Millis(*now))).collect();

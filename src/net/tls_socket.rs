@@ -1,4 +1,4 @@
-//! A client's socket on which TLS may be spoken.
+//! A client socket that accepts both TLS and plaintext.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
@@ -12,10 +12,11 @@ use crate::net::socket::{Readiness, Socket};
 use crate::net::source::Source;
 use crate::secrets::tls::{ServerConfig, ServerConnection};
 
-/// What TLS begins with (RFC 8446, section 5.1), and no HTTP request.
+/// The first byte of a TLS connection (RFC 8446, section 5.1). No HTTP request starts with it.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
-/// A socket that gives and takes plain HTTP, whether the client speaks that or TLS. Its first byte tells.
+/// A socket whose caller reads and writes plain HTTP, whether or not the client uses TLS. The client's first byte
+/// decides.
 #[derive(Debug)]
 pub struct TlsSocket {
     socket: Box<dyn Socket>,
@@ -24,30 +25,30 @@ pub struct TlsSocket {
 
 #[derive(Debug)]
 enum Protocol {
-    /// Nothing was received.
+    /// Nothing has been received yet.
     Unknown(Arc<ServerConfig>),
     Plain,
     Tls(Box<Session>),
 }
 
-/// TLS, and what waits for the socket.
+/// The state of a TLS connection.
 #[derive(Debug)]
 struct Session {
     tls: ServerConnection,
-    /// For the socket.
+    /// Encrypted bytes that wait to be sent.
     ciphertext: Buffer,
-    /// Bytes that were encrypted, and are not yet reported as written.
+    /// Plaintext bytes that are encrypted but not yet reported as written.
     unreported: usize,
-    /// Bytes that came and were nothing for who reads.
+    /// Bytes received since the last plaintext.
     overhead_bytes: usize,
     /// See [`Socket::take_effort`].
     effort: usize,
-    /// The writing half is to be shut down behind the ciphertext.
+    /// Shut down the writing half after `ciphertext` is sent.
     is_ending: bool,
 }
 
 impl TlsSocket {
-    /// A connection that was just accepted.
+    /// Wraps a newly accepted connection.
     #[must_use]
     pub fn new(socket: Box<dyn Socket>, config: Arc<ServerConfig>) -> TlsSocket {
         TlsSocket { socket, protocol: Protocol::Unknown(config) }
@@ -62,12 +63,12 @@ impl Session {
         Ok(Session { tls, ciphertext, unreported: 0, overhead_bytes: 1, effort: 0, is_ending: false })
     }
 
-    /// Nothing is left here when the socket has nothing more: no event would tell of it.
+    /// Returns `WouldBlock` only when no plaintext is buffered, because no event would announce buffered data.
     fn read(&mut self, socket: &mut dyn Socket, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.tls.reader().read(buffer) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // Many clients end without a word. Where a request ends is told by itself.
+                // Many clients close without `close_notify`. That is safe, because HTTP marks the end of each request.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 result => {
                     self.overhead_bytes = 0;
@@ -76,33 +77,33 @@ impl Session {
             }
             let count = self.tls.read_tls(&mut &mut *socket)?;
             if let Err(reason) = self.advance(socket, count) {
-                log::debug!("broke off a client's TLS: {reason}");
-                // Unread input would reset the connection, and destroy the alert on its way.
+                log::debug!("aborted a client's TLS connection: {reason}");
+                // Closing with unread input would reset the connection, and the client could lose the alert.
                 let _ = socket.read(buffer);
                 return Err(ErrorKind::InvalidData.into());
             }
         }
     }
 
-    /// Looks at the `count` bytes that came last, and answers what is a part of the handshake.
+    /// Processes the `count` bytes that were just received, and sends any handshake messages.
     fn advance(&mut self, socket: &mut dyn Socket, count: usize) -> Result<(), String> {
         let overhead_bytes_max =
             if self.tls.is_handshaking() { TLS_HANDSHAKE_BYTES_MAX } else { TLS_OVERHEAD_BYTES_MAX };
         self.overhead_bytes += count;
         if self.overhead_bytes > overhead_bytes_max {
-            return Err("it goes on and on without a request".into());
+            return Err("it sent too much data without a request".into());
         }
         let result = self.tls.process_new_packets();
         if self.tls.wants_write() {
             self.effort += CLIENTS_READ_BYTES_PER_TURN_MAX / TLS_HANDSHAKES_PER_TURN_MAX;
-            // What is left leaves with the next event.
+            // The rest is sent after the next event.
             self.flush(socket).or_else(would_block).map_err(|error| error.to_string())?;
         }
         result.map(|_| ()).map_err(|error| error.to_string())
     }
 
-    /// Bytes count as written when their ciphertext has left: so whoever writes knows when the client reads no more, and
-    /// closes nothing too early. Until then they are given again, and not encrypted twice.
+    /// Reports bytes as written only when their ciphertext has been sent. The caller then notices a client that stops
+    /// reading, and does not close too early. It passes unreported bytes again, and they are not encrypted twice.
     fn write(&mut self, socket: &mut dyn Socket, bytes: &[u8]) -> io::Result<usize> {
         if self.unreported == 0 {
             self.unreported = self.tls.writer().write(&bytes[..bytes.len().min(TLS_WRITE_BYTES_MAX)])?;
@@ -117,7 +118,7 @@ impl Session {
         Ok(written)
     }
 
-    /// Gives the socket all that waits for it.
+    /// Sends all pending ciphertext.
     fn flush(&mut self, socket: &mut dyn Socket) -> io::Result<()> {
         while self.tls.wants_write() {
             self.tls.write_tls(self.ciphertext.tail())?;
@@ -134,7 +135,7 @@ impl Session {
     }
 }
 
-/// It is no error that there is no room yet.
+/// Treats `WouldBlock` as success.
 fn would_block(error: io::Error) -> io::Result<()> {
     if error.kind() == ErrorKind::WouldBlock { Ok(()) } else { Err(error) }
 }
@@ -155,7 +156,7 @@ impl Socket for TlsSocket {
     fn handle_event(&mut self, readiness: Readiness) {
         self.socket.handle_event(readiness);
         if let Protocol::Tls(session) = &mut self.protocol {
-            // Whoever reads or writes next learns of an error.
+            // The next read or write reports the error.
             let _ = session.flush(&mut *self.socket);
         }
     }
@@ -179,8 +180,8 @@ impl Socket for TlsSocket {
     }
 }
 
-/// Tells the client that the connection ends here and was not cut off on the way (RFC 8446, section 6.1), if the socket takes that
-/// at once. Not when a part of what was sent is still here.
+/// Sends `close_notify` (RFC 8446, section 6.1) if the socket accepts it at once, so that the client can tell the end
+/// from a truncation. Skipped if part of the output is still unsent.
 impl Drop for TlsSocket {
     fn drop(&mut self) {
         if matches!(&self.protocol, Protocol::Tls(session) if session.ciphertext.is_empty()) {
@@ -220,33 +221,33 @@ mod tests {
     use crate::secrets::tls::{connect, server};
     use crate::util::rng::Rng;
 
-    /// Gives and takes a few bytes at a time, and often none.
+    /// Reads and writes a few bytes at a time, and often none.
     #[derive(Debug)]
-    struct Narrow {
+    struct ChokedSocket {
         stream: TcpStream,
         rng: Rng,
-        /// It said so since this was last reset: an event will follow.
+        /// The socket has returned `WouldBlock` since this was last reset, so an event will follow.
         is_blocked: Rc<Cell<bool>>,
     }
 
-    impl Narrow {
+    impl ChokedSocket {
         fn pass(
             &mut self,
             length: usize,
             action: impl Fn(&TcpStream, usize) -> io::Result<usize>,
         ) -> io::Result<usize> {
-            let room = self.rng.range(0, 6_000) as usize;
-            let result = if room < 2_000 {
+            let limit = self.rng.range(0, 6_000) as usize;
+            let result = if limit < 2_000 {
                 Err(ErrorKind::WouldBlock.into())
             } else {
-                action(&self.stream, length.min(room - 1_999))
+                action(&self.stream, length.min(limit - 1_999))
             };
             self.is_blocked.set(result.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock));
             result
         }
     }
 
-    impl Read for Narrow {
+    impl Read for ChokedSocket {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
             let length = buffer.len();
             let buffer = Cell::new(buffer);
@@ -254,7 +255,7 @@ mod tests {
         }
     }
 
-    impl Socket for Narrow {
+    impl Socket for ChokedSocket {
         fn register(&mut self, _source: Source, _silence_ms: u64) -> io::Result<()> {
             Ok(())
         }
@@ -272,7 +273,7 @@ mod tests {
         }
     }
 
-    /// Repeats it as events tell, which come only when the socket below has said that it is blocked.
+    /// Retries `action` after each event. Events come only after the inner socket has returned `WouldBlock`.
     fn complete(
         socket: &mut TlsSocket,
         is_blocked: &Cell<bool>,
@@ -284,14 +285,14 @@ mod tests {
                     assert!(is_blocked.take(), "no event would follow");
                     socket.handle_event(Readiness::default());
                 }
-                result => return result.expect("the client is in good order"),
+                result => return result.expect("the client behaves correctly"),
             }
         }
     }
 
-    /// As when it was idle for too long.
+    /// For example, after an idle timeout.
     #[test]
-    fn a_client_is_told_of_the_end() {
+    fn dropping_the_socket_sends_close_notify() {
         let secret = Secret::random();
         let (certificate, key) = server_certificate(&secret, vec!["localhost".into()]);
         let config = server(certificate.as_bytes(), key.as_bytes()).unwrap();
@@ -314,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_arrives_however_it_is_cut() {
+    fn everything_arrives_however_it_is_split() {
         let secret = Secret::random();
         let (certificate, key) = server_certificate(&secret, vec!["localhost".into()]);
         let config = server(certificate.as_bytes(), key.as_bytes()).unwrap();
@@ -331,8 +332,8 @@ mod tests {
             let stream = listener.accept().unwrap().0;
             stream.set_nonblocking(true).unwrap();
             let is_blocked = Rc::new(Cell::new(false));
-            let narrow = Narrow { stream, rng: Rng::new(seed), is_blocked: Rc::clone(&is_blocked) };
-            let mut socket = TlsSocket::new(Box::new(narrow), Arc::clone(&config));
+            let choked = ChokedSocket { stream, rng: Rng::new(seed), is_blocked: Rc::clone(&is_blocked) };
+            let mut socket = TlsSocket::new(Box::new(choked), Arc::clone(&config));
             let (mut received, mut buffer) = (Vec::new(), vec![0; 10_000]);
             while received.len() < text.len() {
                 let count = complete(&mut socket, &is_blocked, |socket| socket.read(&mut buffer));

@@ -1,8 +1,8 @@
-//! A message as one line of the debug log, without anybody's values in it.
+//! Formats a message for the debug log, without clients' values.
 
 use crate::raft::message::{Envelope, Message};
 
-/// Shows an envelope. Forwarded payloads and parts of a snapshot are only counted: they hold what clients wrote.
+/// One line for an envelope. Forwarded payloads and snapshot chunks contain clients' data, so only their size is shown.
 pub(super) fn summary(envelope: &Envelope) -> String {
     let Envelope { from, to, term, message } = envelope;
     let message = match message {

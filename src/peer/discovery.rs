@@ -449,20 +449,19 @@ fn contact_name(node: &Member) -> String {
     format!("{}:{}", node.address, node.keva_port)
 }
 
-/// The pause before the next attempt to reach a peer, in milliseconds, after so many failures in a row: the first attempt
-/// comes at once, the next ones after pauses that double, up to a bound. Pauses are shortened by a random part so that nodes
-/// do not dial in step.
+/// The backoff after `failures` failed attempts in a row, in milliseconds. The first retry is immediate; then the pause
+/// doubles up to `pause_max`. Random jitter shortens it by up to half, so that nodes do not dial at the same moment.
 fn redial_pause(failures: u32, pause_max: u64, rng: &mut Rng) -> u64 {
     let Some(doublings) = failures.checked_sub(2) else { return 0 };
     let full = (PEER_REDIAL_MS_MIN << doublings.min(16)).min(pause_max);
     rng.range(full / 2, full + 1)
 }
 
-/// Why a peer cannot be reached. A peer is tried at several addresses, and few attempts are told: so that it refuses this
-/// node at one of them is said whichever was tried last.
+/// Why a peer cannot be reached. A peer may have several addresses and few attempts are logged, so a refusal at one
+/// address is included even if the last attempt went to another.
 fn reason(error: &LinkError, refusal: Option<&str>) -> String {
     match refusal.filter(|_| !error.is_permanent()) {
-        Some(refusal) => format!("{error}; before that: {refusal}"),
+        Some(refusal) => format!("{error}; earlier: {refusal}"),
         None => error.to_string(),
     }
 }
@@ -472,7 +471,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_told_whichever_address_was_tried_last() {
+    fn a_refusal_is_reported_whichever_address_was_tried_last() {
         let refused = LinkError::Refused("it is another cluster's".into());
         let refusal = refused.to_string();
         assert_eq!(reason(&refused, Some(&refusal)), refusal);
@@ -481,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_attempt_is_at_once_and_pauses_double_to_the_bound() {
+    fn the_first_retry_is_immediate_and_pauses_double_up_to_the_limit() {
         let (mut rng, mut full) = (Rng::new(1), PEER_REDIAL_MS_MIN);
         assert_eq!(redial_pause(1, 300, &mut rng), 0);
         for failures in 2..50 {

@@ -1,4 +1,4 @@
-//! Messages between nodes as bytes on a link.
+//! The encoding of messages on a link.
 //!
 //! ```text
 //!  0     4        8            12
@@ -6,12 +6,12 @@
 //!          crc: CRC-32C over len, header_len and header; len: bytes of header and tail
 //! ```
 //!
-//! All numbers are little-endian `u32`. The header is the envelope in MessagePack, with field names and without its bulk: log
-//! entries and forwarded payloads travel in the tail as they are, so that nothing copies them through an encoder. Entries carry
-//! their own checksums; so does each forwarded payload: `| len | crc | payload |`.
+//! All numbers are little-endian `u32`. The header is the envelope in MessagePack, with field names. Bulk data (log
+//! entries, forwarded payloads, snapshot chunks) goes into the tail unchanged, so that no encoder copies it. Entries have
+//! their own checksums. Payloads and chunks get one each: `| len | crc | payload |`.
 //!
-//! Reading trusts nothing: lengths are checked before anything is allocated for them, a header may not have bytes left
-//! over, a tail belongs to the kinds of messages that have one, and entries are checked one by one.
+//! The decoder trusts nothing. It checks lengths before it allocates, rejects extra bytes in the header and unexpected
+//! tails, and verifies each entry.
 
 use serde::Serialize;
 
@@ -23,11 +23,11 @@ use crate::raft::message::{Envelope, Message};
 use crate::util::bytes::u32_at;
 use crate::util::pack::unpack;
 
-/// Bytes in front of a frame's header.
+/// Bytes before a frame's header.
 pub const FRAME_PREFIX_BYTES: usize = 12;
 const PAYLOAD_PREFIX_BYTES: usize = 8;
 
-/// Why bytes are no frame. The link they came from cannot be used any more: where the next frame begins is unknown.
+/// Why bytes are not a valid frame. The link must be closed, because the start of the next frame is unknown.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FrameError {
     /// The frame or its header is longer than allowed, or the header is longer than the frame.
@@ -41,30 +41,30 @@ pub enum FrameError {
     /// The header's checksum does not match.
     #[error("a frame's checksum does not match")]
     Checksum,
-    /// The header is no envelope: written by a newer Keva, or damaged.
+    /// The header is not an envelope: it was written by a newer Keva, or is damaged.
     #[error("a frame's header cannot be read: {0}")]
     Header(String),
-    /// Bytes behind a message that has none.
-    #[error("a frame has bytes behind a message that has none")]
+    /// The frame has a tail, but its kind of message has none.
+    #[error("a frame has unexpected bytes after its message")]
     UnexpectedTail,
-    /// The entries in the tail are wrong.
-    #[error("a frame carries bad entries: {0}")]
+    /// The entries in the tail are invalid.
+    #[error("a frame contains invalid entries: {0}")]
     Entries(EntryError),
-    /// The forwarded payloads in the tail are wrong.
-    #[error("a frame carries bad forwarded payloads")]
+    /// The payloads in the tail are invalid.
+    #[error("a frame contains invalid forwarded payloads")]
     Payloads,
 }
 
 /// Appends the frame of `envelope` to `out`.
 ///
 /// # Panics
-/// When the message is over [`FRAME_BYTES_MAX`]: batches are bounded where they are made.
+/// If the message exceeds [`FRAME_BYTES_MAX`]. The code that builds a batch limits its size.
 pub fn encode_frame(envelope: &Envelope, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0; FRAME_PREFIX_BYTES]);
     envelope
         .serialize(&mut rmp_serde::Serializer::new(&mut *out).with_struct_map())
-        .expect("an envelope is plain data, and memory takes every byte");
+        .expect("an envelope can always be encoded into a Vec");
     let header_len = out.len() - start - FRAME_PREFIX_BYTES;
     encode_tail(&envelope.message, out);
     let len = out.len() - start - FRAME_PREFIX_BYTES;
@@ -83,7 +83,7 @@ fn frame_crc(len: &[u8], header_len_and_header: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(len), header_len_and_header)
 }
 
-/// The bulk of a message: the fields that its header leaves out.
+/// Appends the fields that the header leaves out.
 fn encode_tail(message: &Message, out: &mut Vec<u8>) {
     match message {
         Message::AppendEntries { entries, .. } => out.extend_from_slice(entries.as_bytes()),
@@ -120,7 +120,7 @@ fn encode_payload(payload: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(payload);
 }
 
-/// The forwarded payloads: at most as many as a node may have waiting, each within the limit and undamaged.
+/// Decodes payloads, and checks their count, sizes and checksums.
 fn decode_payloads(mut rest: &[u8]) -> Result<Vec<Vec<u8>>, FrameError> {
     let mut payloads = Vec::new();
     while !rest.is_empty() {
@@ -142,11 +142,11 @@ fn decode_payloads(mut rest: &[u8]) -> Result<Vec<Vec<u8>>, FrameError> {
     Ok(payloads)
 }
 
-/// The message at the start of `bytes` and the length of its frame, `None` while bytes are missing. Whatever follows it in
-/// `bytes` is left alone.
+/// Decodes the frame at the start of `bytes`. Returns the message and the frame's length, or `None` if the frame is
+/// incomplete.
 ///
 /// # Errors
-/// When the bytes cannot become a frame; the link must be closed.
+/// If the bytes cannot be the start of a valid frame. The link must then be closed.
 pub fn decode_frame(bytes: &[u8]) -> Result<Option<(Envelope, usize)>, FrameError> {
     if bytes.len() < FRAME_PREFIX_BYTES {
         return Ok(None);
@@ -168,5 +168,5 @@ pub fn decode_frame(bytes: &[u8]) -> Result<Option<(Envelope, usize)>, FrameErro
 
 fn decode_header(header: &[u8]) -> Result<Envelope, FrameError> {
     let envelope = unpack(header).map_err(|error| FrameError::Header(error.to_string()))?;
-    envelope.ok_or_else(|| FrameError::Header("it has bytes left over".into()))
+    envelope.ok_or_else(|| FrameError::Header("it has trailing bytes".into()))
 }

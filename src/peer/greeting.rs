@@ -5,13 +5,12 @@
 //!  | KEVA  | protocol | kind | len | crc | body: len bytes |      crc: CRC-32C over everything else
 //! ```
 //!
-//! The dialling node sends a hello, the accepting node answers with a welcome or with a refusal that says why. This
-//! layout, and the refusal's body (text), stay the same in every protocol version, so that each side can tell that the
-//! other one has another version. The hello's and the welcome's bodies are MessagePack with field names: fields may be
-//! added.
+//! The dialling node sends a hello. The accepting node answers with a welcome, or with a refusal that gives the reason.
+//! This layout and the refusal's body (text) are the same in all protocol versions, so that each side can detect a
+//! version mismatch. The bodies of hello and welcome are MessagePack with field names, so fields can be added.
 //!
-//! Where the nodes share a secret, an opening and its answer come first, and everything else travels inside the seal that
-//! they agree on: see [`seal`](super::seal).
+//! If the nodes share a secret, an opening and its answer come first, and everything after them is encrypted: see
+//! [`seal`](super::seal).
 
 use std::net::IpAddr;
 
@@ -24,8 +23,8 @@ use crate::replica::bootstrap::PeerInfo;
 use crate::secrets::Keyring;
 use crate::util::bytes::{u16_at, u32_at};
 
-/// The version of the link. Nodes of different versions do not talk to one another, so it stays: what comes later are more
-/// fields, which older nodes leave out, and what a cluster uses from a [`LEVEL`](crate::raft::members::LEVEL) on.
+/// The version of the link protocol. Nodes with different versions cannot talk to each other, so do not change it. Add
+/// fields, which older nodes ignore, or tie a new feature to a [`LEVEL`](crate::raft::members::LEVEL).
 pub const PROTOCOL_VERSION: u16 = 7;
 
 const MAGIC: [u8; 4] = *b"KEVA";
@@ -36,29 +35,29 @@ const KIND_REFUSAL: u16 = 3;
 const KIND_OPENING: u16 = 4;
 const KIND_ANSWER: u16 = 5;
 
-/// What a node says about itself, and whom it believes to talk to.
+/// The body of a hello or welcome: the sender, and the node that it expects at the other end.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Hello {
-    /// The speaking node: its number, and where it is, as its own configuration says.
+    /// The sender's ID, and its name and address from its own configuration.
     pub member: Member,
-    /// The node it wants to reach. `None`: whoever is there.
+    /// The expected receiver. `None`: any node.
     pub to: Option<NodeId>,
-    /// Where it sees that one: the address at the other end of the link.
+    /// The receiver's address, as the sender sees it.
     pub seen_at: IpAddr,
-    /// The cluster that the speaking node's data belong to, once that is certain.
+    /// The cluster that the sender's data belongs to, once that is certain.
     pub membership: Option<Membership>,
-    /// What its configuration calls the cluster, if it does.
+    /// The cluster's name in the sender's configuration, if any.
     pub cluster_name: Option<String>,
-    /// A hash of the names in its configuration.
+    /// A hash of the node names in the sender's configuration.
     pub digest: u64,
-    /// Files of an earlier life of it were set aside.
+    /// The sender has set aside files from an earlier run.
     pub has_lost_data: bool,
-    /// The speaking node's program version, for people.
+    /// The sender's program version, for display only.
     pub version: String,
 }
 
 impl Hello {
-    /// What a node that looks for a cluster needs to know.
+    /// The part that the bootstrap needs.
     #[must_use]
     pub fn peer_info(&self) -> PeerInfo {
         PeerInfo {
@@ -76,20 +75,20 @@ impl Hello {
 pub enum Greeting {
     /// From the node that dialled.
     Hello(Hello),
-    /// From the node that accepted: the link stands.
+    /// From the node that accepted: the link is up.
     Welcome(Hello),
-    /// From either: the link will be closed, for this reason.
+    /// From either node: the link will be closed for this reason.
     Refusal(String),
-    /// From the node that dialled: what follows is to be sealed.
+    /// From the node that dialled: starts the encryption handshake.
     Opening(Vec<u8>),
-    /// From the node that accepted: everything is sealed from here on.
+    /// From the node that accepted: completes that handshake. Everything after it is encrypted.
     Answer(Vec<u8>),
 }
 
-/// Why the first bytes on a link are no greeting.
+/// Why the first bytes on a link are not a valid greeting.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum GreetingError {
-    /// The other side speaks something else; a browser or a wrong port, most likely.
+    /// The other side uses another protocol. Most likely it is a browser, or the port is wrong.
     #[error(
         "the other side is no Keva node's keva_port; compare address and keva_port in the nodes' configuration"
     )]
@@ -100,12 +99,12 @@ pub enum GreetingError {
          one; keva help disks says how its keys are taken along"
     )]
     Protocol(u16),
-    /// The greeting is damaged or over the limit.
+    /// The greeting is damaged or too long.
     #[error("the greeting is damaged")]
     Malformed,
 }
 
-/// What a node checks greetings against and puts into its own.
+/// What a node sends in its own greetings, and compares other nodes' greetings with.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// This node.
@@ -118,12 +117,12 @@ pub struct Identity {
     pub digest: u64,
     /// See [`Hello::has_lost_data`].
     pub has_lost_data: bool,
-    /// What whoever speaks with this node must know.
+    /// A peer must know one of these secrets, if there are any.
     pub secrets: Keyring,
 }
 
 impl Identity {
-    /// What this node says to `peer`, if it knows who that is, which it sees at `seen_at`.
+    /// This node's greeting to the node at `seen_at`. `peer` is the expected ID, if there is one.
     #[must_use]
     pub fn hello(&self, peer: Option<NodeId>, seen_at: IpAddr) -> Hello {
         Hello {
@@ -138,10 +137,10 @@ impl Identity {
         }
     }
 
-    /// Whether the sender of `hello` may speak with this node: no other cluster's, and it means this one.
+    /// Checks that the sender of `hello` is compatible, does not belong to another cluster, and expects this node.
     ///
     /// # Errors
-    /// With the reason, in words for both nodes' operators.
+    /// The reason for the refusal, worded for the operators of both nodes.
     pub fn check(&self, hello: &Hello) -> Result<(), String> {
         let (own, other) = (&self.own, &hello.member);
         self.check_cluster_name(hello)?;
@@ -167,14 +166,14 @@ impl Identity {
                 own.name
             ));
         }
-        let is_start = (1..=COUNTER_MAX).contains(&other.process_id.incarnation.0);
-        if !is_start || !other.is_sound() || hello.version.len() > GREETING_TEXT_BYTES_MAX {
+        let is_valid_incarnation = (1..=COUNTER_MAX).contains(&other.process_id.incarnation.0);
+        if !is_valid_incarnation || !other.is_sound() || hello.version.len() > GREETING_TEXT_BYTES_MAX {
             return Err("the greeting has impossible values".into());
         }
         Ok(())
     }
 
-    /// Whether both mean the same cluster. Whoever comes to one may leave its name out.
+    /// Checks that the cluster names match. A joining node may leave the name out.
     fn check_cluster_name(&self, hello: &Hello) -> Result<(), String> {
         let (mine, theirs) = (&self.cluster_name, &hello.cluster_name);
         let may_differ = match (self.membership, hello.membership) {
@@ -200,8 +199,8 @@ impl Identity {
         ))
     }
 
-    /// Whether the data of the node `name`, which says this, may meet this node's. One that does not know its cluster yet
-    /// has none that anybody relies on.
+    /// Checks that the node `name` does not belong to another cluster. A node without a cluster passes, because it has no
+    /// data that clients rely on.
     pub(super) fn check_membership(&self, name: &str, theirs: Option<Membership>) -> Result<(), String> {
         let (Some(own), Some(other)) = (self.membership, theirs) else { return Ok(()) };
         if own.cluster == other.cluster {
@@ -228,7 +227,7 @@ impl Identity {
     }
 }
 
-/// The beginning of a refusal, the same in every release.
+/// The start of a refusal. Other nodes match on this text, so it must stay the same in every release.
 pub(super) fn went_on_without(node: &str) -> String {
     format!("the cluster went on without {node} (keva recover)")
 }
@@ -257,11 +256,10 @@ impl Greeting {
         out.extend_from_slice(&body);
     }
 
-    /// The greeting at the start of `bytes` and its length, `None` while bytes are missing. Whatever follows it in
-    /// `bytes` is left alone.
+    /// Decodes the greeting at the start of `bytes`. Returns it with its length, or `None` if it is incomplete.
     ///
     /// # Errors
-    /// As soon as the bytes cannot become a greeting that this version understands.
+    /// As soon as the bytes cannot be the start of a greeting that this version understands.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Greeting, usize)>, GreetingError> {
         let seen = bytes.len().min(MAGIC.len());
         if bytes[..seen] != MAGIC[..seen] {
@@ -283,7 +281,7 @@ impl Greeting {
         let greeting = match kind {
             KIND_HELLO => Greeting::Hello(decode_hello(body)?),
             KIND_WELCOME => Greeting::Welcome(decode_hello(body)?),
-            // Anybody can send it, and people read it, also on terminals.
+            // The text is untrusted and may be shown on a terminal.
             KIND_REFUSAL => Greeting::Refusal(String::from_utf8_lossy(body).replace(char::is_control, " ")),
             KIND_OPENING => Greeting::Opening(body.to_vec()),
             KIND_ANSWER => Greeting::Answer(body.to_vec()),
@@ -298,7 +296,7 @@ fn greeting_crc(prefix: &[u8], body: &[u8]) -> u32 {
 }
 
 fn encode_hello(hello: &Hello) -> Vec<u8> {
-    rmp_serde::to_vec_named(hello).expect("a hello is plain data, and memory takes every byte")
+    rmp_serde::to_vec_named(hello).expect("a hello can always be encoded into a Vec")
 }
 
 fn decode_hello(body: &[u8]) -> Result<Hello, GreetingError> {
@@ -350,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn greetings_survive_the_wire_and_leave_what_follows() {
+    fn greetings_round_trip_and_leave_later_bytes_alone() {
         let hello = identity(1).hello(Some(NodeId(2)), HERE);
         let greetings =
             [Greeting::Hello(hello.clone()), Greeting::Welcome(hello), Greeting::Refusal("go away".into())];
@@ -366,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_makes_another_greeting() {
+    fn every_flipped_bit_is_detected() {
         let bytes = bytes_of(&Greeting::Hello(identity(1).hello(Some(NodeId(2)), HERE)));
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
@@ -385,12 +383,16 @@ mod tests {
         assert_eq!(Greeting::decode(&newer), Err(GreetingError::Protocol(9)));
         let mut bomb = bytes_of(&Greeting::Refusal("x".into()));
         bomb[8..12].copy_from_slice(&u32::MAX.to_le_bytes());
-        assert_eq!(Greeting::decode(&bomb), Err(GreetingError::Malformed), "before the bytes are there");
+        assert_eq!(
+            Greeting::decode(&bomb),
+            Err(GreetingError::Malformed),
+            "rejected before the body arrives"
+        );
     }
 
-    /// Nodes without a cluster have to know that: see `Replica::handle_other_version`.
+    /// A node without a cluster needs this: see `Replica::handle_other_version`.
     #[test]
-    fn a_refusal_tells_the_version_of_who_refuses() {
+    fn a_refusal_shows_the_protocol_version_of_its_sender() {
         let refusal = |protocol: u8| {
             let mut bytes = [b"KEVA", &[protocol, 0, 3, 0][..], &[7, 0, 0, 0]].concat();
             let crc = greeting_crc(&bytes, b"go\x1baway");
@@ -403,7 +405,7 @@ mod tests {
         }
     }
 
-    /// Only nodes of the same cluster, and new ones, that mean this node.
+    /// Only new nodes and nodes of the same cluster are accepted, and only if they expect this node.
     #[test]
     fn strangers_are_refused_with_a_reason() {
         let me = identity(2);
@@ -427,18 +429,22 @@ mod tests {
             |hello| (hello.membership, hello.cluster_name) = (None, Some("away".into())),
             "is called 'away'",
         );
-        // Each side says it, whichever dials.
+        // The text is the same on both sides, whichever node dials.
         refused(|hello| with(hello, |its| its.cluster = ClusterId(6)), "went on without host1");
         refused(
             |hello| with(hello, |its| (its.cluster, its.before) = (ClusterId(8), Some(ClusterId(7)))),
             "went on without host2",
         );
-        // Whoever cannot read what the cluster writes.
+        // One of the nodes cannot read the cluster's format.
         refused(|hello| with(hello, |its| its.level = 2), "the Keva of host2 knows 1");
         refused(|hello| hello.member.level_max = 0, "the Keva of host1 knows 0");
         refused(|hello| hello.to = Some(NodeId(3)), "belongs to another node");
         refused(|hello| hello.member.id = NodeId(2), "copies of one working directory");
-        assert_eq!(me.check(&Hello { membership: None, to: None, ..good.clone() }), Ok(()), "it may be new");
+        assert_eq!(
+            me.check(&Hello { membership: None, to: None, ..good.clone() }),
+            Ok(()),
+            "a new node is accepted"
+        );
         refused(|hello| hello.member.wait_time_ms = 0, "impossible");
         refused(|hello| hello.member.name = String::new(), "impossible");
         refused(|hello| hello.member.process_id.incarnation = Incarnation(0), "impossible");

@@ -1,4 +1,4 @@
-//! What the table of peers does with greetings.
+//! The steps from a new connection to a link that is up. [`greeting`](super::greeting) has the format and the checks.
 
 use std::net::IpAddr;
 
@@ -13,9 +13,9 @@ use crate::secrets::SecretId;
 use crate::util::time::Millis;
 
 impl Peers {
-    /// A greeting came on a link that waits for one. An error ends the link.
+    /// Handles a greeting on a link that is not up yet. An error closes the link.
     ///
-    /// A node with a secret says and hears nothing of weight before the link is sealed, whatever the other side says.
+    /// A node with a secret neither sends nor accepts a hello or welcome before the link is sealed.
     pub(super) fn handle_greeting(
         &mut self,
         now: Millis,
@@ -30,7 +30,7 @@ impl Peers {
         match (direction, greeting) {
             (_, Greeting::Refusal(reason)) => {
                 if let (Direction::Outgoing(peer), false) = (direction, is_sealed) {
-                    // Perhaps only this secret, while the cluster gets another one.
+                    // The peer may accept another secret: the cluster may be in the middle of replacing it.
                     self.peer_mut(peer).attempts.refused_secrets += 1;
                 }
                 if let Direction::Outgoing(peer) = direction
@@ -38,7 +38,7 @@ impl Peers {
                     && reason.starts_with(&went_on_without(&self.identity.own.name))
                     && self.peer_mut(peer).is_missing()
                 {
-                    // Releases up to 0.2.0 say no more than that.
+                    // Releases up to 0.2.0 report a separation only by this text.
                     self.events.push_back(PeerEvent::Separated { peer });
                 }
                 Err(LinkError::Refused(reason))
@@ -68,7 +68,7 @@ impl Peers {
         }
     }
 
-    /// The two sides cannot understand one another.
+    /// The error for two nodes that have no secret in common.
     fn secret_mismatch(&self, theirs: Option<SecretId>) -> LinkError {
         let named = |id: String| if id.is_empty() { "no secret".into() } else { format!("secret {id}") };
         let (ours, theirs) =
@@ -81,7 +81,7 @@ impl Peers {
         ))
     }
 
-    /// Begins a link to a peer: with who this node is, or with a seal for that.
+    /// Starts the handshake on a new link to `peer`: with an opening if this node has a secret, otherwise with the hello.
     pub(super) fn start_handshake(&mut self, key: Key, peer: NodeId) {
         self.peer_mut(peer).outgoing = Outgoing::Link(key);
         let (refused, secrets) = (self.peer_mut(peer).attempts.refused_secrets, &self.identity.secrets);
@@ -99,14 +99,14 @@ impl Peers {
         greeting(self.identity.hello(to, remote)).encode(self.link_mut(key).output.tail());
     }
 
-    /// Somebody dialled this node.
+    /// Another node has dialled this one.
     fn handle_hello(&mut self, now: Millis, key: Key, hello: &Hello) -> Result<(), LinkError> {
         let (id, process_id) = (hello.member.id, hello.member.process_id);
         let remote = self.link_mut(key).remote.ip();
-        // This process itself, at an address that it was told to try. Its other end of the link takes it from there.
+        // This process has dialled itself through a contact. The dialling end handles that when it gets the welcome.
         let is_own = (id, process_id) == (self.identity.own.id, self.identity.own.process_id);
-        // A member tries addresses because somebody is lost, and has found this node, which it knows. The link that stands
-        // is the one that counts.
+        // A member that searches for a missing node has reached this node, to which it already has a link. That link is
+        // kept.
         let has_link =
             |peer: &Peer| peer.id == id && peer.process_id == Some(process_id) && peer.incoming.is_some();
         let is_search = hello.to.is_none() && hello.membership.is_some() && self.peers.iter().any(has_link);
@@ -117,7 +117,7 @@ impl Peers {
         }
         if let Err(reason) = self.identity.check(hello) {
             if self.record_if_related(now, hello) {
-                // A refusal is text for people. So the other side sees which cluster this is.
+                // A refusal is only text. The welcome shows the other side which cluster this is.
                 self.send_greeting(key, None, Greeting::Welcome);
             }
             self.record_refusal(&hello.member.name, &reason);
@@ -129,9 +129,9 @@ impl Peers {
         self.refuse_earlier_process(now, id, process_id)?;
         self.peer_mut(id).addresses.handle_hello(remote, hello.member.keva_port);
         if let Some(older) = self.peer_mut(id).incoming {
-            // The newer link takes its place first: that the older one ends says nothing about the peer. What the older
-            // one has brought and nobody has looked at is dropped with it. It may be the promise of a process whose
-            // disk is gone, and must not be counted once a later process says what it has.
+            // Switch to the new link first, so that closing the old one is not taken for a failure of the peer. Unread
+            // input of the old link is dropped. It may hold an acknowledgement from a process whose disk is gone, which
+            // must not be counted after a later process has reported its state.
             self.peer_mut(id).incoming = Some(key);
             self.fail(now, older, LinkError::Replaced);
         }
@@ -150,16 +150,18 @@ impl Peers {
         Ok(())
     }
 
-    /// Another node has reached this one there. It has tried the address first that this node's file names.
+    /// A peer has reached this node at `reached_at`. Peers try the configured address first, so a difference means that
+    /// this node has moved.
     fn update_own_address(&mut self, reached_at: IpAddr) {
         let named: Result<IpAddr, _> = self.identity.own.address.parse();
         self.own_address = named.ok().filter(|named| *named != reached_at).map(|_| reached_at.to_string());
     }
 
-    /// When a peer's starts are counted back, or one comes a second time, either its greeting comes late, from a
-    /// process that has ended, or an older copy of its disk was put in place. Dialling it tells: only a process that
-    /// lives answers. Until then it is not heard, so that what it says never comes before the news of what became of
-    /// its disk.
+    /// Refuses a hello from another process whose incarnation is not later than the known one.
+    ///
+    /// Either the hello is a late one from a process that has ended, or the peer's disk was replaced by an older copy.
+    /// Dialling the peer decides this, because only a running process answers. Until then its messages are refused, so
+    /// that the replica never gets them before it learns what happened to the disk.
     fn refuse_earlier_process(
         &mut self,
         now: Millis,
@@ -178,8 +180,9 @@ impl Peers {
         ))
     }
 
-    /// A peer that dials is there: no reason to wait any longer before dialling it, nor to trust a link to an earlier
-    /// process of it. A link to another address may work: address translation can give each connection its own.
+    /// A peer that has sent a hello is running, so it is dialled at once, unless a link to this process is already
+    /// connected. A link to an earlier process is closed. A link to another address is kept: with address translation,
+    /// each connection may have its own.
     fn redial_after_hello(&mut self, now: Millis, id: NodeId, process_id: ProcessId) {
         let peer = self.peer_mut(id);
         let has_restarted = peer.process_id.is_some_and(|known| is_later(process_id, known));
@@ -188,8 +191,8 @@ impl Peers {
             self.events.push_back(PeerEvent::Connected { peer: id, process_id });
         }
         if let Some(key) = self.peer_mut(id).outgoing_link() {
-            // A link that is still to be greeted may have been dialled before that process was there, and the first packet of
-            // one that does not stand may have been lost before the network was back.
+            // A link that is not up yet may have been dialled before this process started. A link that is still
+            // connecting may have lost its first packet while the network was down.
             let is_to_this_process =
                 self.process_id_of(key).map_or(!has_restarted, |known| !is_later(process_id, known));
             let is_connected = self.links.get(key).is_some_and(|link| link.stage != LinkStage::Connecting);
@@ -204,7 +207,7 @@ impl Peers {
         peer.dial_at(now);
     }
 
-    /// The peer that this node dialled answers.
+    /// The node that this node dialled has answered.
     fn handle_welcome(
         &mut self,
         now: Millis,
@@ -220,10 +223,10 @@ impl Peers {
         let peer = self.peer_mut(dialled);
         let is_contact = peer.is_contact();
         if is_contact && is_known || is_self && peer.name == own_name {
-            // An address to try that leads to somebody who is known already, or one that this node had earlier.
+            // The contact leads to a known node, or the address is a former address of this node.
             peer.set_wanted(false);
             if let Some(known) = self.find_peer(id) {
-                // Looked for in its place, also when it is away.
+                // The known node takes over from the contact, and is redialled even while it is down.
                 known.set_wanted(true);
                 known.addresses.add(&remote.ip().to_string(), remote.port());
             }
@@ -249,13 +252,16 @@ impl Peers {
         let peer = self.peer_mut(dialled);
         let is_other = peer.is_id_known && has_cluster && hello.member.id != dialled;
         if peer.name != hello.member.name || is_other {
-            return Err(LinkError::Unwanted(format!("{} answers in its place", hello.member.name)));
+            return Err(LinkError::Unwanted(format!(
+                "another node, {}, answers at this address",
+                hello.member.name
+            )));
         }
         self.assign_id(now, dialled, id)?;
         self.drop_earlier_incoming(now, id, process_id)?;
         self.link_mut(key).handle_greeted(now, id, process_id);
         let peer = self.peer_mut(id);
-        // A link that comes and goes is told of once, when it goes.
+        // A link that keeps breaking is reported once, by the warning in `handle_outgoing_closed`.
         let level = if peer.attempts.brief_links > 0 { log::Level::Debug } else { log::Level::Info };
         log::log!(
             level,
@@ -269,7 +275,7 @@ impl Peers {
         peer.membership = hello.membership;
         peer.last_contact = Some(now);
         peer.process_id = Some(process_id);
-        // Of those that only have an address, it may be any.
+        // Any refusal that was recorded for a contact may have come from this node.
         self.refusals.retain(|name, _| *name != hello.member.name && !is_contact_name(name));
         self.related_nodes.remove(&hello.member.name);
         self.events.push_back(PeerEvent::Connected { peer: id, process_id });
@@ -278,7 +284,8 @@ impl Peers {
         Ok(())
     }
 
-    /// A link from an earlier process of a peer ends when a later one answers, with all that it has brought.
+    /// A process of the peer has answered. If the link from the peer belongs to an earlier process, closes it and drops
+    /// its unread input. Fails if that link belongs to another process that is not earlier.
     fn drop_earlier_incoming(
         &mut self,
         now: Millis,
@@ -323,7 +330,7 @@ impl Peers {
         }
     }
 
-    /// Which process is at the other end of a link, once that is known.
+    /// The process at the other end of a link that is up.
     fn process_id_of(&self, key: Key) -> Option<ProcessId> {
         match self.links.get(key)?.stage {
             LinkStage::Up(_, process_id) => Some(process_id),
@@ -332,8 +339,8 @@ impl Peers {
     }
 }
 
-/// Whether a process came after the one that was known, as far as numbers tell. Of two processes with the same start number
-/// neither is later: one of them runs on an older copy, and which one is for others to find out.
+/// Whether a process started after the known one. Of two processes with the same incarnation, neither is later: one of
+/// them runs on an older copy of the disk, and this module cannot tell which.
 fn is_later(process_id: ProcessId, known: ProcessId) -> bool {
     process_id.incarnation > known.incarnation
 }

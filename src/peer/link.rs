@@ -18,23 +18,23 @@ use crate::raft::types::{NodeId, ProcessId};
 use crate::secrets::{Keyring, Secret};
 use crate::util::time::Millis;
 
-/// Which side began a link. Messages travel from the side that dialled to the side that accepted, never back.
+/// Which side opened a link. Messages travel only from the side that dialled to the side that accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Direction {
     /// This node dialled that peer.
     Outgoing(NodeId),
-    /// Somebody dialled this node.
+    /// Another node, or an unknown program, dialled this node.
     Incoming,
 }
 
-/// How far a link is.
+/// The progress of a link's handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum LinkStage {
-    /// The system is still establishing the connection.
+    /// The TCP connection is being established.
     Connecting,
-    /// The other side's greeting is awaited.
+    /// Waiting for the other side's greeting.
     Greeting,
-    /// Greeted by this peer's process.
+    /// The greetings with this process of this peer are complete.
     Up(NodeId, ProcessId),
 }
 
@@ -44,35 +44,35 @@ pub(super) enum LinkError {
     /// The other side closed it.
     #[error("the other side closed the link")]
     Closed,
-    /// The system reports an error.
+    /// The operating system reports an error.
     #[error(transparent)]
     Io(io::Error),
-    /// Its host is gone, or the network between the two.
+    /// The peer's host, or the network to it, is down.
     #[error("it does not answer")]
     Silent,
     /// The other side does not speak this protocol.
     #[error(transparent)]
     Greeting(#[from] GreetingError),
-    /// The other side sends nonsense.
+    /// The other side sent an invalid frame.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// The other side does not want this node, for the reason it gives.
+    /// The other side refused this node, for this reason.
     #[error("refused by the other side: {0}")]
     Refused(String),
-    /// What came was not sealed by who has the other end.
-    #[error("what came was not sealed with this cluster's secret, or changed on the way")]
+    /// The received data failed authentication.
+    #[error("received data was not encrypted with this cluster's secret, or was changed in transit")]
     Seal,
-    /// This node does not want the other side.
+    /// This node refused the other side, for this reason.
     #[error("{0}")]
     Unwanted(String),
-    /// It took the connection, and its greeting did not come in time.
-    #[error("no greeting in time; nodes answer at their keva_port, not at their user_port")]
+    /// The connection was established, but no greeting arrived in time.
+    #[error("no greeting arrived in time; check that the port is the node's keva_port, not its user_port")]
     Timeout,
-    /// The peer takes messages more slowly than they come.
-    #[error("too much waits to be sent")]
+    /// The peer reads more slowly than this node sends.
+    #[error("the send buffer is full: the other side reads too slowly")]
     Overflow,
-    /// The peer has begun a newer link, or a later process of it has.
-    #[error("a newer link or process has taken its place")]
+    /// This node closed the link because it is out of date, for example after a newer link or a restart of the peer.
+    #[error("it was replaced by a newer link or process")]
     Replaced,
 }
 
@@ -83,7 +83,7 @@ impl From<io::Error> for LinkError {
 }
 
 impl LinkError {
-    /// Trying again soon is pointless: somebody has to change a configuration first.
+    /// Whether a quick retry is pointless, because the operator probably has to change a configuration first.
     pub(super) fn is_permanent(&self) -> bool {
         matches!(self, LinkError::Refused(_) | LinkError::Unwanted(_) | LinkError::Greeting(_))
     }
@@ -95,22 +95,22 @@ pub(super) struct Link {
     pub(super) remote: SocketAddr,
     pub(super) direction: Direction,
     pub(super) stage: LinkStage,
-    /// When the greeting must be there.
+    /// When the handshake times out.
     pub(super) greeting_deadline: Millis,
-    /// When it was greeted.
+    /// When the greetings were complete.
     up_since: Option<Millis>,
-    /// What was received: greetings, and then frames.
+    /// Received plaintext: greetings, then frames.
     pub(super) input: Buffer,
     seal: Seal,
-    /// What waits for the socket.
+    /// Plaintext that waits to be sent.
     pub(super) output: Buffer,
-    /// The front of it as it leaves on a sealed link.
+    /// On a sealed link: bytes that are ready for the socket.
     wire: Buffer,
-    /// The socket may have more to read: edge-triggered events are told only once.
+    /// The socket may have more to read. Events are edge-triggered, so this is reported only once.
     pub(super) is_readable: bool,
-    /// The socket may take more.
+    /// The socket may accept more bytes.
     is_writable: bool,
-    /// Of all links.
+    /// Byte counters, shared by all links.
     traffic: Rc<Traffic>,
 }
 
@@ -145,7 +145,7 @@ impl Link {
         matches!(self.stage, LinkStage::Up(..))
     }
 
-    /// When it is given up unless it gets further, and why.
+    /// When the current stage times out, and with which error.
     pub(super) fn deadline(&self) -> Option<(Millis, LinkError)> {
         match self.stage {
             LinkStage::Connecting => {
@@ -157,13 +157,13 @@ impl Link {
         }
     }
 
-    /// Whether the link has stood for so long that its end is an event and no symptom.
+    /// Whether the link has been up for long enough that its end counts as an outage, not as a failed attempt.
     pub(super) fn is_stable(&self, now: Millis) -> bool {
         self.up_since.is_some_and(|since| now - since >= PEER_SETTLED_MS)
     }
 
-    /// Begins to report the socket's events. A host that vanished without a word is noticed: on a link that this node sends on
-    /// when nothing is acknowledged for `silence_ms`, on one that it reads when the system asks after a while.
+    /// Registers the socket with the poll, and sets the timeouts that detect a vanished host. An outgoing link fails when
+    /// sent data is not acknowledged for `silence_ms`. An incoming link relies on TCP keepalive.
     pub(super) fn register(&mut self, source: Source, silence_ms: u64) -> io::Result<()> {
         match self.direction {
             Direction::Incoming => self.socket.register(source, PEER_SILENCE_MS_MAX),
@@ -174,8 +174,7 @@ impl Link {
         }
     }
 
-    /// The socket can be written, or is over: a connection that was being established stands, or never will. Sends what
-    /// waits.
+    /// The socket is writable or has failed. Completes a pending connect, then sends the queued bytes.
     pub(super) fn handle_writable(&mut self) -> Result<(), LinkError> {
         if self.stage == LinkStage::Connecting {
             if !self.socket.is_connected()? {
@@ -187,7 +186,8 @@ impl Link {
         self.flush()
     }
 
-    /// Reads up to about `budget` bytes, and says whether there may be more. An error: the link is over, behind what was read.
+    /// Reads up to about `budget` bytes, and returns whether there may be more. After an error the link is over, but the
+    /// bytes read before it are still in `input`.
     pub(super) fn read(&mut self, scratch: &mut [u8], budget: usize) -> Result<bool, LinkError> {
         let mut total = 0;
         while total < budget {
@@ -222,45 +222,45 @@ impl Link {
         }
     }
 
-    /// Whether only the two nodes can read and write what is said here.
+    /// Whether the link is encrypted and authenticated.
     pub(super) fn is_sealed(&self) -> bool {
         matches!(self.seal, Seal::Closed(_))
     }
 
-    /// This side has dialled: says that everything else is to be sealed.
+    /// On the dialling side: queues the opening.
     pub(super) fn begin_seal(&mut self, secret: &Secret) {
         let (seal, opening) = Seal::open(secret);
         self.seal = seal;
         Greeting::Opening(opening).encode(self.output.tail());
     }
 
-    /// The other side has dialled, and opens like this.
+    /// On the accepting side: checks the opening and queues the answer.
     pub(super) fn accept_seal(&mut self, secrets: &Keyring, opening: &[u8]) -> Result<(), SealError> {
         let (seal, answer) = Seal::accept(secrets, opening)?;
         Greeting::Answer(answer).encode(self.wire.tail());
         self.close_seal(seal)
     }
 
-    /// The other side has answered the opening.
+    /// On the dialling side: checks the answer.
     pub(super) fn finish_seal(&mut self, answer: &[u8]) -> Result<(), SealError> {
         let seal = std::mem::take(&mut self.seal).finish(answer)?;
         self.close_seal(seal)
     }
 
-    /// Everything is sealed from here on, also what was received already.
+    /// Turns encryption on. Bytes that were received but not yet consumed are ciphertext too.
     fn close_seal(&mut self, seal: Seal) -> Result<(), SealError> {
         self.seal = seal;
         let received = std::mem::take(&mut self.input);
         self.push(received.as_slice()).map_err(|_| SealError::Broken)
     }
 
-    /// The greeting was accepted. Bytes behind it are the first frames.
+    /// The greeting was accepted. Any bytes after it are the first frames.
     pub(super) fn handle_greeted(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
         self.up_since = Some(now);
         self.stage = LinkStage::Up(peer, process_id);
     }
 
-    /// Gives the socket what it takes.
+    /// Writes queued bytes until the socket is full.
     pub(super) fn flush(&mut self) -> Result<(), LinkError> {
         while self.is_writable {
             let out = match &mut self.seal {
@@ -297,14 +297,14 @@ mod tests {
     use super::*;
     use crate::net::socket::{Network, Tcp};
 
-    /// The advice about ports is for hosts that took the connection.
+    /// The advice about ports is given only if the host accepted the connection.
     #[test]
-    fn a_dead_host_is_told_from_a_wrong_port() {
-        let poll = mio::Poll::new().expect("the system has polls");
+    fn a_dead_host_and_a_wrong_port_give_different_errors() {
+        let poll = mio::Poll::new().expect("a poll");
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let remote = listener.local_addr().expect("it listens");
         let registry = poll.registry().try_clone().expect("another handle");
-        let socket = Tcp(Rc::new(registry)).connect(remote).expect("it begins");
+        let socket = Tcp(Rc::new(registry)).connect(remote).expect("the connect starts");
         let greeting_deadline = Millis(GREETING_TIMEOUT_MS);
         let mut link =
             Link::new(socket, remote, Direction::Outgoing(NodeId(2)), greeting_deadline, Rc::default());

@@ -11,7 +11,8 @@ use crate::util::time::Millis;
 /// Why a peer is in the table. `discovery.rs` describes how the kind changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum PeerKind {
-    /// A member of the cluster or, until the members are known, a node of the configuration file. It is always redialled.
+    /// A member of the cluster. Until the membership says otherwise, also a node of the configuration file or a contact
+    /// that has answered. It is always redialled.
     Member,
     /// A node that is not a member, as far as this node knows. It is removed when it has no link left.
     Guest,
@@ -165,7 +166,7 @@ pub(super) struct Attempts {
     pub(super) warnings: Throttle,
 }
 
-/// Links to a peer that have lately ended because its host acknowledged nothing.
+/// Counts recent links to a peer that ended because its host stopped acknowledging data.
 #[derive(Default, Debug)]
 pub(super) struct Silences {
     count: u64,
@@ -177,8 +178,8 @@ impl Silences {
         *self = Silences { count: self.recent(now).saturating_add(1), last: now };
     }
 
-    /// How long the next link may stay without an acknowledgement. Where packets get lost all the time, links that are given up
-    /// soon would never carry a long message: so it grows from the second such end on.
+    /// How long the next link may wait for an acknowledgement, in milliseconds. The timeout grows from the second silence
+    /// on: with constant packet loss, a link with a short timeout could never carry a long message.
     pub(super) fn timeout_ms(&self, now: Millis, usual_ms: u64) -> u64 {
         (usual_ms * self.recent(now).clamp(1, PEER_SILENCE_FACTOR_MAX)).min(PEER_SILENCE_MS_MAX)
     }
@@ -193,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_get_more_time_where_they_end_again_and_again() {
+    fn the_timeout_grows_after_repeated_silences() {
         let (mut silences, now) = (Silences::default(), Millis(7));
         for timeout_ms in [900, 1_800, 2_700, 2_700] {
             silences.add(now);

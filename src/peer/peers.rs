@@ -1,4 +1,4 @@
-//! The table of peers and their links: what comes in, what goes out.
+//! The table of peers and links: receiving and sending messages.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -28,26 +28,27 @@ use crate::replica::bootstrap::PeerInfo;
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
-/// What the links have to say to the replica.
+/// What the links report to the replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerEvent {
-    /// The link to the peer stands: messages to it will leave again. What was sent on an earlier link may be lost. Or a
-    /// later process of the peer has greeted this node: told before the first message from that process, and no message
-    /// from an earlier one follows. The link to it stands a little later, and is told then.
+    /// The link to the peer is up, so messages can be sent again. Messages sent on an earlier link may be lost.
+    ///
+    /// Also reported when a restarted peer greets this node, before the first message from the new process. No message
+    /// from an earlier process follows. The event is repeated when the link to the new process is up.
     Connected {
         /// The peer.
         peer: NodeId,
-        /// Which process of the peer greeted.
+        /// The peer's process.
         process_id: ProcessId,
     },
-    /// Another node has greeted this one: what it says of itself.
+    /// Another node has greeted this one, with this information about itself.
     Met(Box<PeerInfo>),
-    /// A node that this one was told of answers with another version of the protocol.
+    /// A configured node answers with another protocol version.
     OtherVersion {
-        /// What this node's file calls it.
+        /// Its name in this node's configuration file.
         name: String,
     },
-    /// Where this node looks for a member, a new cluster answers that was made of this one's data (`keva recover`).
+    /// At a member's address, a new cluster answers that `keva recover` created from this cluster's data.
     Separated {
         /// The member.
         peer: NodeId,
@@ -57,15 +58,14 @@ pub enum PeerEvent {
         /// The peer.
         peer: NodeId,
     },
-    /// A message, from the member that it names as its sender and for this node.
+    /// A message whose sender and receiver match the link that it arrived on.
     Message(Envelope),
 }
 
 /// All other nodes and the links to and from them.
 ///
 /// Calling order in a turn: [`Peers::handle_event`] and [`Peers::accept`] for what the poll reported, [`Peers::read`],
-/// all of [`Peers::events`], [`Peers::handle_deadline`]; then [`Peers::send`] and [`Peers::flush`] as often as there is
-/// something to send.
+/// take all [`Peers::events`], [`Peers::handle_deadline`]; then [`Peers::send`] and [`Peers::flush`] as often as needed.
 pub struct Peers {
     pub(super) identity: Identity,
     pub(super) network: Box<dyn Network>,
@@ -73,35 +73,36 @@ pub struct Peers {
     pub(super) links: Slab<Link>,
     /// Links whose sockets may have more to read.
     readable: Vec<Key>,
-    /// What happened, in order, for the replica.
+    /// Events for the replica, oldest first.
     pub events: VecDeque<PeerEvent>,
-    /// Where another node has reached this one last, if that is not the address in its file.
+    /// The address at which a peer last reached this node, if it differs from the configured one.
     pub(super) own_address: Option<String>,
-    /// The other nodes as this node's file has them. Where it leads to counts: an address may be another one from here.
+    /// The other nodes and the addresses to join, from this node's configuration. These addresses are tried first,
+    /// because a node may have a different address as seen from here.
     pub(super) configured: Vec<Member>,
-    /// The longest pause between attempts to reach a peer.
+    /// The longest backoff between attempts to reach a peer, in milliseconds.
     pub(super) redial_pause_max: u64,
-    /// A link on which the peer's host acknowledges nothing for so many milliseconds is given up.
+    /// A link is closed if the peer's host acknowledges nothing for this many milliseconds.
     silence_ms: u64,
-    /// When members that are lost may be looked for again at the addresses of `others`.
+    /// The earliest time at which contacts may be added again.
     pub(super) next_search_at: Millis,
     pub(super) rng: Rng,
     pub(super) stranger_warnings: Throttle,
-    /// Why a node, by its name, and this one do not speak with one another, since the last link that stood.
+    /// By node name: why that node refused this one, or was refused. Cleared when a link comes up.
     pub(super) refusals: BTreeMap<String, String>,
-    /// Nodes of other clusters that began with the same data as this one's, by their names, and when they were heard last.
+    /// By node name: when a node of a related cluster was last seen.
     pub(super) related_nodes: BTreeMap<String, Millis>,
     scratch: Vec<u8>,
-    /// What all links together have read and written.
+    /// Bytes received and sent on all links.
     pub traffic: Rc<Traffic>,
 }
 
 impl Peers {
-    /// Links between the node of `identity` and the `others` of its configuration, whose numbers are not known yet.
-    /// Dialling begins with the first [`Peers::handle_deadline`].
+    /// Creates the table with the `configured` nodes, whose IDs are not known yet. Dialling starts with the first
+    /// [`Peers::handle_deadline`].
     ///
-    /// A peer that comes back should not be without a leader's word for much longer than `heartbeat_ms`, the time between two
-    /// heartbeats: attempts to reach it are no further apart, within bounds.
+    /// `heartbeat_ms` is the heartbeat interval. Within fixed bounds it also limits the backoff, so that a restarted peer
+    /// hears from the leader after about one interval.
     #[must_use]
     pub fn new(
         identity: Identity,
@@ -134,7 +135,7 @@ impl Peers {
         peers
     }
 
-    /// Takes a connection to this node's port for peers.
+    /// Adds a connection that was accepted on `keva_port`.
     pub fn accept(&mut self, now: Millis, socket: Box<dyn Socket>, remote: SocketAddr) {
         self.limit_greetings(now);
         if let Err(error) = self.add_link(now, socket, remote, Direction::Incoming) {
@@ -142,8 +143,8 @@ impl Peers {
         }
     }
 
-    /// Whoever connects and says nothing must not keep members out: such a link makes room, the oldest from where no
-    /// member is, if there is one.
+    /// Keeps silent connections from locking members out. At the limit, closes the oldest connection that has not greeted
+    /// yet, preferably one that does not come from a peer's address.
     fn limit_greetings(&mut self, now: Millis) {
         let is_silent =
             |link: &Link| link.direction == Direction::Incoming && link.stage == LinkStage::Greeting;
@@ -184,13 +185,13 @@ impl Peers {
         Ok(key)
     }
 
-    /// Takes what the poll reports about a link. Reading itself waits for [`Peers::read`].
+    /// Handles a poll event for a link. The data is read later, by [`Peers::read`].
     pub fn handle_event(&mut self, now: Millis, key: Key, readiness: Readiness) {
         let Some(link) = self.links.get_mut(key) else { return };
         link.socket.handle_event(readiness);
         let may_write = readiness.is_writable || readiness.is_over;
         if may_write && let Err(error) = link.handle_writable() {
-            // What the peer said before it closed counts: it may be the reason.
+            // Read what the peer sent before it closed: it may be a refusal with the reason.
             self.read_link(now, key);
             self.fail(now, key, error);
             return;
@@ -200,7 +201,7 @@ impl Peers {
         }
     }
 
-    /// Makes [`Peers::read`] look at a link.
+    /// Schedules a link for the next [`Peers::read`].
     pub(super) fn mark_readable(&mut self, key: Key) {
         let Some(link) = self.links.get_mut(key) else { return };
         if !link.is_readable && link.stage != LinkStage::Connecting {
@@ -209,7 +210,7 @@ impl Peers {
         }
     }
 
-    /// Reads what came, up to a bound per link.
+    /// Reads from all readable links, up to a limit for each.
     pub fn read(&mut self, now: Millis) {
         for key in std::mem::take(&mut self.readable) {
             self.read_link(now, key);
@@ -220,7 +221,7 @@ impl Peers {
         let Some(link) = self.links.get_mut(key).filter(|link| link.stage != LinkStage::Connecting) else {
             return;
         };
-        // A stranger does not fill the memory.
+        // The small limit keeps an unknown sender from filling the memory.
         let budget = if link.is_up() { PEER_READ_BYTES_PER_TURN_MAX } else { GREETING_BYTES_MAX };
         let end = link.read(&mut self.scratch[..budget.min(READ_BYTES_MAX)], budget);
         self.process(now, key);
@@ -231,7 +232,7 @@ impl Peers {
         }
     }
 
-    /// Takes everything out of what a link has received.
+    /// Handles all complete greetings and frames in a link's input.
     fn process(&mut self, now: Millis, key: Key) {
         while let Some(link) = self.links.get_mut(key) {
             let result = match link.stage {
@@ -256,7 +257,7 @@ impl Peers {
                 }
                 LinkStage::Up(..) if link.input.is_empty() => return,
                 LinkStage::Up(..) => {
-                    Err(LinkError::Unwanted("it sends on a link that is not its own".into()))
+                    Err(LinkError::Unwanted("it sent data on a link on which only this node sends".into()))
                 }
             };
             if let Err(error) = result {
@@ -276,7 +277,7 @@ impl Peers {
         self.peer_mut(peer).last_contact = Some(now);
         if let Message::PreVote { moved, .. } | Message::HeartbeatResponse { moved, .. } = &envelope.message {
             for member in moved {
-                // Whoever calls this node has said itself where it is.
+                // A peer with a link to this node has reported its address itself.
                 let is_missing = |peer: &&mut Peer| peer.id == member.id && peer.incoming.is_none();
                 self.peers.iter_mut().filter(is_missing).for_each(|peer| peer.update_from(member));
             }
@@ -285,13 +286,13 @@ impl Peers {
         Ok(())
     }
 
-    /// Whether there is work that no event will announce.
+    /// Whether work is left that no poll event will announce.
     #[must_use]
     pub fn has_work(&self) -> bool {
         !self.readable.is_empty() || !self.events.is_empty()
     }
 
-    /// Queues a message for its receiver. Dropped when no link to it stands.
+    /// Queues a message for its receiver, or drops it if the link is not up.
     pub fn send(&mut self, now: Millis, envelope: &Envelope) {
         let peer = self.peers.iter().find(|peer| peer.id == envelope.to);
         let Some(key) = peer.and_then(Peer::outgoing_link) else { return };
@@ -306,7 +307,7 @@ impl Peers {
         }
     }
 
-    /// Gives the sockets what they take.
+    /// Writes queued bytes until the sockets are full.
     pub fn flush(&mut self, now: Millis) {
         for index in 0..self.peers.len() {
             if let Some(key) = self.peers[index].outgoing_link() {
@@ -322,7 +323,7 @@ impl Peers {
         }
     }
 
-    /// Closes a link.
+    /// Closes a link, and handles the consequences for its peer.
     pub(super) fn fail(&mut self, now: Millis, key: Key, error: LinkError) {
         let Some(link) = self.links.remove(key) else { return };
         match (link.direction, link.stage) {
@@ -337,7 +338,8 @@ impl Peers {
         }
     }
 
-    /// One of the two nodes does not want the other. As long as a link stands, that is somebody else of this name.
+    /// Records that this node and the node `name` refuse each other. Ignored while a link to that name is up: the refusal
+    /// then concerns another node with the same name.
     pub(super) fn record_refusal(&mut self, name: &str, reason: &str) {
         let is_up = self.peers.iter().any(|peer| peer.name == name && self.is_up(peer));
         let has_capacity = self.refusals.len() < REFUSALS_TOLD_MAX || self.refusals.contains_key(name);

@@ -1,7 +1,7 @@
-//! Clusters that began with the same data: `keva recover` made one of them of the other's, or both of one that is no more.
+//! Related clusters: `keva recover` created one from the other's data, or both from the data of a former cluster.
 //!
-//! Only an operator can say which one is to go on. So the nodes look for one another, and report it. Where a new cluster was made of
-//! a member's data, the others take no writes any more: see
+//! Only the operator can decide which one to keep, so the nodes look for each other and report what they find. If the new
+//! cluster was created from a member's data, the old cluster stops accepting writes: see
 //! [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
 
 use crate::limits::{REFUSALS_TOLD_MAX, RELATIVES_TIMEOUT_MS};
@@ -12,34 +12,36 @@ use crate::raft::types::NodeId;
 use crate::replica::recover::leap_from;
 use crate::util::time::Millis;
 
-/// What to do about nodes of another cluster that began with the same data as this one.
+/// Tells the operator what to do about `names`, the nodes of a related cluster.
 #[must_use]
 pub fn two_clusters(names: &str) -> String {
     format!(
-        "keva recover has made two clusters of one: this one, and that of {names}. Neither gets what is written to the other. \
-         Keep the one that your clients use. On all nodes of the other one, stop Keva, save the keys if you may need them (keva \
-         backup --working-directory DIRECTORY FILE), and empty the working directory; then start them again, and they join"
+        "keva recover has made two clusters of one: this one, and that of {names}. Writes to one do not reach the other. \
+         Keep the cluster that your clients use. On each node of the other cluster: stop Keva, save the keys if you may need \
+         them (keva backup --working-directory DIRECTORY FILE), and empty the working directory. Then start those nodes \
+         again, and they will join"
     )
 }
 
-/// Whether a new cluster was made of this one's data: it says so, and its revisions begin after all that this one can have.
+/// Whether `theirs` was created from this cluster's data: it says so, and its revisions start after all that this cluster
+/// can have.
 #[must_use]
 pub(super) fn is_successor(own: Membership, theirs: Membership) -> bool {
     theirs.before == Some(own.cluster) && theirs.listed >= leap_from(own.listed)
 }
 
 impl Peers {
-    /// The names of nodes that belong to other clusters which began with the same data as this one (`keva recover`).
+    /// The names of the nodes of related clusters that were seen recently.
     pub fn related_nodes(&self) -> impl Iterator<Item = &str> {
         self.related_nodes.keys().map(String::as_str)
     }
 
-    /// Looks for other clusters, and forgets those that are gone.
+    /// Forgets nodes that have not been seen for [`RELATIVES_TIMEOUT_MS`].
     pub(super) fn expire_related_nodes(&mut self, now: Millis) {
         self.related_nodes.retain(|_, heard| now - *heard < RELATIVES_TIMEOUT_MS);
     }
 
-    /// Takes note of a node whose cluster began with the same data as this one's, if it is such a node.
+    /// Records the sender of `hello` if it belongs to a related cluster. Returns whether it was recorded.
     pub(super) fn record_if_related(&mut self, now: Millis, hello: &Hello) -> bool {
         let (Some(own), Some(theirs)) = (self.identity.membership, hello.membership) else { return false };
         let name = &hello.member.name;
@@ -52,9 +54,9 @@ impl Peers {
         is_related
     }
 
-    /// Where this node looks for a member, a node answers that belongs to another cluster with the same beginning. Only that
-    /// counts, and only while the member itself does not call: a node that answers or calls from elsewhere may run on a copy of
-    /// its directory.
+    /// A node of a related cluster answered at the address of the member `dialled`. This counts as a separation only if
+    /// the member itself has no link to this node. A node at any other address never counts: it may run on a copy of the
+    /// member's working directory.
     pub(super) fn handle_separation(&mut self, dialled: NodeId, theirs: Option<Membership>) {
         let (Some(own), Some(theirs)) = (self.identity.membership, theirs) else { return };
         if is_successor(own, theirs) && self.peer_mut(dialled).is_missing() {
@@ -68,9 +70,9 @@ mod tests {
     use super::*;
     use crate::raft::types::{ClusterId, Index};
 
-    /// What was made of one cluster's data. A claim to be a successor needs revisions that only `keva recover` gives.
+    /// A successor must have revisions that only `keva recover` produces.
     #[test]
-    fn related_nodes() {
+    fn only_recovered_clusters_are_related_or_successors() {
         let own = Membership {
             cluster: ClusterId(7),
             before: Some(ClusterId(6)),

@@ -1,16 +1,18 @@
-//! What keeps strangers from reading, changing and writing what nodes say to one another.
+//! Sealing a link: encrypting and authenticating it with the cluster's secret.
 //!
 //! ```text
 //!  dials                                    accepts
-//!  Opening: id (8) e (32) tag (16)  ->      knows no secret with this id: a refusal, readable for everybody
-//!       <-  Answer: e (32) tag (16)         both sides have the keys now
+//!  Opening: id (8) e (32) tag (16)  ->      if it has no secret with this ID: a plaintext refusal
+//!       <-  Answer: e (32) tag (16)         both sides now have the keys
 //!  then, in both directions:  | length u16 LE | ciphertext and tag |
 //! ```
 //!
-//! This is the Noise protocol `NNpsk0`, revision 34, whose pre-shared key comes from the cluster's secret. Inside are the
-//! hello, the welcome and all frames, as bytes without borders. Each link has keys of its own: a recording cannot be read
-//! by who learns the secret later. Anybody can send a recorded opening again; but only who has the keys of this very link
-//! can write the hello behind it, and before that nothing on the node changes.
+//! This is the Noise protocol `NNpsk0`, revision 34, with a pre-shared key derived from the cluster's secret. The hello,
+//! the welcome and all frames travel inside it as one byte stream.
+//!
+//! Each link has its own keys, so an attacker who learns the secret later cannot read a recording. An attacker can replay
+//! a recorded opening, but cannot write the hello after it without this link's keys. The node changes no state before the
+//! hello.
 
 use snow::{Builder, HandshakeState, TransportState};
 
@@ -24,43 +26,43 @@ const PROLOGUE: &[u8] = b"keva peers 1";
 const ID_BYTES: usize = 8;
 /// A public key and a tag.
 const HANDSHAKE_BYTES: usize = 48;
-/// A message's length, in front of it.
+/// The length field before each message.
 const PREFIX_BYTES: usize = 2;
 const TAG_BYTES: usize = 16;
 const MESSAGE_BYTES_MAX: usize = 65_535;
 
-/// How far a link is sealed.
+/// The encryption state of a link.
 #[derive(Default)]
 pub enum Seal {
-    /// Everybody can read it.
+    /// The link is plaintext.
     #[default]
     None,
     /// This side has sent the opening.
     Opening(Box<HandshakeState>),
-    /// Only the two nodes can read it.
+    /// The handshake is complete: only the two nodes can read the link.
     Closed(Box<Channel>),
 }
 
 /// Both directions of a sealed link.
 pub struct Channel {
     transport: TransportState,
-    /// Received and not yet a whole message.
+    /// Received bytes that are not yet a complete message.
     input: Buffer,
-    /// The last message that was opened.
+    /// The last decrypted message.
     plain: Vec<u8>,
 }
 
-/// Why a seal does not hold.
+/// Why a handshake or a message was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SealError {
-    /// No secret here has this id.
+    /// This node has no secret with this ID.
     Unknown(SecretId),
-    /// What came is not what somebody with the secret has sent.
+    /// The bytes were not produced with the secret, or were changed in transit.
     Broken,
 }
 
 impl Seal {
-    /// For the side that dials, with the opening.
+    /// Starts the handshake on the dialling side. Also returns the opening to send.
     #[must_use]
     pub fn open(secret: &Secret) -> (Seal, Vec<u8>) {
         let mut handshake = handshake(secret, true);
@@ -69,10 +71,10 @@ impl Seal {
         (Seal::Opening(Box::new(handshake)), opening)
     }
 
-    /// For the side that was dialled, with the answer to the opening.
+    /// Completes the handshake on the accepting side. Also returns the answer to send.
     ///
     /// # Errors
-    /// When that was not made by somebody with one of these secrets.
+    /// If the opening was not produced with one of these secrets.
     pub fn accept(secrets: &Keyring, opening: &[u8]) -> Result<(Seal, Vec<u8>), SealError> {
         let (id, message) = opening.split_first_chunk::<ID_BYTES>().ok_or(SealError::Broken)?;
         let id = SecretId(*id);
@@ -84,10 +86,10 @@ impl Seal {
         Ok((Seal::closed(handshake), answer))
     }
 
-    /// The other side has answered the opening.
+    /// Completes the handshake on the dialling side.
     ///
     /// # Errors
-    /// When it does not have the secret, or that was another answer.
+    /// If the other side does not have the secret, or the answer belongs to another opening.
     pub fn finish(self, answer: &[u8]) -> Result<Seal, SealError> {
         let Seal::Opening(mut handshake) = self else { return Err(SealError::Broken) };
         read_handshake(&mut handshake, answer)?;
@@ -101,10 +103,10 @@ impl Seal {
 }
 
 impl Channel {
-    /// Takes bytes from the socket and gives those that they stand for.
+    /// Decrypts bytes from the socket, and passes the plaintext of each complete message to `give`.
     ///
     /// # Errors
-    /// When they are not what the other side has sent. The link must end then.
+    /// If a message fails authentication. The link must then be closed.
     pub fn open(&mut self, bytes: &[u8], mut give: impl FnMut(&[u8])) -> Result<(), SealError> {
         self.input.extend(bytes);
         while let Some(length) = self.input.as_slice().first_chunk::<PREFIX_BYTES>() {
@@ -114,7 +116,7 @@ impl Channel {
             let opened = self.transport.read_message(message, &mut self.plain);
             give(&self.plain[..opened.map_err(|_| SealError::Broken)?]);
             self.input.consume(end);
-            // The next message's number.
+            // The nonce is the number of the next message.
             if self.transport.receiving_nonce().is_multiple_of(SEALED_MESSAGES_PER_KEY) {
                 self.transport.rekey_incoming();
             }
@@ -122,7 +124,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Moves the front of `plain`, as much as one message holds, to the end of `wire`.
+    /// Encrypts as much of `plain` as fits in one message, and moves it to the end of `wire`.
     pub fn seal(&mut self, plain: &mut Buffer, wire: &mut Buffer) {
         let count = plain.len().min(MESSAGE_BYTES_MAX - TAG_BYTES);
         let length = u16::try_from(count + TAG_BYTES).expect("a message's length is a u16");
@@ -134,7 +136,7 @@ impl Channel {
         assert_eq!(
             written.ok(),
             Some(length.into()),
-            "there is room, and a key is replaced long before it is used up"
+            "the buffer is large enough, and keys are replaced long before their nonces run out"
         );
         plain.consume(count);
         if self.transport.sending_nonce().is_multiple_of(SEALED_MESSAGES_PER_KEY) {
@@ -143,15 +145,15 @@ impl Channel {
     }
 }
 
-/// Version and secret are bound into the handshake, so that nobody can put others in their place.
+/// The prologue binds the protocol version and the secret's ID to the handshake, so an attacker cannot substitute others.
 fn handshake(secret: &Secret, is_dialling: bool) -> HandshakeState {
     let (prologue, key) =
         ([PROLOGUE, &PROTOCOL_VERSION.to_le_bytes(), &secret.id().0].concat(), secret.peer_key());
     let builder = Builder::new(PATTERN.parse().expect("a known pattern"));
     let builder =
-        builder.prologue(&prologue).and_then(|builder| builder.psk(0, &key)).expect("each is given once");
+        builder.prologue(&prologue).and_then(|builder| builder.psk(0, &key)).expect("each is set once");
     let handshake = if is_dialling { builder.build_initiator() } else { builder.build_responder() };
-    handshake.expect("nothing is missing")
+    handshake.expect("all parameters are set")
 }
 
 fn write_handshake(handshake: &mut HandshakeState, out: &mut Vec<u8>) {
@@ -162,7 +164,7 @@ fn write_handshake(handshake: &mut HandshakeState, out: &mut Vec<u8>) {
 }
 
 fn read_handshake(handshake: &mut HandshakeState, message: &[u8]) -> Result<(), SealError> {
-    // Nothing is inside: a longer message is not ours.
+    // Handshake messages have no payload, so a longer message is invalid.
     match handshake.read_message(message, &mut []) {
         Ok(0) => Ok(()),
         _ => Err(SealError::Broken),
@@ -176,7 +178,7 @@ mod tests {
 
     fn channels() -> (Channel, Channel) {
         let secrets = Keyring::parse(&Secret::random().to_text()).expect("one secret");
-        let (dialling, opening) = Seal::open(secrets.iter().next().expect("there is one"));
+        let (dialling, opening) = Seal::open(secrets.iter().next().expect("one secret"));
         let (accepted, answer) = Seal::accept(&secrets, &opening).expect("the same secret");
         let (Ok(Seal::Closed(one)), Seal::Closed(other)) = (dialling.finish(&answer), accepted) else {
             panic!("the handshake is over")
@@ -184,7 +186,7 @@ mod tests {
         (*one, *other)
     }
 
-    /// Seals everything, and gives the messages one by one.
+    /// Encrypts each piece, and returns the ciphertexts.
     fn sealed(channel: &mut Channel, pieces: &[&[u8]]) -> Vec<Vec<u8>> {
         let seal = |piece: &&[u8]| {
             let (mut plain, mut wire) = (Buffer::new(), Buffer::new());
@@ -203,9 +205,9 @@ mod tests {
         (out, result)
     }
 
-    /// Bytes in are bytes out, in both directions, however they are cut.
+    /// The plaintext arrives unchanged in both directions, wherever the ciphertext is split.
     #[test]
-    fn both_sides_say_and_hear_the_same() {
+    fn plaintext_arrives_unchanged() {
         let (mut one, mut other) = channels();
         let mut rng = Rng::new(1);
         let large = vec![7; 3 * MESSAGE_BYTES_MAX];
@@ -213,33 +215,33 @@ mod tests {
             let text = if number % 100 == 0 { &large[..] } else { &number.to_le_bytes() };
             let wire = sealed(&mut one, &[text]).concat();
             let cut = rng.range(0, wire.len() as u64) as usize;
-            let (mut heard, first) = opened(&mut other, &wire[..cut]);
+            let (mut received, first) = opened(&mut other, &wire[..cut]);
             let (rest, second) = opened(&mut other, &wire[cut..]);
-            heard.extend(rest);
+            received.extend(rest);
             assert_eq!((first, second), (Ok(()), Ok(())), "message {number}");
-            assert!(heard == text, "message {number}");
+            assert!(received == text, "message {number}");
         }
-        let back = sealed(&mut other, &[b"heard"]).concat();
-        assert_eq!(opened(&mut one, &back), (b"heard".to_vec(), Ok(())));
+        let back = sealed(&mut other, &[b"received"]).concat();
+        assert_eq!(opened(&mut one, &back), (b"received".to_vec(), Ok(())));
     }
 
     #[test]
-    fn what_was_changed_on_the_way_is_not_heard() {
+    fn tampered_messages_are_rejected() {
         let texts: [&[u8]; 3] = [b"one", b"two", b"three"];
         for bit in 0..(PREFIX_BYTES + 3 + TAG_BYTES) * 8 {
             let (mut one, mut other) = channels();
             let mut wire = sealed(&mut one, &texts).concat();
             wire[bit / 8] ^= 1 << (bit % 8);
-            let (heard, _) = opened(&mut other, &wire);
-            assert!(heard.is_empty(), "bit {bit}: {heard:?}");
+            let (received, _) = opened(&mut other, &wire);
+            assert!(received.is_empty(), "bit {bit}: {received:?}");
         }
         for order in [[1, 0, 2], [0, 0, 1], [0, 2, 2]] {
             let (mut one, mut other) = channels();
             let messages = sealed(&mut one, &texts);
             let wire = order.map(|position| messages[position].clone()).concat();
-            let (heard, result) = opened(&mut other, &wire);
+            let (received, result) = opened(&mut other, &wire);
             assert_eq!(result, Err(SealError::Broken), "{order:?}");
-            assert!(b"one".starts_with(&heard), "{order:?}: {heard:?}");
+            assert!(b"one".starts_with(&received), "{order:?}: {received:?}");
         }
         for length in [0, 16, u16::MAX] {
             let (_, mut other) = channels();
@@ -250,9 +252,9 @@ mod tests {
 
     /// Every damaged, short or long handshake is refused.
     #[test]
-    fn only_the_secret_opens() {
+    fn the_handshake_needs_the_secret() {
         let secrets = Keyring::parse(&Secret::random().to_text()).expect("one secret");
-        let secret = secrets.iter().next().expect("there is one");
+        let secret = secrets.iter().next().expect("one secret");
         let (_, opening) = Seal::open(secret);
         for bit in 0..opening.len() * 8 {
             let mut damaged = opening.clone();

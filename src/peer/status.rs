@@ -1,29 +1,28 @@
-//! What people are told of the links to other nodes.
+//! The state of the links, for status pages and metrics.
 
 use crate::peer::peers::Peers;
 use crate::raft::types::NodeId;
 use crate::util::time::Millis;
 
-/// What is known of a peer's links, for people.
+/// The state of the links with one peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PeerLinkStatus<'a> {
     /// The peer.
     pub id: NodeId,
-    /// Whether messages to it can leave.
+    /// Whether the link to the peer is up.
     pub is_connected: bool,
-    /// It is connected there, and not where it is said to be: the address at which it did not answer, and the one at which it
-    /// does.
+    /// Set if the peer is connected at another address than expected: the expected host, then the actual one.
     pub moved: Option<[&'a str; 2]>,
-    /// When something last came from it.
+    /// When the last greeting or message arrived from the peer.
     pub last_contact: Option<Millis>,
-    /// Its program's version, from its last greeting.
+    /// The peer's program version, from its last greeting.
     pub version: Option<&'a str>,
-    /// Why one of the two nodes does not want the other, since the last link that stood.
+    /// Why one of the two nodes refused the other. Cleared when a link comes up.
     pub refusal: Option<&'a str>,
 }
 
 impl Peers {
-    /// What is known of each peer's links.
+    /// The state of the links with each peer.
     pub fn status(&self) -> impl Iterator<Item = PeerLinkStatus<'_>> {
         self.peers.iter().map(|peer| PeerLinkStatus {
             id: peer.id,
@@ -35,7 +34,7 @@ impl Peers {
         })
     }
 
-    /// The same for this node itself.
+    /// This node's own entry, in the same form.
     #[must_use]
     pub fn own_status(&self) -> PeerLinkStatus<'_> {
         let own = &self.identity.own;
@@ -50,8 +49,7 @@ impl Peers {
         }
     }
 
-    /// The other nodes that this node was told of, by name or address, with the reason why it and they do not speak with one
-    /// another, if that is no failure.
+    /// The name (or address) of each configured node, with the reason if it refused this node or was refused.
     pub fn named(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         let refusal = |name: &str| self.refusals.get(name).map(String::as_str);
         self.configured.iter().map(move |other| (other.name.as_str(), refusal(&other.name)))

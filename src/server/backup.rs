@@ -1,4 +1,4 @@
-//! Giving clients the whole state: a piece whenever one has taken the one before. One client at a time.
+//! Streams the whole state to one client at a time. The next piece is produced when the client has read the previous one.
 
 use std::sync::Arc;
 
@@ -11,34 +11,34 @@ use crate::replica::replica::Replica;
 use crate::util::time::{LogicalTime, Millis};
 use crate::watch::Outlets;
 
-/// The snapshots that the clients of a node ask for.
+/// The backups that a node's clients request.
 #[derive(Debug)]
 pub struct Backups {
-    /// Bytes of a piece, about.
+    /// The approximate size of a piece, in bytes.
     piece_bytes: usize,
     current: Option<Backup>,
     is_stopping: bool,
 }
 
-/// A backup under way, and the name that its owner has for the client.
+/// A backup in progress.
 #[derive(Debug)]
 struct Backup {
     id: Ticket,
     writer: BackupWriter,
-    /// What was written and not sent.
+    /// Bytes that are encoded but not yet sent.
     piece: Vec<u8>,
-    /// The client takes the next piece.
+    /// The client is ready for the next piece.
     is_ready: bool,
 }
 
 impl Backups {
-    /// `piece_bytes`: what is written at once, but for a last long value.
+    /// `piece_bytes` is the size of a piece. A long last value can exceed it.
     #[must_use]
     pub fn new(piece_bytes: usize) -> Backups {
         Backups { piece_bytes, current: None, is_stopping: false }
     }
 
-    /// Why no other one can begin now.
+    /// The reason, if a backup cannot start now.
     #[must_use]
     pub fn refusal(&self) -> Option<Problem> {
         if self.is_stopping {
@@ -48,10 +48,10 @@ impl Backups {
         self.current.as_ref().map(|_| Problem::new(Status::SERVICE_UNAVAILABLE, "overloaded", detail))
     }
 
-    /// Begins one of the present state. Nothing is sent before the client's stream is open, see [`Backups::drained`].
+    /// Starts a backup of the current state. Nothing is sent until the client's stream is open: see [`Backups::drained`].
     ///
     /// # Panics
-    /// When there is a [`Backups::refusal`].
+    /// If there is a [`Backups::refusal`].
     pub fn begin<S: NodeStorage>(&mut self, id: Ticket, replica: &mut Replica<S>, time: LogicalTime) {
         assert!(self.current.is_none(), "one client at a time");
         let mut piece = Vec::new();
@@ -61,20 +61,20 @@ impl Backups {
         self.current = Some(Backup { id, writer, piece, is_ready: false });
     }
 
-    /// A client's stream was opened, or about half of what waited to be sent is gone.
+    /// A client's stream has opened, or its buffer has drained to half of the limit.
     pub fn drained(&mut self, id: Ticket) {
         if let Some(backup) = &mut self.current {
             backup.is_ready |= backup.id == id;
         }
     }
 
-    /// Whether [`Backups::advance`] has something to do without anything that happens.
+    /// Whether [`Backups::advance`] has work that no poll event will announce.
     #[must_use]
     pub fn has_work(&self) -> bool {
         self.current.as_ref().is_some_and(|backup| backup.is_ready)
     }
 
-    /// Gives the client the next piece, if it takes one.
+    /// Sends the next piece if the client is ready for it.
     pub fn advance<S: NodeStorage>(
         &mut self,
         now: Millis,
@@ -90,8 +90,8 @@ impl Backups {
         let give = |key: &str, item: &Item| writer.item(key, item, piece);
         let Some(is_whole) = replica.advance_backup(self.piece_bytes, give) else {
             log::warn!(
-                "broke off the snapshot that a client was being given: it reads too slowly for what is written \
-                 meanwhile, or this node has taken over the leader's snapshot"
+                "aborted a client's backup: the client reads too slowly for the current write rate, or this node has \
+                 installed a snapshot from the leader"
             );
             outlets.close(*id);
             self.current = None;
@@ -99,7 +99,7 @@ impl Backups {
         };
         writer.end_piece(piece, is_whole);
         if piece.is_empty() {
-            // All keys that it came by are newer than the backup. The client still takes a piece.
+            // All keys in this batch were newer than the backup. The client is still ready for a piece.
             *is_ready = true;
             return;
         }
@@ -111,14 +111,14 @@ impl Backups {
         }
     }
 
-    /// The client went away: nobody wants the rest.
+    /// Cancels the backup of a client that has disconnected.
     pub fn forget<S: NodeStorage>(&mut self, id: Ticket, replica: &mut Replica<S>) {
         if self.current.take_if(|backup| backup.id == id).is_some() {
             replica.end_backup();
         }
     }
 
-    /// The node stops, and begins no more of them. What the client has must not look whole.
+    /// Aborts the backup and refuses new ones, for a shutdown. The client's partial backup must not look complete.
     pub fn break_off<S: NodeStorage>(&mut self, replica: &mut Replica<S>, outlets: &mut impl Outlets) {
         self.is_stopping = true;
         let Some(Backup { id, .. }) = self.current.take() else { return };

@@ -1,4 +1,4 @@
-//! One client's socket and the connection behind it.
+//! One client's socket and its HTTP connection.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -11,39 +11,39 @@ use crate::replica::io::{Request, Ticket};
 use crate::server::client::{Call, ClientConnection};
 use crate::util::time::Millis;
 
-/// A socket, what is spoken over it, and what is known of both.
+/// Moves bytes between a socket and its [`ClientConnection`], and orders the connection's requests.
 #[derive(Debug)]
 pub(super) struct ClientSocket {
     pub(super) socket: Box<dyn Socket>,
     pub(super) connection: ClientConnection,
-    /// Complete requests that the node has not begun with, and when each was read.
+    /// Complete requests that have not started yet, each with the time at which it was read.
     calls: VecDeque<(Millis, Call)>,
-    /// When something was read last.
+    /// The time of the last read.
     read_at: Millis,
-    /// Requests that the node has begun with and not answered, and a stream. All of them write, or none.
+    /// Requests in progress, including an open stream. Either all of them are writes, or none is.
     pub(super) tickets: Vec<Ticket>,
     is_writing: bool,
-    /// The last response is a stream.
+    /// Set if the last response is a stream.
     stream: Option<Stream>,
-    /// The table will read from it: once in a turn.
+    /// The connection is in the table's `readable` list. It is read once in a turn.
     pub(super) is_listed: bool,
-    /// The table will write its stream.
+    /// The connection is in the table's `streams` queue.
     pub(super) is_queued: bool,
-    /// The socket may have more to read: events are told only once.
+    /// The socket may have more to read. Events are edge-triggered, so this is reported only once.
     is_readable: bool,
-    /// The socket may take more.
+    /// The socket may accept more bytes.
     is_writable: bool,
     is_write_shut: bool,
-    /// What the connection held when it was last looked at, in bytes.
+    /// The connection's memory when it was last serviced, in bytes.
     pub(super) memory_bytes: usize,
-    /// When the table will look at it again, if nothing happens.
+    /// The connection's entry in the table's `deadlines`.
     pub(super) deadline: Millis,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Stream {
     ticket: Ticket,
-    /// It took less than was there for it, or nothing was there yet.
+    /// The producer waits to hear that there is buffer space: data is queued, or the stream has just started.
     is_full: bool,
 }
 
@@ -67,32 +67,33 @@ impl ClientSocket {
         }
     }
 
-    /// Its client follows keys. If its host vanishes, the next event or answer would otherwise be sent again for a
-    /// quarter of an hour. Whoever reads a value with pauses is left in peace.
-    pub(super) fn expect_to_follow(&self, stall_ms: u64) {
+    /// Sets a send timeout for a client that watches or waits. If its host vanishes, TCP would otherwise retransmit the
+    /// next event or response for 15 minutes. Other clients get no such timeout, so they can pause while they read a
+    /// value.
+    pub(super) fn set_send_timeout(&self, stall_ms: u64) {
         if let Err(error) = self.socket.expect_reader(stall_ms) {
-            log::debug!("a client's connection takes no time limit: {error}");
+            log::debug!("cannot set the send timeout of a client's connection: {error}");
         }
     }
 
-    /// Something is new on the socket.
+    /// Handles a poll event.
     pub(super) fn handle_event(&mut self, now: Millis, readiness: Readiness) {
         self.is_readable |= readiness.is_readable || readiness.is_read_closed;
         self.is_writable |= readiness.is_writable;
         self.socket.handle_event(readiness);
         if readiness.is_read_closed {
-            // What the client sent before it closed its side may still have to be read.
+            // Data that the client sent before it closed its side may still be unread.
             self.connection.announce_end(now);
         }
     }
 
-    /// Whether reading is possible, as far as known, and wanted.
+    /// Whether the socket may have data and the connection wants it.
     pub(super) fn wants_read(&self) -> bool {
         self.is_readable && self.connection.wants_input()
     }
 
-    /// Reads up to about `budget` bytes, hands them to the connection, and collects the requests that are complete.
-    /// Returns how many bytes there were, or would have been no more work, and whether the socket is of no more use.
+    /// Reads up to about `budget` bytes, and collects the complete requests. Returns the cost in bytes (including
+    /// [`Socket::take_effort`]), and whether the socket has failed.
     pub(super) fn read(&mut self, now: Millis, scratch: &mut [u8], budget: usize) -> (usize, bool) {
         let (mut total, mut is_over) = (0, false);
         while total < budget && self.wants_read() && !is_over {
@@ -122,16 +123,15 @@ impl ClientSocket {
         self.calls.extend(calls.map(|call| (self.read_at, call)));
     }
 
-    /// Whether the node may begin with the next request. A request that reads waits until those before it have written,
-    /// and one that writes until those before it have read: pipelined requests have the effects they would have one
-    /// after the other (RFC 9112, section 9.3.2). Writes keep their order by themselves, and between reads there is
-    /// none.
+    /// Whether the next request may start. A read waits for earlier writes, and a write waits for earlier reads, so that
+    /// pipelined requests have the same effect as sequential ones (RFC 9112, section 9.3.2). The log keeps writes in
+    /// order, and the order among reads does not matter.
     pub(super) fn has_call(&self) -> bool {
         let is_next = |call: &Call| self.tickets.is_empty() || self.is_writing == is_write(call);
         self.calls.front().is_some_and(|(_, call)| is_next(call))
     }
 
-    /// The next request, for the node to begin with, and when it was read.
+    /// Takes the next request that may start, with the time at which it was read.
     pub(super) fn take_call(&mut self) -> Option<(Millis, Call)> {
         if !self.has_call() {
             return None;
@@ -141,8 +141,8 @@ impl ClientSocket {
         Some((read_at, call))
     }
 
-    /// Gives the socket what it takes, up to about `budget` bytes. Sending makes room for more requests, which are
-    /// collected. Returns whether there is more that the socket may take.
+    /// Writes up to about `budget` bytes, and collects the requests that were held back by unsent output. Returns whether
+    /// the budget ran out before the output did.
     pub(super) fn write(&mut self, now: Millis, budget: usize) -> io::Result<bool> {
         let mut total = 0;
         while self.is_writable && !self.connection.output().is_empty() {
@@ -168,16 +168,16 @@ impl ClientSocket {
         Ok(false)
     }
 
-    /// Time has passed. The system tells of room only when a third of its buffer is free, which may be megabytes: a slow
-    /// reader has perhaps made some.
+    /// Handles the connection's deadline. Tries to write first: the kernel reports a socket as writable only when a third
+    /// of its buffer (possibly megabytes) is free, so a slow reader may have made progress without an event.
     pub(super) fn handle_deadline(&mut self, now: Millis) {
         self.is_writable = true;
-        // The end of the turn meets an error again.
+        // The write at the end of the turn gets the same error.
         let _ = self.write(now, CLIENT_WRITE_BYTES_PER_TURN_MAX);
         self.connection.handle_deadline(now);
     }
 
-    /// The last request is answered with a stream, which may be idle for hours: no memory is kept for requests.
+    /// The last request is answered with a stream. A stream may be idle for hours, so the memory for requests is freed.
     pub(super) fn begin_stream(&mut self, ticket: Ticket) {
         self.stream = Some(Stream { ticket, is_full: true });
         self.calls = VecDeque::new();
@@ -190,8 +190,8 @@ impl ClientSocket {
         self.stream.as_mut().expect("only a stream takes pieces").is_full = true;
     }
 
-    /// The stream, after it has drained: less than half of what may wait is left. As long as there is something left,
-    /// the next event may be too long for the room, so it is told again when there is more.
+    /// The stream's ticket, if its buffer has drained to half of the limit. It is reported again until the buffer is
+    /// empty, because the next event may be too long for the free space.
     pub(super) fn drained_stream(&mut self) -> Option<Ticket> {
         let unsent = self.connection.stream_unsent_bytes()?;
         let stream = self.stream.as_mut()?;
@@ -244,7 +244,7 @@ mod tests {
         }
     }
 
-    /// A connection with this request, and its other end.
+    /// A connection that has received a request for `target`, and the client's end of it.
     fn asked(target: &str) -> (ClientSocket, Call, std::net::TcpStream) {
         let listener = std::net::TcpListener::bind((std::net::Ipv4Addr::LOCALHOST, 0)).unwrap();
         let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -260,7 +260,7 @@ mod tests {
         (socket, call, client)
     }
 
-    /// A connection with a stream of the changes of all keys.
+    /// A connection that watches all keys.
     fn watching() -> ClientSocket {
         let (mut socket, Call { id, action }, _) = asked("/v1/storage/keys?watch");
         let Action::Submit { render: Render::Watch(watch), .. } = action else { panic!("{action:?}") };
@@ -269,9 +269,9 @@ mod tests {
         socket
     }
 
-    /// A client that reads slowly is there, though the system does not tell of the little room that it makes.
+    /// A slow reader is not dropped, although the kernel reports no event for the little space that it frees.
     #[test]
-    fn who_reads_slowly_is_not_given_up() {
+    fn a_slow_reader_is_not_dropped() {
         let (mut socket, call, mut client) = asked("/v1/storage/key/k");
         socket.connection.respond(NOW, call.id, Response::new(Status::OK, TEXT, vec![0; 64 << 20]));
         while socket.write(NOW, usize::MAX).unwrap() {}
@@ -282,7 +282,7 @@ mod tests {
         }
     }
 
-    /// A node's state, and who follows it.
+    /// A node's state and its subscriptions.
     struct World {
         store: Store,
         history: History,
@@ -298,7 +298,7 @@ mod tests {
             self.history.push(vec![Change { revision, key: "k".into(), kind, is_last: true }]);
         }
 
-        /// What a turn does when the system takes all that is sent, or nothing.
+        /// One turn, in which the socket accepts either all output or none.
         fn turn(&mut self, socket: &mut ClientSocket, takes_all: bool) -> usize {
             self.hub.pump(NOW, &self.history, &self.store, socket);
             let mut total = 0;
@@ -314,8 +314,7 @@ mod tests {
         }
     }
 
-    /// An event that was too long for what was left of the buffer is sent when there is room, and not when the next
-    /// comment is due.
+    /// An event that did not fit in the buffer is sent as soon as there is space, not with the next keepalive comment.
     #[test]
     fn a_long_event_follows_at_once() {
         let (store, history) = (Store::default(), History::new(Index(0), 1 << 20));
@@ -334,7 +333,7 @@ mod tests {
         world.put(60_000);
         world.turn(&mut socket, false);
         assert!(world.turn(&mut socket, true) < 30_000, "both do not fit");
-        assert!(world.turn(&mut socket, true) > 60_000, "there is room");
+        assert!(world.turn(&mut socket, true) > 60_000, "there is space");
         assert!(!world.hub.has_work(&world.history));
     }
 }

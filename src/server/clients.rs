@@ -1,4 +1,4 @@
-//! The table of clients' connections: what they ask, what they are answered, and how much they may take.
+//! The table of client connections: their requests, responses and resource limits.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -24,35 +24,36 @@ use crate::server::clock::Standstill;
 use crate::util::time::Millis;
 use crate::watch::Outlets;
 
-/// All clients' connections.
+/// All client connections.
 ///
-/// Calling order in a turn: [`Clients::handle_event`] and [`Clients::accept`], [`Clients::read`],
-/// [`Clients::take_call`] until it returns `None`, [`Clients::handle_deadline`], [`Clients::respond`] for every answer,
-/// [`Clients::write`]. Then what is `cancelled` and `drained` is taken out.
+/// Calling order in a turn: [`Clients::handle_event`] and [`Clients::accept`], [`Clients::read`], [`Clients::take_call`]
+/// until it returns `None`, [`Clients::handle_deadline`], [`Clients::respond`] for each response, [`Clients::write`].
+/// Then the caller empties `cancelled` and `drained`.
 ///
-/// A connection may stand in one of the lists more than once, or be gone already: the second look finds nothing to do.
+/// The work lists may contain duplicates and closed connections. Such entries have no effect.
 #[derive(Debug)]
 pub struct Clients {
     context: Rc<ClientContext>,
     connections_max: usize,
     table: Slab<ClientSocket>,
-    /// Sockets that may have more to read and whose connections want it.
+    /// Connections that want input and whose sockets may have some.
     readable: Vec<Key>,
-    /// Connections to look after at the end of the turn.
+    /// Connections to service at the end of the turn.
     touched: Vec<Key>,
-    /// Streams that have got events, each once. One change may be for thousands, so they take several turns.
+    /// Streams with new events, each listed once. One change may go to thousands of streams, so this can take several
+    /// turns.
     streams: VecDeque<Key>,
-    /// Connections with a request that the node may begin with.
+    /// Connections with a request that is ready to start.
     callers: VecDeque<Key>,
-    pub(super) waiting: FxHashMap<Ticket, Waiting>,
+    pub(super) waiting: FxHashMap<Ticket, PendingRequest>,
     next_ticket: u64,
-    /// Tickets whose clients went away.
+    /// Tickets whose clients have disconnected.
     pub(super) cancelled: Vec<Ticket>,
-    /// Streams that take more than they did.
+    /// Streams that have buffer space again.
     pub(super) drained: Vec<Ticket>,
-    /// When to look at which connection again. Deadlines move with every request, mostly to a later time. An entry is
-    /// therefore only ever moved to an earlier time; one that comes up too early is filed again. A turn costs nothing
-    /// per connection.
+    /// The next deadline of each connection. Each request moves a deadline, usually to a later time. To save work, an
+    /// entry is only moved to an earlier time, and an entry that fires too early is inserted again. Idle connections cost
+    /// nothing in a turn.
     deadlines: BTreeSet<(Millis, Key)>,
     memory_bytes: usize,
     warnings: Throttle,
@@ -60,13 +61,13 @@ pub struct Clients {
     scratch: Vec<u8>,
 }
 
-/// A request without an answer, or whose answer is a stream that has not ended.
+/// A request that has no response yet, or whose response is an open stream.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingRequest {
     client: Key,
     call: CallId,
     pub(super) lost_ms: u64,
-    /// What becomes of the replica's reply. `None`: it was not asked, or the stream was begun.
+    /// How to render the replica's reply. `None`: the replica was not asked, or the stream has started.
     render: Option<Render>,
 }
 
@@ -94,14 +95,16 @@ impl Clients {
         }
     }
 
-    /// Whether another connection can be taken, and be it to tell it that it is one too many.
-    pub fn has_room(&mut self, now: Millis) -> bool {
+    /// Whether another connection can be accepted, even if only to refuse it with 503. May close connections to make that
+    /// possible.
+    pub fn can_accept(&mut self, now: Millis) -> bool {
         let most = self.connections_max + CLIENTS_REFUSED_MAX;
         if self.table.count() >= most {
             self.close_idlest(now);
         }
         if self.table.count() >= most {
-            // Otherwise thousands that never hang up would keep a health check waiting in the system's queue.
+            // Otherwise thousands of refused clients that never disconnect would keep a health check waiting in the
+            // listen backlog.
             let spent = self.table.iter().filter(|(_, it)| it.connection.is_spent_surplus(now));
             let surplus: Vec<Key> = spent.map(|(key, _)| key).collect();
             surplus.into_iter().for_each(|key| self.close(key));
@@ -109,11 +112,17 @@ impl Clients {
         self.table.count() < most
     }
 
-    /// With many connections several at once: looking at all of them takes its time. Where clients have tokens, those
-    /// come first who have shown none, idle or not, in the order in which they came; few newcomers among them come last.
+    /// Closes the least valuable connection. A large table closes several at once, because the scan is expensive. The
+    /// order is:
+    ///
+    /// - connections without a required token, idle or not, oldest first;
+    /// - idle connections, longest idle first;
+    /// - new connections that have not sent their token yet. These join the first group if more than half of the allowed
+    ///   connections have no token.
     fn close_idlest(&mut self, now: Millis) {
-        let strangers = self.table.iter().filter(|(_, it)| it.connection.stranger_since().is_some()).count();
-        let newcomer = if 2 * strangers > self.connections_max { 0 } else { 2 };
+        let without_token =
+            self.table.iter().filter(|(_, it)| it.connection.stranger_since().is_some()).count();
+        let newcomer = if 2 * without_token > self.connections_max { 0 } else { 2 };
         let order = |(key, socket): (Key, &ClientSocket)| {
             let is_old = |since: &Millis| now - *since >= CLIENT_IDLE_MS_MIN;
             let idle = socket.connection.idle_since().filter(|since| !socket.wants_read() && is_old(since));
@@ -128,8 +137,8 @@ impl Clients {
         }
     }
 
-    /// Takes a connection to this node's port for clients. When there are as many as there may be, the one that has
-    /// been idle for longest makes room; when none is idle, this one is told that it is one too many.
+    /// Adds a connection that was accepted on `user_port`. At the limit, an idle connection is closed for it. If none is
+    /// idle, the new connection is refused with 503.
     pub fn accept(&mut self, now: Millis, socket: Box<dyn Socket>) {
         let context = Rc::clone(&self.context);
         if self.table.count() >= self.connections_max {
@@ -138,8 +147,8 @@ impl Clients {
         let is_too_many = self.table.count() >= self.connections_max;
         if is_too_many && self.warnings.permits(now) {
             log::warn!(
-                "refusing clients: there are {} connections already, and none is idle; client_connections in keva.toml \
-                 sets the limit",
+                "refusing clients: there are {} connections already, and none is idle; raise client_connections in \
+                 keva.toml to allow more",
                 self.connections_max
             );
         }
@@ -149,16 +158,16 @@ impl Clients {
         match client.socket.register(Source::Client(key), self.context.limits.stall_timeout_ms) {
             Ok(()) => self.touch(key),
             Err(error) => {
-                log::debug!("cannot use a client's connection: {error}");
+                log::debug!("cannot set up a client's connection: {error}");
                 self.table.remove(key);
             }
         }
     }
 
-    /// Takes what the poll reports about a connection. Reading itself waits for [`Clients::read`].
+    /// Handles a poll event for a connection. The data is read later, by [`Clients::read`].
     pub fn handle_event(&mut self, now: Millis, key: Key, readiness: Readiness) {
         let Some(client) = self.table.get_mut(key) else { return };
-        // Both directions are closed: nobody reads an answer.
+        // Both directions are closed, so the client cannot read a response.
         if readiness.is_over {
             return self.close(key);
         }
@@ -167,17 +176,19 @@ impl Clients {
         self.touch(key);
     }
 
-    /// Reads what came, up to a bound per connection and one for all. No request may take longer than half of the time for
-    /// which idempotency keys are kept. After a longer standstill, all connections are closed that were there before.
+    /// Reads from the readable connections, up to a limit for each and a limit for all.
+    ///
+    /// A request must not take longer than half of the time for which idempotency keys are kept. After a longer
+    /// standstill, all existing connections are therefore closed.
     pub fn read(&mut self, now: Millis) {
-        if self.standstill.look(now) > IDEMPOTENCY_MS_MIN / 2 {
+        if self.standstill.update(now) > IDEMPOTENCY_MS_MIN / 2 {
             self.table.keys().into_iter().for_each(|key| self.close(key));
         }
         let mut budget = CLIENTS_READ_BYTES_PER_TURN_MAX;
         let listed = take_list(&mut self.readable);
         for (position, key) in listed.iter().copied().enumerate() {
             if budget == 0 {
-                // They come first in the next turn.
+                // The remaining connections come first in the next turn.
                 self.readable.splice(0..0, listed[position..].iter().copied());
                 break;
             }
@@ -196,7 +207,7 @@ impl Clients {
         }
     }
 
-    /// The next request for the node, and its name. Connections take turns.
+    /// The next request to start, with its ticket. Connections take turns.
     pub fn take_call(&mut self) -> Option<(Ticket, Action)> {
         while let Some(key) = self.callers.pop_front() {
             let Some(client) = self.table.get_mut(key) else { continue };
@@ -205,39 +216,39 @@ impl Clients {
             self.next_ticket += 1;
             client.tickets.push(ticket);
             if matches!(&action, Action::Submit { render: Render::Watch(_) | Render::Wait(_), .. }) {
-                client.expect_to_follow(self.context.limits.stall_timeout_ms);
+                client.set_send_timeout(self.context.limits.stall_timeout_ms);
             }
             let lost_ms = self.standstill.lost_ms(read_at);
-            self.waiting.insert(ticket, Waiting { client: key, call, lost_ms, render: None });
+            self.waiting.insert(ticket, PendingRequest { client: key, call, lost_ms, render: None });
             return Some((ticket, action));
         }
         None
     }
 
-    /// The replica will answer a request: what becomes of its reply.
+    /// Records how to render the replica's reply to a request.
     ///
     /// # Panics
-    /// When the client is not there: its request or reply was just taken.
+    /// If the ticket is unknown. Call this right after taking the request or its reply.
     pub fn expect_reply(&mut self, ticket: Ticket, render: Render) {
-        let waiting = self.waiting.get_mut(&ticket).expect("it was just taken");
+        let waiting = self.waiting.get_mut(&ticket).expect("the request is pending");
         waiting.render = Some(render);
         let key = waiting.client;
         self.list_if_calling(key);
     }
 
-    /// What becomes of the replica's reply to a request. `None` when the client went away, or gets a stream.
+    /// Takes the way to render the reply to a request. `None` if the client has disconnected or is receiving a stream.
     pub fn take_render(&mut self, ticket: Ticket) -> Option<Render> {
         self.waiting.get_mut(&ticket)?.render.take()
     }
 
-    /// All requests without an answer, in no order.
+    /// All requests that wait for a reply, in no particular order.
     pub fn waiting(&self) -> impl Iterator<Item = (Ticket, &Render)> {
         self.waiting.iter().filter_map(|(ticket, waiting)| Some((*ticket, waiting.render.as_ref()?)))
     }
 
-    /// Answers a request. It is sent by [`Clients::write`].
+    /// Queues the response to a request. [`Clients::write`] sends it.
     pub fn respond(&mut self, now: Millis, ticket: Ticket, response: Response) {
-        let Some(Waiting { client: key, call, .. }) = self.waiting.remove(&ticket) else { return };
+        let Some(PendingRequest { client: key, call, .. }) = self.waiting.remove(&ticket) else { return };
         let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
         client.tickets.retain(|open| *open != ticket);
         client.connection.respond(now, call, response);
@@ -246,47 +257,47 @@ impl Clients {
 
     /// Answers a request with a stream. Its ticket stays open until the connection ends.
     pub fn begin_stream(&mut self, now: Millis, ticket: Ticket, response: Response) {
-        let Some(&Waiting { client: key, call, .. }) = self.waiting.get(&ticket) else { return };
+        let Some(&PendingRequest { client: key, call, .. }) = self.waiting.get(&ticket) else { return };
         let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
         client.begin_stream(ticket);
         client.connection.respond(now, call, response);
         self.collect_calls(now, key);
     }
 
-    /// Does what is due.
+    /// Handles the deadlines that are due.
     pub fn handle_deadline(&mut self, now: Millis) {
         while self.next_deadline().is_some_and(|deadline| deadline <= now) {
-            let (_, key) = self.deadlines.pop_first().expect("just looked at");
+            let (_, key) = self.deadlines.pop_first().expect("a deadline is due");
             let client = self.table.get_mut(key).expect("closed connections have no deadline");
             client.deadline = Millis::NEVER;
-            // Whatever came of it, the next deadline is filed at the end of the turn.
+            // The next deadline is inserted at the end of the turn.
             client.handle_deadline(now);
             self.collect_calls(now, key);
         }
     }
 
-    /// When [`Clients::handle_deadline`] wants to be called.
+    /// When [`Clients::handle_deadline`] is due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Millis> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Gives the sockets what they take, and looks after every connection that something happened to.
+    /// Writes queued output, and updates the state of each connection that was active in this turn.
     pub fn write(&mut self, now: Millis) {
         for key in take_list(&mut self.touched) {
-            self.look_after(now, key);
+            self.service(now, key);
         }
         for _ in 0..WATCHERS_PER_TURN_MAX {
             let Some(key) = self.streams.pop_front() else { break };
             self.table.get_mut(key).into_iter().for_each(|client| client.is_queued = false);
-            self.look_after(now, key);
+            self.service(now, key);
         }
         if self.memory_bytes > CLIENTS_MEMORY_BYTES_MAX {
             self.close_largest(now);
         }
     }
 
-    fn look_after(&mut self, now: Millis, key: Key) {
+    fn service(&mut self, now: Millis, key: Key) {
         let Some(client) = self.table.get_mut(key) else { return };
         let Ok(has_more) = client.write(now, CLIENT_WRITE_BYTES_PER_TURN_MAX) else { return self.close(key) };
         if client.connection.is_finished() {
@@ -308,7 +319,8 @@ impl Clients {
         self.list_if_calling(key);
     }
 
-    /// Too much memory is held by connections. Clients that do not read their answers are the likely ones.
+    /// Closes the largest connections until the total memory is within its limit. They usually belong to clients that do
+    /// not read their responses.
     fn close_largest(&mut self, now: Millis) {
         let mut largest: Vec<(usize, Key)> =
             self.table.iter().map(|(key, client)| (client.memory_bytes, key)).collect();
@@ -338,7 +350,7 @@ impl Clients {
         }
     }
 
-    /// Whether there is work that no event will announce.
+    /// Whether work is left that no poll event will announce.
     #[must_use]
     pub fn has_work(&self) -> bool {
         !(self.readable.is_empty()
@@ -347,7 +359,7 @@ impl Clients {
             && self.callers.is_empty())
     }
 
-    /// Every connection answers what it has received, then closes.
+    /// Makes each connection answer the requests that it has received, and then close.
     pub fn start_shutdown(&mut self, now: Millis) {
         for key in self.table.keys() {
             self.table.get_mut(key).expect("just listed").connection.start_shutdown(now);
@@ -355,15 +367,15 @@ impl Clients {
         }
     }
 
-    /// How many connections there are.
+    /// The number of connections.
     #[must_use]
     pub fn count(&self) -> usize {
         self.table.count()
     }
 
-    /// Something happened to a connection: requests may have become complete, output may be there.
+    /// Call this after a connection's state has changed: it may have new complete requests or new output.
     fn collect_calls(&mut self, now: Millis, key: Key) {
-        self.table.get_mut(key).expect("the caller has just used it").collect_calls(now);
+        self.table.get_mut(key).expect("the connection is open").collect_calls(now);
         self.list_if_calling(key);
         self.touch(key);
     }
@@ -375,7 +387,7 @@ impl Clients {
     }
 
     fn touch(&mut self, key: Key) {
-        // Many answers in a row may be for one connection.
+        // Many responses in a row may be for the same connection.
         if self.touched.last() != Some(&key) {
             self.touched.push(key);
         }
@@ -394,12 +406,12 @@ impl Clients {
     }
 }
 
-/// Takes the list of a turn. That of the next turn is likely to be as long, and should not grow step by step.
+/// Takes this turn's list. The replacement is preallocated, because the next turn's list is probably about as long.
 fn take_list(list: &mut Vec<Key>) -> Vec<Key> {
     std::mem::replace(list, Vec::with_capacity(2 * list.len()))
 }
 
-/// Where the events of watched keys go.
+/// Delivers watch events and backups to clients.
 impl Outlets for Clients {
     fn unsent_bytes(&self, id: Ticket) -> Option<usize> {
         self.table.get(self.waiting.get(&id)?.client)?.connection.stream_unsent_bytes()
@@ -415,7 +427,7 @@ impl Outlets for Clients {
 
     fn close(&mut self, id: Ticket) {
         let Some((key, client)) = self.streaming(id) else { return };
-        log::debug!("broke off a client's stream");
+        log::debug!("aborted a client's stream");
         client.connection.abort_stream();
         self.touch(key);
     }
@@ -442,7 +454,7 @@ mod tests {
 
     const NOW: Millis = Millis(1_000);
 
-    /// The table, and the other ends of its connections.
+    /// The table, and a listener for making connections to it.
     struct World {
         poll: Poll,
         tcp: Tcp,
@@ -467,7 +479,7 @@ mod tests {
             client
         }
 
-        /// A turn without the node: what came is read, what is there is sent.
+        /// A turn without the node: reads the input and writes the output.
         fn turn(&mut self) -> (Vec<(Ticket, Action)>, Vec<Ticket>) {
             let mut events = Events::with_capacity(64);
             self.poll.poll(&mut events, Some(std::time::Duration::from_millis(1))).unwrap();
@@ -487,9 +499,9 @@ mod tests {
         }
     }
 
-    /// What was sent before a long standstill is not done after it.
+    /// A request that was sent before a long standstill is not executed after it.
     #[test]
-    fn old_requests_are_not_heard() {
+    fn requests_from_before_a_long_standstill_are_dropped() {
         for (pause, left) in [(IDEMPOTENCY_MS_MIN / 4, 1), (IDEMPOTENCY_MS_MIN, 0)] {
             let mut world = World::new();
             world.connect().write_all(b"DELETE /v1/storage/key/k HTTP/1.1\r\nhost: k\r\n\r\n").unwrap();
@@ -498,13 +510,13 @@ mod tests {
         }
     }
 
-    /// Connections that are too many make room for the next ones, which may ask how the node is.
+    /// Refused connections are closed in favour of new ones, which may be health checks.
     #[test]
     fn surplus_connections_do_not_block_the_queue() {
         let mut world = World::new();
         let _clients: Vec<_> = (0..100 + CLIENTS_REFUSED_MAX).map(|_| world.connect()).collect();
-        assert!(!world.clients.has_room(NOW));
-        assert!(world.clients.has_room(NOW.after(crate::limits::SURPLUS_TIMEOUT_MS)));
+        assert!(!world.clients.can_accept(NOW));
+        assert!(world.clients.can_accept(NOW.after(crate::limits::SURPLUS_TIMEOUT_MS)));
         assert_eq!(world.clients.count(), 100);
     }
 
@@ -534,9 +546,9 @@ mod tests {
         }
     }
 
-    /// Whoever sends much has one place in the queue, as everybody else.
+    /// A client that sends a lot still has only one entry in the queue.
     #[test]
-    fn nobody_queues_twice() {
+    fn a_connection_is_queued_only_once() {
         let mut world = World::new();
         let mut client = world.connect();
         client
@@ -549,8 +561,7 @@ mod tests {
         }
     }
 
-    /// The memory of all connections is bounded by [`CLIENTS_MEMORY_BYTES_MAX`], in every turn, and those that
-    /// hold most give it back.
+    /// The memory of all connections stays within [`CLIENTS_MEMORY_BYTES_MAX`] in every turn.
     #[test]
     fn the_largest_connections_are_closed() {
         const LARGE: usize = 16 << 20;
@@ -574,13 +585,13 @@ mod tests {
         assert!((count / 2 - 1..count / 2 + 2).contains(&left), "{left} of {count}");
         let held = world.clients.table.iter().map(|(_, socket)| socket.memory_bytes);
         assert_eq!(world.clients.memory_bytes, held.sum::<usize>());
-        assert!(sockets.pop().unwrap().read(&mut [0; 100]).unwrap() > 0, "who holds little is left alone");
+        assert!(sockets.pop().unwrap().read(&mut [0; 100]).unwrap() > 0, "a small connection stays open");
     }
 
-    /// A client that closes its side while it waits for a change is gone: its place is free at once, also when its
-    /// request was the last one, or so many wait that nothing more is read.
+    /// A client that closes its side while it waits for a change is dropped at once. That holds even if it asked to close
+    /// the connection, or has pipelined so many requests that reading is paused.
     #[test]
-    fn who_waits_and_hangs_up_is_gone() {
+    fn a_waiting_client_that_half_closes_is_dropped() {
         let wait = "GET /v1/storage/key/k?wait=5m HTTP/1.1\r\nHost: localhost\r\n";
         let list = "GET /v1/storage/keys?wait=5m HTTP/1.1\r\nHost: localhost\r\nIf-None-Match: \"1\"\r\n";
         for request in [
@@ -603,10 +614,10 @@ mod tests {
         }
     }
 
-    /// With what the hub has for it and what tables add, a connection that only watches has at most 2 KiB.
+    /// A connection that only watches takes at most 2 KiB, including its share of the hub and the tables.
     #[test]
     fn an_idle_connection_is_small() {
-        let (socket, waiting) = (size_of::<ClientSocket>(), size_of::<Waiting>());
+        let (socket, waiting) = (size_of::<ClientSocket>(), size_of::<PendingRequest>());
         assert!(socket + 2 * (waiting + size_of::<Ticket>()) <= 1400, "{socket} and {waiting} bytes");
     }
 }

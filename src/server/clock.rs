@@ -1,4 +1,4 @@
-//! The only clock that the running node reads.
+//! The running node's monotonic clock, and the detection of standstills.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use crate::limits::{STANDSTILL_ECHO_MS, STANDSTILL_MS};
 use crate::util::time::Millis;
 use crate::util::uptime::uptime;
 
-/// Milliseconds since the node was started, from a clock that never goes back. Wall clock changes do not show in it, and
-/// the time that the host has slept does: to clients and to the other nodes it was as long.
+/// Monotonic time since the node started. Changes of the wall clock do not affect it. It includes time during which the
+/// host was suspended, because that time has passed for clients and other nodes too.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Duration,
@@ -15,75 +15,79 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that begins at 0.
+    /// A clock that starts at 0.
     #[must_use]
     pub fn start() -> Clock {
         Clock::reading(uptime)
     }
 
-    /// The same for time that comes from elsewhere.
+    /// A clock that starts at 0 and uses another time source.
     #[must_use]
     pub fn reading(read: fn() -> Duration) -> Clock {
         Clock { start: read(), read }
     }
 
-    /// The time now.
+    /// The current time.
     #[must_use]
     pub fn now(&self) -> Millis {
         Clock::millis(self.elapsed())
     }
 
-    /// The time now, as exactly as the system tells it.
+    /// The current time, at the system's full resolution.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         (self.read)().saturating_sub(self.start)
     }
 
-    /// The point in time at which this much had passed.
+    /// Converts a result of [`Clock::elapsed`].
     #[must_use]
     pub fn millis(elapsed: Duration) -> Millis {
         Millis(u64::try_from(elapsed.as_millis()).expect("a node does not run for half a billion years"))
     }
 }
 
-/// How long requests may have waited before the node could read them.
+/// Estimates how long requests may have waited before the node could read them.
 ///
-/// The node looks at its sockets at least as often as its housekeeping is due. Where it did not, its process or its host stood
-/// still, or a turn took long. Clients may have given up meanwhile, and others may have written newer values.
+/// The node reads its sockets at least once in each maintenance interval. A longer gap is a *standstill*: the process or
+/// the host was suspended, or a turn was very slow. In the meantime clients may have given up, and others may have
+/// written newer values.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Standstill {
-    looked_at: Millis,
-    /// Of the last one.
+    /// When the node last read its sockets.
+    last_read_at: Millis,
+    /// The length of the last standstill.
     length_ms: u64,
-    /// The same, or the length of the one right before it, if that was longer.
+    /// The longer of the last standstill and the one immediately before it.
     lost_ms: u64,
-    /// What the system holds before this may have been sent before its end.
-    echo_until: Millis,
-    /// The last look that may have found such a request.
-    last_echo: Millis,
+    /// Until this time, the kernel may still deliver requests that were sent before the standstill ended.
+    backlog_until: Millis,
+    /// The last read that may have returned such a request.
+    last_backlog_read_at: Millis,
 }
 
 impl Standstill {
-    /// The node looks at its sockets now. Returns what [`Standstill::lost_ms`] says of requests that it reads.
-    pub fn look(&mut self, now: Millis) -> u64 {
-        let before = std::mem::replace(&mut self.looked_at, now);
+    /// Call this each time the node reads its sockets. Returns [`Standstill::lost_ms`] for the requests that it reads
+    /// now.
+    pub fn update(&mut self, now: Millis) -> u64 {
+        let before = std::mem::replace(&mut self.last_read_at, now);
         if now - before > STANDSTILL_MS {
-            // What was sent before the last one may still be there. More are not counted: a slow disk makes many in a row.
-            let earlier_ms = if before < self.echo_until { self.length_ms } else { 0 };
+            // Requests from before the previous standstill may still be queued. Earlier standstills are ignored, because
+            // a slow disk causes many in a row.
+            let earlier_ms = if before < self.backlog_until { self.length_ms } else { 0 };
             self.length_ms = now - before;
             self.lost_ms = self.length_ms.max(earlier_ms);
-            self.echo_until = now.after(STANDSTILL_ECHO_MS);
+            self.backlog_until = now.after(STANDSTILL_ECHO_MS);
         }
-        if before < self.echo_until {
-            self.last_echo = now;
+        if before < self.backlog_until {
+            self.last_backlog_read_at = now;
         }
         self.lost_ms(now)
     }
 
-    /// How much of its time a request may have lost that was read at `read_at`, in milliseconds.
+    /// How long a request that was read at `read_at` may have waited, in milliseconds.
     #[must_use]
     pub fn lost_ms(&self, read_at: Millis) -> u64 {
-        if read_at <= self.last_echo { self.lost_ms } else { 0 }
+        if read_at <= self.last_backlog_read_at { self.lost_ms } else { 0 }
     }
 }
 
@@ -96,16 +100,16 @@ mod tests {
         let (hour, echo) = (3_600_000, STANDSTILL_ECHO_MS);
         let looks = [
             (1_000, 0),
-            // At rest, the node sleeps until its next housekeeping, which may be late.
+            // An idle node sleeps until its next maintenance, which may be late.
             (STANDSTILL_MS, 0),
             (STANDSTILL_MS, 0),
             (hour, hour),
             (echo - 1, hour),
-            // It stands still again before all requests were read, and again. A slow disk does that.
+            // More standstills follow before all requests are read, as with a slow disk.
             (3_000, hour),
             (3_000, 3_000),
             (3_000, 3_000),
-            // It was there when the node looked last, or may have been.
+            // The request may already have been queued at the previous read.
             (echo, 3_000),
             (echo, 0),
             (hour, hour),
@@ -114,12 +118,12 @@ mod tests {
         let mut now = Millis(0);
         for (pause, lost) in looks {
             now = now.after(pause);
-            assert_eq!(standstill.look(now), lost, "at {now}");
+            assert_eq!(standstill.update(now), lost, "at {now}");
         }
         assert_eq!(
             standstill.lost_ms(Millis(hour)),
             hour,
-            "what was read before has waited for others since then"
+            "a request that was read earlier has also waited through the standstill"
         );
     }
 }

@@ -11,14 +11,14 @@ use crate::net::source::Source;
 use crate::server::tls_acceptor::TlsAcceptor;
 use crate::util::time::Millis;
 
-/// Where peers and clients connect. Bound before anything else is started, so that a port that is taken leaves nothing
-/// behind.
+/// The sockets that peers and clients connect to. They are bound before anything else starts, so that a port conflict
+/// leaves no files behind.
 #[derive(Debug)]
 pub struct Listeners {
     pub(super) peers: Listener,
-    /// Gone once the node stops.
+    /// `None` once the shutdown has started.
     pub(super) clients: Option<Listener>,
-    /// For clients that want it.
+    /// Offers TLS to clients.
     #[cfg(feature = "tls")]
     pub(super) tls: Option<TlsAcceptor>,
 }
@@ -27,7 +27,7 @@ impl Listeners {
     /// Listens on the ports of `node`.
     ///
     /// # Errors
-    /// When a port is taken or not allowed, the host does not have the address, or the operator's certificate cannot be
+    /// If a port is in use or not permitted, the host does not have the address, or the operator's certificate cannot be
     /// used. The text says what to change.
     #[cfg_attr(not(feature = "tls"), allow(unused_variables, reason = "only TLS needs the configuration"))]
     pub fn bind(config: &Config, node: &NodeConfig) -> Result<Listeners, String> {
@@ -49,7 +49,7 @@ impl Listeners {
         Ok(())
     }
 
-    /// When connections may be waiting that can be accepted.
+    /// When connections should be accepted next.
     pub(super) fn next_deadline(&self) -> Millis {
         let clients = self.clients.as_ref().map_or(Millis::NEVER, Listener::next_deadline);
         self.peers.next_deadline().min(clients)

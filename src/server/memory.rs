@@ -1,4 +1,4 @@
-//! The memory of this process: gives back what is free, and measures the rest against its limit.
+//! The process's memory: returns free memory to the operating system, and measures the rest against the limit.
 
 use std::fs;
 use std::path::Path;
@@ -12,33 +12,33 @@ use crate::limits::{
 use crate::server::clock::Clock;
 use crate::util::time::Millis;
 
-/// See the module's text.
+/// Decides when to trim and measure the memory.
 #[derive(Debug)]
 pub(super) struct Memory {
-    /// From so many bytes in use on, the data may not grow.
+    /// The data may not grow while this many bytes are in use.
     pub(super) bytes_max: u64,
     due_at: Millis,
-    /// Before this, not even a deletion makes it due.
-    step_at: Millis,
-    /// The most bytes that keys and values have held since free memory was last given back.
+    /// The earliest time at which a large deletion can cause an extra trim.
+    early_trim_at: Millis,
+    /// The peak size of keys and values since the last trim, in bytes.
     held_max: u64,
 }
 
 impl Memory {
-    /// For a process with this `memory_max`.
+    /// `setting` is `memory_max` from the configuration.
     pub(super) fn new(setting: Option<u64>) -> Memory {
-        // The setting is about the whole process: some of it stays free for the program and for requests on their way.
+        // The setting covers the whole process, so keep a reserve for the program and for requests in progress.
         let with_reserve = |most: u64| most - (MEMORY_RESERVE_BYTES + most / 16).min(most / 2);
         let bytes_max = setting.map_or_else(|| available() / 10 * 9, with_reserve);
-        Memory { bytes_max, due_at: Millis(0), step_at: Millis(0), held_max: 0 }
+        Memory { bytes_max, due_at: Millis(0), early_trim_at: Millis(0), held_max: 0 }
     }
 
-    /// If it is time for that: gives free memory back, and says how many bytes are in use then. Keys and values hold
-    /// about `held` bytes.
+    /// If a trim is due, returns free memory to the system and reports the bytes still in use. `held` is the approximate
+    /// size of all keys and values, in bytes.
     pub(super) fn measure(&mut self, clock: Clock, now: Millis, held: u64) -> Option<u64> {
         self.held_max = self.held_max.max(held);
-        let is_step = self.held_max - held >= MEMORY_TRIM_STEP_BYTES && now >= self.step_at;
-        if now < self.due_at && !is_step {
+        let is_early_trim = self.held_max - held >= MEMORY_TRIM_STEP_BYTES && now >= self.early_trim_at;
+        if now < self.due_at && !is_early_trim {
             return None;
         }
         self.held_max = held;
@@ -46,20 +46,20 @@ impl Memory {
         trim();
         let took = clock.now() - began;
         let pause = took * MEMORY_TRIM_PAUSE_FACTOR;
-        // `now` is from before it.
-        self.step_at = now.after(took + took * MEMORY_TRIM_STEP_PAUSE_FACTOR);
+        // `now` was read before the trim.
+        self.early_trim_at = now.after(took + took * MEMORY_TRIM_STEP_PAUSE_FACTOR);
         self.due_at = now.after(pause.clamp(MAINTENANCE_PAUSE_MS, 10 * MAINTENANCE_PAUSE_MS));
-        Some(own_pages(&fs::read_to_string("/proc/self/statm").ok()?)? * page_size() as u64)
+        Some(anonymous_pages(&fs::read_to_string("/proc/self/statm").ok()?)? * page_size() as u64)
     }
 }
 
-/// The allocator of the GNU C library keeps all that is freed below the highest block in use. That of musl gives it back.
+/// glibc's allocator keeps all freed memory below the highest block in use. musl's allocator returns it without help.
 #[allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
 fn trim() {
     #[cfg(target_env = "gnu")]
     {
-        // SAFETY: this is its signature in malloc_trim(3). It takes any number, may be called by any thread at any time, and
-        // unmaps only pages that are free.
+        // SAFETY: this is the signature in malloc_trim(3). The function accepts any argument, may be called by any thread
+        // at any time, and releases only free pages.
         unsafe extern "C" {
             safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
         }
@@ -67,13 +67,13 @@ fn trim() {
     }
 }
 
-/// Resident pages without those of files, which the system takes back when it needs them: see `statm` in proc(5).
-fn own_pages(statm: &str) -> Option<u64> {
+/// Resident pages minus file-backed pages, which the kernel can reclaim: see `statm` in proc(5).
+fn anonymous_pages(statm: &str) -> Option<u64> {
     let mut numbers = statm.split(' ').skip(1).map(str::parse::<u64>);
     numbers.next()?.ok()?.checked_sub(numbers.next()?.ok()?)
 }
 
-/// Bytes of memory that the host has, or the container or service if that has less.
+/// The host's memory in bytes, or the limit of the container or service if that is lower.
 fn available() -> u64 {
     let system = rustix::system::sysinfo();
     #[allow(clippy::useless_conversion, reason = "it has 32 bits on some hosts")]
@@ -82,7 +82,7 @@ fn available() -> u64 {
     group_limit(&groups, Path::new("/sys/fs/cgroup")).map_or(host, |limit| limit.min(host))
 }
 
-/// The lowest limit of these control groups and of those above them: see cgroups(7).
+/// The lowest limit of these control groups and their ancestors: see cgroups(7).
 fn group_limit(groups: &str, mount: &Path) -> Option<u64> {
     let limit = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
@@ -139,6 +139,6 @@ mod tests {
     fn without_the_setting_a_tenth_stays_free() {
         assert_eq!(Memory::new(None).bytes_max, available() / 10 * 9);
         assert_eq!(Memory::new(Some(256 << 20)).bytes_max, 216 << 20);
-        assert_eq!(own_pages("900 70 20 5 0 300 0\n"), Some(50));
+        assert_eq!(anonymous_pages("900 70 20 5 0 300 0\n"), Some(50));
     }
 }

@@ -1,28 +1,7 @@
-//! The loop: one thread, one poll, one replica.
+//! The event loop: one thread, one poll, one replica.
 //!
-//! ```text
-//!  poll(no wait if work is left, else until the next deadline)
-//!   1 read    each ready socket, within a byte budget               now = clock
-//!   2 step    peers first, then clients; appends, queues, never blocks
-//!   3 time    deadlines, after the input: a slow turn must not depose a live leader
-//!   4 send    what needs no sync -> peers' sockets                   now = clock
-//!   5 sync    what the last one made certain; begins the next one
-//!   6 apply   committed entries -> answers, events of watched keys
-//!   7 write   promises and answers -> sockets
-//! ```
-//!
-//! The order is what makes it correct and fast. A helper waits for the disk; its end wakes the poll. Whatever is written
-//! during one sync is made durable by the next. The leader's entries travel to its peers (4) while its own disk writes
-//! them (5). Nothing that promises durability leaves before its sync is over: it does not exist before (5). Heartbeats
-//! that waited in a socket during a long turn are read (1) before the election timer is looked at (3).
-//!
-//! A failed storage ends the loop in the middle of the turn, so that nothing else leaves the node.
-//!
-//! Work that has time - the snapshot of the state machine, the log's next file - is the business of another helper. A
-//! turn gives it the next part when it has done the last.
-//!
-//! [`node`] has the steps of a turn, `requests` what happens between a client's request and its answer. Neither knows
-//! the system: this file has the poll, the clock, the signals and the listening sockets.
+//! [`Step`] describes one turn of the loop. This file connects the [`Node`] to the operating system: the poll, the clock,
+//! the signals and the listening sockets. `requests.rs` follows a client's request from its arrival to its response.
 
 pub mod backup;
 pub mod client;
@@ -63,12 +42,12 @@ use crate::server::signals::Signals;
 use crate::server::systemd::notify_ready;
 use crate::util::time::Millis;
 
-/// Runs a node until a signal asks it to stop, and gives its storage back, with everything durable, to be closed.
-/// `listeners` are bound, `signals` taken over, and `clock` was just started.
+/// Runs a node until a signal stops it. Returns the storage, fully synced, for the caller to close. `clock` must have
+/// just been started.
 ///
 /// # Errors
-/// When the storage fails or the system refuses what the loop cannot do without. The process must end then without
-/// using the storage again.
+/// If the storage or an essential system call fails, or a second signal forces the stop. The process must then exit
+/// without using the storage again.
 pub fn run<S: NodeStorage>(
     mut setup: NodeSetup<'_, S>,
     mut listeners: Listeners,
@@ -79,10 +58,10 @@ pub fn run<S: NodeStorage>(
     let poll = Poll::new().map_err(system("watch sockets"))?;
     let tcp = Tcp(Rc::new(poll.registry().try_clone().map_err(system("watch sockets"))?));
     signals.register(poll.registry(), Token::from(Source::Signals)).map_err(system("watch for signals"))?;
-    let waker =
-        Waker::new(poll.registry(), Token::from(Source::Disk)).map_err(system("be woken by the disk"))?;
+    let waker = Waker::new(poll.registry(), Token::from(Source::Disk))
+        .map_err(system("create the waker for disk threads"))?;
     let connections_max = reserve_descriptors(setup.config.limits.client_connections_max);
-    setup.storage.start_helper(Arc::new(move || waker.wake().expect("a poll can be woken")))?;
+    setup.storage.start_helper(Arc::new(move || waker.wake().expect("the poll can be woken")))?;
     let memory = Memory::new(setup.config.limits.memory_bytes_max);
     let node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
     listeners.register(poll.registry()).map_err(system("watch sockets"))?;
@@ -97,7 +76,7 @@ pub fn run<S: NodeStorage>(
     Ok(storage)
 }
 
-/// A node, and what the system gives it.
+/// A node and its operating system resources.
 struct EventLoop<S: NodeStorage> {
     poll: Poll,
     events: Events,
@@ -114,7 +93,7 @@ impl<S: NodeStorage> EventLoop<S> {
         self.wait()?;
         self.take_events()?;
         let (clock, context) = (self.clock, Rc::clone(&self.node.context));
-        let look = || {
+        let read_clock = || {
             let elapsed = clock.elapsed();
             context.responses.time.set(elapsed);
             Clock::millis(elapsed)
@@ -122,24 +101,24 @@ impl<S: NodeStorage> EventLoop<S> {
         if let Some(used) = self.memory.measure(clock, self.node.now, self.node.replica.held_bytes()) {
             self.node.replica.set_memory_use(used, self.memory.bytes_max);
         }
-        self.node.do_step(&look)?;
+        self.node.do_step(&read_clock)?;
         while self.node.step() != Step::Read {
-            self.node.do_step(&look)?;
+            self.node.do_step(&read_clock)?;
         }
         Ok(())
     }
 
-    /// Sleeps until there is something to do, unless there is already.
+    /// Waits for an event or the next deadline. Does not block if work is left.
     ///
-    /// The turn that just ended may have been long, so this looks at the clock and not at that turn's time.
+    /// The last turn may have been long, so this reads the clock again.
     fn wait(&mut self) -> Result<(), RunError> {
         let now = self.clock.now();
         let deadline = if self.node.has_work() { now } else { self.node.next_deadline() };
         let sleep = Duration::from_millis(deadline.min(self.listeners.next_deadline()) - now);
         let is_making_snapshot = self.node.replica.raft().storage().snapshot_draft().is_some();
         self.node.turns.end(self.clock.elapsed(), is_making_snapshot);
-        // Where clients and peers share the processor, each turn would otherwise find a request or two, and pay for a whole
-        // round of messages. On a free processor this returns at once.
+        // If clients and peers share this processor, yielding lets more requests arrive. Otherwise each turn would find
+        // only one or two, and pay for a whole round of messages. On an idle processor this returns at once.
         if self.node.is_busy() {
             std::thread::yield_now();
         }
@@ -147,18 +126,18 @@ impl<S: NodeStorage> EventLoop<S> {
             Err(source) if source.kind() != ErrorKind::Interrupted => {
                 return Err(RunError::System { action: "wait for sockets", source });
             }
-            // Without an event when it was interrupted.
+            // An interrupted poll returns no events.
             _ => {}
         }
         self.node.turns.begin(self.clock.elapsed());
-        // Only for the Date header of answers; a wrong clock does no harm.
+        // Only the Date header uses this, so a wrong wall clock does no harm.
         if let Ok(since_epoch) = SystemTime::now().duration_since(UNIX_EPOCH) {
             self.node.context.set_date(since_epoch.as_secs());
         }
         Ok(())
     }
 
-    /// Hands over what the poll has reported. The first signal begins a clean stop, the second one ends the process.
+    /// Dispatches the poll's events. The first signal starts a clean shutdown; the second one ends the process.
     fn take_events(&mut self) -> Result<(), RunError> {
         let now = self.clock.now();
         let mut has_signal = false;
@@ -179,7 +158,7 @@ impl<S: NodeStorage> EventLoop<S> {
             if self.node.is_stopping() {
                 return Err(RunError::Forced);
             }
-            log::info!("stopping; a second signal stops at once");
+            log::info!("stopping; send a second signal to stop at once");
             self.listeners.clients = None;
             self.node.ask_to_stop();
         }
@@ -194,8 +173,8 @@ impl<S: NodeStorage> EventLoop<S> {
         for _ in 0..ACCEPTS_PER_TURN_MAX {
             let clients = self.listeners.clients.as_mut();
             let Some(listener) = clients.filter(|clients| clients.next_deadline() <= now) else { break };
-            if !self.node.clients.has_room(now) {
-                listener.rest(now);
+            if !self.node.clients.can_accept(now) {
+                listener.pause(now);
                 break;
             }
             let Some((stream, _)) = listener.accept(now) else { break };

@@ -1,8 +1,8 @@
-//! A node without its poll, its clock and its listening sockets: the steps of a turn, in their order.
+//! A node without its poll, clock and listening sockets: the steps of a turn.
 //!
-//! The event loop runs a [`Node`] over the system's sockets, the simulator over a network in memory. Both hand it what
-//! is new on its sockets, then let it do one [`Step`] after the other. What one step leaves for the next are plain
-//! fields. So the simulator sees what is about to happen, and lets the process stand still or die in between.
+//! The event loop runs a [`Node`] over real sockets, and the simulator runs it over an in-memory network. Both pass it
+//! the socket events and then run one [`Step`] at a time. Steps pass data to each other in plain fields, so the simulator
+//! can inspect that data, and can pause or kill the process between any two steps.
 
 use std::rc::Rc;
 
@@ -26,70 +26,86 @@ use crate::server::status_tracker::StatusTracker;
 use crate::util::time::Millis;
 use crate::watch::Hub;
 
-/// The steps of a turn.
+/// One turn of the event loop, in order.
+///
+/// One thread runs all steps and never waits for the disk. Between turns it polls the sockets until an event arrives or
+/// the next deadline is due; if work is left, the poll returns at once. Helper threads do the slow disk work, and wake
+/// the poll when they finish.
+///
+/// Correctness and speed both depend on the order:
+///
+/// - Input comes before deadlines. A heartbeat that waited in a socket during a slow turn is handled before the election
+///   timer is checked, so a slow turn does not depose a live leader.
+/// - Sending comes before the sync. The followers write the leader's entries while the leader's own disk writes them.
+/// - Votes and acknowledgements are created only after the sync that covers them has finished, so they cannot be sent
+///   early.
+/// - A storage error ends the turn at once, and nothing more is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Reads what the sockets hold, within budgets.
+    /// Reads from the sockets of peers and clients, up to a byte limit.
     Read,
-    /// Takes one input, and is repeated until there is none: peers first, then clients. Appends, queues, never blocks.
+    /// Handles one input, and repeats until none is left: peers' events first, then clients' requests. It appends to the
+    /// log and queues output, but never blocks.
     Input,
-    /// Does what is due. This comes after the input: a slow turn must not depose a leader whose heartbeat waits in a
-    /// socket.
+    /// Handles the timers that are due: elections, heartbeats, timeouts and dialling.
     Deadlines,
-    /// Gathers what needs no sync.
+    /// Collects the messages that need no sync, such as the leader's new entries.
     Gather,
-    /// Sends it, so that the peers' disks work at the same time as this one.
+    /// Sends those messages.
     Send,
-    /// One sync for everything that the turn wrote, or none. Applies what is committed.
+    /// Takes the result of a finished sync, and starts the next one unless a sync is still running. One sync covers
+    /// everything written since the previous one started. Then applies the committed entries.
     Sync,
-    /// Answers clients, and gathers what the sync made possible: promises to peers, a new commit index.
+    /// Turns replies into responses, and changes into watch events. Collects the messages that the sync made possible,
+    /// such as a new commit index.
     Answer,
-    /// Gives the sockets all of it.
+    /// Writes messages, responses and events to the sockets.
     Write,
-    /// Begins what has time, and forgets whose clients went away.
+    /// Advances background work (the next part of a snapshot, the next log file, maintenance), and cancels the requests
+    /// of clients that have disconnected.
     Tidy,
 }
 
-/// Everything that a running node consists of, but for what only an operating system has.
+/// All state of a running node, except for its operating system resources.
 pub struct Node<S: NodeStorage> {
-    /// Protocol and state machine.
+    /// Raft and the state machine.
     pub replica: Replica<S>,
     /// Links to the other nodes.
     pub peers: Peers,
     /// Connections of clients.
     pub clients: Clients,
-    /// For [`Step::Send`] and [`Step::Write`].
+    /// Messages that wait for [`Step::Send`] or [`Step::Write`].
     pub messages: Vec<Envelope>,
-    /// For [`Step::Answer`].
+    /// Replies that wait for [`Step::Answer`].
     pub replies: Vec<Reply>,
-    /// What all connections of clients share.
+    /// State shared by all client connections.
     pub context: Rc<ClientContext>,
-    /// How long turns took: the event loop measures them.
+    /// Durations of turns, measured by the event loop.
     pub turns: TurnTimes,
-    /// Who follows keys.
+    /// Subscriptions to keys.
     pub hub: Hub,
-    /// The snapshot that a client is being given.
+    /// The backup that is being sent to a client.
     pub backups: Backups,
     pub(super) tracker: StatusTracker,
-    /// How much of the snapshot in the making is written at once.
+    /// Bytes of the node's own snapshot that are written in one turn.
     snapshot_bytes: usize,
-    /// When housekeeping is due.
+    /// When maintenance is due.
     maintenance_at: Millis,
-    /// How long the hub's questions may take.
+    /// The timeout of the hub's read barriers.
     pub(super) read_barrier_ms: u64,
     step: Step,
-    /// The time that the step works with.
+    /// The time of the current step.
     pub(super) now: Millis,
     is_asked_to_stop: bool,
-    /// The node is stopping, and stops at this time at the latest.
+    /// Set during a shutdown: the time at which the node stops at the latest.
     pub(super) stop_by: Option<Millis>,
 }
 
 impl<S: NodeStorage> Node<S> {
-    /// A node that begins now, and serves up to `connections_max` clients at a time.
+    /// Creates a node that serves up to `connections_max` clients at a time.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     pub fn new(
         now: Millis,
         setup: NodeSetup<'_, S>,
@@ -100,7 +116,7 @@ impl<S: NodeStorage> Node<S> {
         let others = setup.others();
         let heartbeat_ms = setup.node.wait_time_ms / HEARTBEATS_PER_ELECTION_TIMEOUT;
         let seed = setup.seed.wrapping_add(1);
-        let peers = Peers::new(setup.identity(), &setup.sought(), network, heartbeat_ms, seed);
+        let peers = Peers::new(setup.identity(), &setup.dial_targets(), network, heartbeat_ms, seed);
         let own = setup.node.member(setup.id, setup.process_id);
         let tracker = StatusTracker::new([own].into_iter().chain(others).collect());
         let replica = Replica::new(setup.replica_config(), setup.storage, now)?;
@@ -131,34 +147,34 @@ impl<S: NodeStorage> Node<S> {
             is_asked_to_stop: false,
             stop_by: None,
         };
-        node.look();
+        node.publish_status();
         Ok(node)
     }
 
-    /// Takes what is new on a socket. Nothing is read before [`Step::Read`].
+    /// Handles a poll event for a socket. The data is read later, in [`Step::Read`].
     pub fn handle_event(&mut self, now: Millis, source: Source, readiness: Readiness) {
         match source {
             Source::PeerLink(key) => self.peers.handle_event(now, key, readiness),
             Source::Client(key) => self.clients.handle_event(now, key, readiness),
-            // Every turn asks the storage what it has done.
+            // The event loop handles listeners and signals, and every turn checks the disk's progress.
             Source::PeerListener | Source::ClientListener | Source::Signals | Source::Disk => {}
         }
     }
 
-    /// Which step is next. [`Step::Read`]: the last turn is over.
+    /// The next step. [`Step::Read`] means that the last turn is complete.
     #[must_use]
     pub fn step(&self) -> Step {
         self.step
     }
 
-    /// Does the next step.
+    /// Runs the next step.
     ///
     /// # Errors
-    /// When the storage fails. Then nothing else may leave the node: the process must end.
+    /// If the storage fails. The node must then send nothing more, and the process must exit.
     pub fn do_step(&mut self, clock: &dyn Fn() -> Millis) -> Result<(), StorageError> {
         self.step = match self.step {
             Step::Read => {
-                // Nothing that is read in this turn came before this.
+                // The time for all input of this turn.
                 self.now = clock();
                 self.read();
                 Step::Input
@@ -175,8 +191,9 @@ impl<S: NodeStorage> Node<S> {
                 Step::Gather
             }
             Step::Gather => {
-                // The process may have stood still since it looked at the clock. What was read then must not be taken
-                // for older than it is: a key's life counts from here.
+                // The process may have been suspended since it read the clock. Read it again, so that the input is not
+                // taken for older than it is:
+                // a key's TTL starts at this time.
                 self.now = clock();
                 self.replica.drain_immediate(self.now, &mut self.messages)?;
                 Step::Send
@@ -191,7 +208,7 @@ impl<S: NodeStorage> Node<S> {
             }
             Step::Answer => {
                 self.answer_all();
-                self.follow();
+                self.advance_streams();
                 self.replica.drain_immediate(self.now, &mut self.messages)?;
                 Step::Write
             }
@@ -216,13 +233,13 @@ impl<S: NodeStorage> Node<S> {
     fn read(&mut self) {
         self.peers.read(self.now);
         self.clients.read(self.now);
-        // Last, so that what came before the signal is answered.
+        // This comes last, so that requests that arrived before the signal are answered.
         if std::mem::take(&mut self.is_asked_to_stop) {
             self.start_shutdown();
         }
     }
 
-    /// Says whether there was one.
+    /// Handles one input. Returns whether there was one.
     fn take_input(&mut self) -> Result<bool, StorageError> {
         match self.peers.events.pop_front() {
             Some(PeerEvent::Message(envelope)) => self.replica.handle_envelope(self.now, envelope)?,
@@ -235,14 +252,14 @@ impl<S: NodeStorage> Node<S> {
             Some(PeerEvent::Lost { peer }) => self.replica.handle_peer_lost(self.now, peer),
             None => {
                 let Some((ticket, action)) = self.clients.take_call() else { return Ok(false) };
-                self.carry_out(ticket, action);
+                self.start_request(ticket, action);
             }
         }
         Ok(true)
     }
 
     fn handle_deadlines(&mut self) -> Result<(), StorageError> {
-        self.ask_for_hub();
+        self.submit_hub_barrier();
         self.replica.handle_deadline(self.now)?;
         self.peers.handle_deadline(self.now);
         self.clients.handle_deadline(self.now);
@@ -260,22 +277,22 @@ impl<S: NodeStorage> Node<S> {
         let output = self.replica.sync(self.now)?;
         self.replies.extend(output.replies);
         self.messages.extend(output.messages);
-        self.look();
+        self.publish_status();
         Ok(())
     }
 
-    /// Takes note of who belongs to the cluster, and who leads it.
-    fn look(&mut self) {
+    /// Passes changes of membership and leadership on to the peers, the log and the response headers.
+    fn publish_status(&mut self) {
         let raft = self.replica.raft();
         let (index, configuration) = (raft.configuration_index(), raft.configuration());
         let membership = self.replica.membership();
         self.peers.set_membership(self.now, membership);
-        let has_news = membership.is_some() && self.tracker.look_at_members(index, configuration);
-        if has_news {
+        let members_changed = membership.is_some() && self.tracker.update_members(index, configuration);
+        if members_changed {
             self.peers.set_members(self.now, configuration.members());
         }
         let status = self.replica.status();
-        if self.tracker.look(self.now, &status) || has_news {
+        if self.tracker.update(self.now, &status) || members_changed {
             self.context.set_names(self.tracker.own_name(), self.tracker.leader());
         }
     }
@@ -298,7 +315,7 @@ impl<S: NodeStorage> Node<S> {
 
     // ---- between two turns ----------------------------------------------------------------------
 
-    /// Whether the next turn has something to do although nothing happened.
+    /// Whether work is left that no poll event will announce.
     #[must_use]
     pub fn has_work(&self) -> bool {
         let has_input = self.is_asked_to_stop || self.peers.has_work() || self.clients.has_work();
@@ -306,14 +323,14 @@ impl<S: NodeStorage> Node<S> {
         has_input || self.backups.has_work() || self.hub.has_work(self.replica.history())
     }
 
-    /// Whether so much waits that larger batches are worth more than an early next turn.
+    /// Whether so many requests are pending that a larger batch is worth a later turn.
     pub(super) fn is_busy(&self) -> bool {
         let (waiting, raft) = (self.replica.in_flight(), self.replica.raft());
         waiting.writes + waiting.reads >= BUSY_REQUESTS_MIN
             || raft.last_index().0 - raft.commit_index().0 >= BUSY_REQUESTS_MIN as u64
     }
 
-    /// When the next turn is due although nothing happens.
+    /// When the next turn is due if no event arrives.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
         let others = [
@@ -326,20 +343,20 @@ impl<S: NodeStorage> Node<S> {
         others.into_iter().flatten().fold(self.replica.next_deadline(), Millis::min)
     }
 
-    // ---- the end --------------------------------------------------------------------------------
+    // ---- shutdown -------------------------------------------------------------------------------
 
-    /// Makes the next turn begin a clean stop.
+    /// Makes the next turn start a clean shutdown.
     pub fn ask_to_stop(&mut self) {
         self.is_asked_to_stop = true;
     }
 
-    /// Whether a clean stop has begun, or will in the next turn.
+    /// Whether a clean shutdown has started, or starts in the next turn.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.is_asked_to_stop || self.stop_by.is_some()
     }
 
-    /// Leadership goes to another node, what was received is answered, and nothing new begins.
+    /// Transfers leadership, finishes the requests in progress, and accepts no new ones.
     fn start_shutdown(&mut self) {
         self.stop_by = Some(self.now.after(SHUTDOWN_MS_MAX));
         self.backups.break_off(&mut self.replica, &mut self.clients);
@@ -349,23 +366,23 @@ impl<S: NodeStorage> Node<S> {
         self.replica.start_shutdown(self.now);
     }
 
-    /// The clean stop is over, or its time.
+    /// Whether the shutdown is complete or has timed out.
     #[must_use]
     pub fn is_done(&self, now: Millis) -> bool {
         let Some(stop_by) = self.stop_by else { return false };
-        // With no peer to be reached, nobody is there to take leadership over.
+        // If no peer is connected, no node can take over the leadership.
         let is_transferred =
             self.replica.is_shut_down() || !self.peers.status().any(|peer| peer.is_connected);
         (is_transferred && self.clients.count() == 0) || stop_by <= now
     }
 
-    /// After the last turn: everything is durable in the storage that this gives back.
+    /// Call this after the last turn. Returns the storage, fully synced.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     pub fn finish(mut self) -> Result<S, StorageError> {
         if self.clients.count() > 0 {
-            log::warn!("stopping although some requests are not answered: they took too long");
+            log::warn!("stopping with unanswered requests: they took too long");
         }
         self.replica.close()?;
         Ok(self.replica.into_storage())

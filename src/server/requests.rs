@@ -1,5 +1,5 @@
-//! What happens between a client's request and its answer: the request goes to the replica under a ticket, the reply
-//! becomes a response, or the beginning of one that follows keys.
+//! From a client's request to its response. The request goes to the replica with a ticket. The reply becomes a response,
+//! or starts a watch, a wait or a backup.
 
 use crate::api::action::{Stream, Wait, WaitTarget, Watch};
 use crate::api::{
@@ -17,12 +17,12 @@ use crate::server::node::Node;
 use crate::util::time::Millis;
 use crate::watch::{Outlets, WaitOutcome};
 
-/// The name of the hub's questions to the replica. Those of clients are higher.
+/// The ticket of the hub's read barriers. Clients' tickets start at 1.
 pub(super) const HUB_TICKET: Ticket = Ticket(0);
 
 impl<S: NodeStorage> Node<S> {
-    /// A client's request is complete.
-    pub(super) fn carry_out(&mut self, ticket: Ticket, action: Action) {
+    /// Starts a complete request.
+    pub(super) fn start_request(&mut self, ticket: Ticket, action: Action) {
         match action {
             Action::Submit { request, timeout_ms, render } => {
                 self.submit(ticket, request, timeout_ms, render);
@@ -46,7 +46,7 @@ impl<S: NodeStorage> Node<S> {
         let revision = self.replica.store().applied_index();
         let serves = self.replica.raft().is_member() && self.stop_by.is_none();
         let known = match &render {
-            // After a standstill: its client has given up, and may have done other things since.
+            // The request timed out during a standstill. The client has given up, and may have sent newer requests since.
             _ if deadline <= self.now => Some(Outcome::NotApplied(NotApplied::TooLate)),
             Render::Ready { .. } if self.stop_by.is_some() => Some(Outcome::NotApplied(NotApplied::Stopping)),
             render
@@ -71,7 +71,7 @@ impl<S: NodeStorage> Node<S> {
         self.now.after(timeout_ms.saturating_sub(lost_ms))
     }
 
-    /// `to`: the identity of the node that is to lead.
+    /// `to` is the identity of the new leader, if the client chose one.
     fn transfer_leader(&mut self, ticket: Ticket, to: Option<&str>, timeout_ms: Option<u64>) {
         let member = to.and_then(|name| self.tracker.members().iter().find(|node| node.name == name));
         let request = Request::TransferLeader { to: member.map(|node| node.id) };
@@ -80,7 +80,7 @@ impl<S: NodeStorage> Node<S> {
             Some(name) if self.replica.membership().is_some() => {
                 self.refuse(ticket, &no_such_node(name, &self.view()));
             }
-            // As long as this node waits for a cluster, it does not know who belongs to it.
+            // A node without a cluster does not know the members.
             Some(_) => {
                 let outcome = Outcome::NotApplied(NotApplied::NotReady);
                 self.respond(ticket, render_transfer(outcome, &self.view()));
@@ -117,7 +117,7 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Replies become responses.
+    /// Turns the replica's replies into responses.
     pub(super) fn answer_all(&mut self) {
         for reply in std::mem::take(&mut self.replies) {
             self.answer(reply);
@@ -128,13 +128,13 @@ impl<S: NodeStorage> Node<S> {
         if reply.ticket == HUB_TICKET {
             return self.hub.answer_question(reply.outcome == Outcome::Reached);
         }
-        // Nobody waits when the connection broke in this turn.
+        // The connection may have closed in this turn.
         let Some(how) = self.clients.take_render(reply.ticket) else { return };
         let (ticket, has_begun) =
             (reply.ticket, matches!(reply.outcome, Outcome::Reached | Outcome::Value(_)));
         let response = match how {
             Render::Watch(watch) if has_begun => return self.begin_stream(*watch, ticket),
-            Render::Wait(wait) if has_begun => return self.begin_to_wait(wait, reply),
+            Render::Wait(wait) if has_begun => return self.begin_wait(wait, reply),
             Render::Backup(stream) if has_begun => return self.begin_backup(&stream, ticket),
             Render::Ready { verbose } => render_ready(verbose, &reply, &self.view()),
             _ if reply.outcome == Outcome::NotApplied(NotApplied::GivenUp) => given_up(&self.view()),
@@ -149,15 +149,16 @@ impl<S: NodeStorage> Node<S> {
         render(how, reply, self.tracker.leader(), self.replica.logical_now(self.now))
     }
 
-    /// Whoever is to hear that there is nothing new hears it when this node knows.
-    pub(super) fn ask_for_hub(&mut self) {
+    /// Submits a read barrier if the hub needs one. A subscriber is told that nothing has changed only after a barrier
+    /// confirms that this node is up to date.
+    pub(super) fn submit_hub_barrier(&mut self) {
         if self.hub.take_question(self.now) {
             let deadline = self.now.after(self.read_barrier_ms);
             self.replica.submit(self.now, HUB_TICKET, Request::OwnBarrier, deadline);
         }
     }
 
-    fn refuse_surplus(&mut self, ticket: Ticket) {
+    fn refuse_subscription(&mut self, ticket: Ticket) {
         let detail = "too many requests follow keys on this node; try again, or use another node";
         self.refuse(ticket, &Problem::new(Status::SERVICE_UNAVAILABLE, "overloaded", detail));
     }
@@ -170,16 +171,16 @@ impl<S: NodeStorage> Node<S> {
             return self.respond(ticket, response);
         }
         if !self.hub.has_room() {
-            return self.refuse_surplus(ticket);
+            return self.refuse_subscription(ticket);
         }
-        // A revision that there is not, although the leader was asked, is another cluster's, or its data was lost.
+        // The revision is unknown even after asking the leader: it belongs to another cluster, or its data was lost.
         watch.subscription.since =
             watch.subscription.since.map(|since| if since > applied { Index(0) } else { since });
         self.hub.follow(self.now, ticket, watch.subscription, history, store);
         self.clients.begin_stream(self.now, ticket, response);
     }
 
-    fn begin_to_wait(&mut self, wait: Box<Wait>, reply: Reply) {
+    fn begin_wait(&mut self, wait: Box<Wait>, reply: Reply) {
         let ticket = reply.ticket;
         let mut subscription = wait.subscription.clone();
         if let Outcome::Value(item) = &reply.outcome {
@@ -192,7 +193,7 @@ impl<S: NodeStorage> Node<S> {
             return self.end_wait(ticket, wait, WaitOutcome::Unsure);
         }
         if !self.hub.has_room() {
-            return self.refuse_surplus(ticket);
+            return self.refuse_subscription(ticket);
         }
         let (store, history) = (self.replica.store(), self.replica.history());
         if subscription.since > Some(store.applied_index()) {
@@ -215,23 +216,23 @@ impl<S: NodeStorage> Node<S> {
         self.clients.begin_stream(self.now, ticket, response);
     }
 
-    /// Hands out what the turn has changed, answers those who waited for it, and goes on with the backup.
-    pub(super) fn follow(&mut self) {
+    /// Advances the backup, sends this turn's changes to the watchers, and answers the waits that have ended.
+    pub(super) fn advance_streams(&mut self) {
         self.backups.advance(self.now, &mut self.replica, &mut self.clients);
         self.hub.pump(self.now, self.replica.history(), self.replica.store(), &mut self.clients);
-        for (ticket, fired) in self.hub.take_wait_outcomes() {
-            if fired == WaitOutcome::Unsure {
+        for (ticket, wait_outcome) in self.hub.take_wait_outcomes() {
+            if wait_outcome == WaitOutcome::Unsure {
                 self.clients.end(self.now, ticket);
             }
             if let Some(Render::Wait(wait)) = self.clients.take_render(ticket) {
-                self.end_wait(ticket, wait, fired);
+                self.end_wait(ticket, wait, wait_outcome);
             }
         }
     }
 
-    fn end_wait(&mut self, ticket: Ticket, mut wait: Box<Wait>, fired: WaitOutcome) {
+    fn end_wait(&mut self, ticket: Ticket, mut wait: Box<Wait>, wait_outcome: WaitOutcome) {
         let applied = self.replica.store().applied_index();
-        let (revision, outcome) = match (&wait.goal, fired) {
+        let (revision, outcome) = match (&wait.goal, wait_outcome) {
             (_, WaitOutcome::Unsure) => {
                 let reason = match self.stop_by {
                     Some(_) => NotApplied::Stopping,
@@ -247,16 +248,16 @@ impl<S: NodeStorage> Node<S> {
                 };
                 (change.revision, Outcome::Value(item))
             }
-            (WaitTarget::Key { key, .. }, fired) => {
+            (WaitTarget::Key { key, .. }, wait_outcome) => {
                 let outcome = Outcome::Value(self.replica.store().get(key).cloned());
-                if fired == WaitOutcome::Unknown {
-                    // Perhaps it goes on.
-                    return self.begin_to_wait(wait, Reply { ticket, revision: applied, outcome });
+                if wait_outcome == WaitOutcome::Unknown {
+                    // Check the current value: the wait may continue.
+                    return self.begin_wait(wait, Reply { ticket, revision: applied, outcome });
                 }
                 (applied, outcome)
             }
             (WaitTarget::List { .. }, WaitOutcome::TimeUp { seen: Some(seen) }) => {
-                // Whatever its revision is, it is known: what the listing has does not matter.
+                // Nothing has changed, so the response is 304 regardless of the listing's revision and contents.
                 wait.condition.if_none_match = Some(Matcher::Any);
                 (wait.subscription.since.map_or(seen, |since| seen.max(since)), Outcome::Count(0))
             }

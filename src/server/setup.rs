@@ -1,4 +1,4 @@
-//! What a node is started with, and how it can end.
+//! The parameters that a node starts with, and the errors that can end it.
 
 use std::io;
 
@@ -22,35 +22,35 @@ use crate::server::client::ClientContext;
 use crate::util::hash::fnv1a_64;
 use crate::util::rng::Rng;
 
-/// What a node is started with.
+/// The parameters that a node starts with.
 #[derive(Debug)]
 pub struct NodeSetup<'a, S> {
-    /// The cluster.
+    /// The whole configuration.
     pub config: &'a Config,
-    /// Which of its nodes this one is.
+    /// This node's part of the configuration.
     pub node: &'a NodeConfig,
-    /// Already recovered.
+    /// The storage, after recovery.
     pub storage: S,
-    /// From the storage: this node's number.
+    /// This node's ID, from the storage.
     pub id: NodeId,
-    /// How often it was started, from the storage, and any number that is another one at every start.
+    /// The incarnation from the storage, and a number that differs at every start.
     pub process_id: ProcessId,
-    /// Files of an earlier life were set aside.
+    /// Files from an earlier run were set aside.
     pub has_lost_data: bool,
-    /// Any number, another one at every start: for election timeouts and pauses.
+    /// Seeds election timeouts and backoff. It must differ at every start.
     pub seed: u64,
-    /// How much of long work is done at once.
+    /// Batch sizes for long-running work.
     pub portions: Portions,
 }
 
-/// How much of what takes long a node does in one turn.
+/// How much long-running work a node does in one turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Portions {
-    /// Keys that one entry of the log removes.
+    /// Keys removed by one log entry.
     pub keys: usize,
-    /// Bytes of the snapshot that a client is given.
+    /// Bytes of a backup for a client.
     pub backup_bytes: usize,
-    /// Bytes of the snapshot that the node takes for itself.
+    /// Bytes of the node's own snapshot.
     pub snapshot_bytes: usize,
 }
 
@@ -64,21 +64,21 @@ impl Default for Portions {
     }
 }
 
-/// Why a node ended although nobody asked it to, or not in good order.
+/// Why a node ended without a clean shutdown.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The storage failed. No promise and no answer of that turn has left.
+    /// The storage failed. Nothing was sent after the failure.
     #[error("{}", explain(.0))]
     Storage(#[from] StorageError),
-    /// The system refuses what the loop cannot do without.
+    /// An essential system call failed.
     #[error("cannot {action}: {source}")]
     System {
         /// What was tried.
         action: &'static str,
-        /// The system's answer.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A second signal came before the clean stop was over.
+    /// A second signal arrived before the clean shutdown was complete.
     #[error("stopped at once by a second signal")]
     Forced,
 }
@@ -86,16 +86,16 @@ pub enum RunError {
 fn explain(error: &StorageError) -> String {
     match error {
         _ if error.is_disk_full() => {
-            format!("{error}; the node stops at once, because it cannot keep what it would promise")
+            format!("{error}; the node stops at once, because it can no longer store writes safely")
         }
-        // These say themselves what to do.
+        // These errors already say what to do.
         StorageError::Damaged { .. } => {
-            format!("the node stops at once, before anybody relies on what is damaged: {error}")
+            format!("the node stops at once, so that the damaged data is not used: {error}")
         }
         StorageError::Refused(_) | StorageError::Removed | StorageError::StartOver(_) => error.to_string(),
         StorageError::Io { .. } => format!(
-            "{error}; the node stops at once, because nobody can tell what the disk holds: see to the disk, then start it \
-             again"
+            "{error}; the node stops at once, because the contents of the disk are unknown: check the disk, then start \
+             the node again"
         ),
     }
 }
@@ -103,7 +103,7 @@ fn explain(error: &StorageError) -> String {
 impl<S> NodeSetup<'_, S> {
     pub(super) fn replica_config(&self) -> ReplicaConfig {
         let limits = &self.config.limits;
-        // Deleting keys frees nothing of the history, so it must not use up the memory by itself.
+        // Deleting keys does not shrink the history, so the history alone must not fill the memory.
         let share = limits.memory_bytes_max.and_then(|bytes| usize::try_from(bytes / 8).ok());
         let history_bytes = limits.history_bytes.min(share.unwrap_or(usize::MAX));
         ReplicaConfig {
@@ -114,16 +114,16 @@ impl<S> NodeSetup<'_, S> {
                 commit_news_pause_ms: COMMIT_NEWS_PAUSE_MS,
                 founders: None,
             },
-            beginning: self.beginning(),
+            beginning: self.bootstrap_config(),
             digest: self.digest(),
             snapshot_log_bytes: self.config.storage.snapshot_log_bytes,
             keys_per_turn: self.portions.keys,
-            // Whoever follows keys would begin anew after a value that does not fit.
+            // The largest value must fit, or watchers would have to start from scratch after it.
             history_bytes: history_bytes.max(limits.value_bytes_max + HISTORY_BYTES_MIN),
         }
     }
 
-    fn beginning(&self) -> BootstrapConfig {
+    fn bootstrap_config(&self) -> BootstrapConfig {
         let is_one_host = self.config.nodes.iter().all(NodeConfig::is_loopback);
         BootstrapConfig {
             own: self.node.member(self.id, self.process_id),
@@ -140,15 +140,15 @@ impl<S> NodeSetup<'_, S> {
         }
     }
 
-    /// The other nodes of the configuration, under numbers that stand for them until they are met.
+    /// The other nodes of the configuration, with placeholder IDs.
     pub(super) fn others(&self) -> Vec<Member> {
         let mut rng = Rng::new(self.seed.wrapping_add(2));
         let others = self.config.nodes.iter().filter(|node| node.identity != self.node.identity);
         others.map(|node| node.member(NodeId(rng.range(1, u64::MAX)), ProcessId::default())).collect()
     }
 
-    /// Everybody whom this node looks for, as long as no log says who the members are.
-    pub(super) fn sought(&self) -> Vec<Member> {
+    /// The nodes and addresses to dial until the log provides the membership.
+    pub(super) fn dial_targets(&self) -> Vec<Member> {
         let mut rng = Rng::new(self.seed.wrapping_add(3));
         let contact = |(host, port): &(String, u16)| Member {
             name: format!("{host}:{port}"),
@@ -161,8 +161,8 @@ impl<S> NodeSetup<'_, S> {
 
     /// See [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
     fn digest(&self) -> u64 {
-        let may_found = self.config.contacts.is_empty() && self.node.votes;
-        if may_found { digest(&self.config.nodes) } else { 0 }
+        let may_bootstrap = self.config.contacts.is_empty() && self.node.votes;
+        if may_bootstrap { digest(&self.config.nodes) } else { 0 }
     }
 
     pub(super) fn identity(&self) -> Identity {
@@ -177,7 +177,8 @@ impl<S> NodeSetup<'_, S> {
     }
 
     pub(super) fn client_context(&self) -> ClientContext {
-        // Only this host reaches it, as localhost. Where other names lead, strangers in the network may say.
+        // A node that listens only on loopback answers only to localhost: an attacker in the network could control what
+        // other names resolve to.
         let nodes = if self.node.is_open_to_clients() { self.config.node_names() } else { Vec::new() };
         let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
         let hosts = HostNames::new(&nodes, &self.config.access.host_names);
@@ -191,15 +192,15 @@ impl<S> NodeSetup<'_, S> {
         let AccessSettings { tokens, anonymous, allows_plain_http, .. } = self.config.access.clone();
         let tokens = tokens.into_iter().map(|token| (token.sha256, token.name, token.rights));
         let root = |secret| (Token::root(secret).hash(), ROOT.to_owned(), Rights::all());
-        // A node without a table does not know its address, but is called as its host.
-        let is_placed = self.node.address != ADDRESS_UNKNOWN;
-        let host = if is_placed { &self.node.address } else { &self.node.identity };
+        // A node without a `[[node]]` table does not know its address, but it is named after its host.
+        let has_address = self.node.address != ADDRESS_UNKNOWN;
+        let host = if has_address { &self.node.address } else { &self.node.identity };
         let https_address = (!allows_plain_http).then(|| host_and_port(host, self.node.user_port));
         Access::guarded(tokens.chain(self.config.secrets.iter().map(root)), anonymous, https_address)
     }
 }
 
-/// The same on all nodes whose configurations list the same identities, in whatever order, and let the same ones vote.
+/// A hash that is equal on nodes whose configurations list the same identities and the same voters, in any order.
 fn digest(nodes: &[NodeConfig]) -> u64 {
     let marked =
         |node: &NodeConfig| if node.votes { node.identity.clone() } else { format!("({})", node.identity) };
@@ -208,17 +209,17 @@ fn digest(nodes: &[NodeConfig]) -> u64 {
     fnv1a_64(names.join("\n").as_bytes())
 }
 
-/// Makes room for `wanted` clients' connections in the process's limit of open files, as far as the system allows.
-/// Returns for how many there is room.
+/// Raises the limit of open files for `wanted` client connections, as far as the system allows. Returns how many
+/// connections fit.
 pub(super) fn reserve_descriptors(wanted: usize) -> usize {
     let reserved = DESCRIPTORS_RESERVED + CLIENTS_REFUSED_MAX as u64;
-    let room = raise_descriptor_limit(wanted, reserved);
-    // Linux doubles the table of descriptors on demand. Once there is a second thread, each doubling stalls `accept` for up
-    // to 25 ms. If growing it now fails, only that time is lost.
-    if let Ok(highest) = i32::try_from(room as u64 + reserved - 1) {
+    let capacity = raise_descriptor_limit(wanted, reserved);
+    // Linux doubles the descriptor table on demand. Once there is a second thread, each doubling stalls `accept` for up
+    // to 25 ms, so grow the table now. A failure here only costs that time later.
+    if let Ok(highest) = i32::try_from(capacity as u64 + reserved - 1) {
         let _ = fcntl_dupfd_cloexec(io::stderr(), highest);
     }
-    room
+    capacity
 }
 
 fn raise_descriptor_limit(wanted: usize, reserved: u64) -> usize {
@@ -233,14 +234,14 @@ fn raise_descriptor_limit(wanted: usize, reserved: u64) -> usize {
         Ok(()) => raised,
         Err(_) => limit.current.unwrap_or(needed),
     };
-    let room = usize::try_from(current.saturating_sub(reserved)).unwrap_or(wanted).clamp(1, wanted);
-    if room < wanted {
+    let capacity = usize::try_from(current.saturating_sub(reserved)).unwrap_or(wanted).clamp(1, wanted);
+    if capacity < wanted {
         log::warn!(
-            "the limit of {current} open files leaves room for {room} client connections instead of {wanted}; raise it \
+            "the limit of {current} open files allows only {capacity} client connections instead of {wanted}; raise it \
              (ulimit -n, LimitNOFILE=) or lower client_connections in keva.toml"
         );
     }
-    room
+    capacity
 }
 
 #[cfg(test)]
@@ -249,38 +250,38 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn a_full_disk_is_told_from_a_failing_one() {
+    fn a_full_disk_and_a_failing_disk_get_different_advice() {
         let text = |number: i32| {
             let source = io::Error::from_raw_os_error(number);
             RunError::Storage(StorageError::Io { action: "cannot write f".into(), source }).to_string()
         };
         let (failing, no_addresses, full, over_quota) = (5, 12, 28, 122);
-        assert!(text(failing).contains("see to the disk"), "{}", text(failing));
+        assert!(text(failing).contains("check the disk"), "{}", text(failing));
         for number in [full, over_quota] {
             let text = text(number);
             assert!(text.contains("make space on that disk, then start the node again"), "{text}");
-            assert!(!text.contains("see to the disk"), "{text}");
+            assert!(!text.contains("check the disk"), "{text}");
         }
         assert!(text(no_addresses).contains("no addresses left"), "{}", text(no_addresses));
         assert!(!text(no_addresses).contains("disk"), "{}", text(no_addresses));
     }
 
-    /// What the storage says about damage or a refusal says already what to do: nothing is added to it.
+    /// Storage errors about damage or a refusal already say what to do, so no advice is added.
     #[test]
-    fn damage_is_no_riddle() {
-        let detail = "wrong. Start the node again: it mends it.".into();
+    fn damage_gets_no_extra_advice() {
+        let detail = "wrong. Start the node again: it repairs it.".into();
         let damaged = StorageError::Damaged { file: "d/f".into(), offset: 7, detail };
         assert_eq!(
             RunError::Storage(damaged).to_string(),
-            "the node stops at once, before anybody relies on what is damaged: d/f is damaged at byte 7: wrong. Start \
-             the node again: it mends it."
+            "the node stops at once, so that the damaged data is not used: d/f is damaged at byte 7: wrong. Start \
+             the node again: it repairs it."
         );
         let refused = RunError::Storage(StorageError::Refused("too new: start a newer Keva".into()));
         assert_eq!(refused.to_string(), "too new: start a newer Keva");
     }
 
     #[test]
-    fn the_digest_is_of_the_members_whatever_their_order() {
+    fn the_digest_depends_on_the_members_but_not_their_order() {
         let node = |identity: &str| Config::one_node(identity).expect("a good identity").nodes[0].clone();
         let (one, two, three) = (node("host1"), node("host2"), node("host3"));
         let both = digest(&[one.clone(), two.clone()]);

@@ -1,4 +1,4 @@
-//! Watches the replica's part in the cluster: for the log, and for the leader's name in every answer.
+//! Tracks the replica's status: logs its changes, and provides the names of the members and the leader.
 
 use crate::limits::RECOVERY_PROGRESS_MS;
 use crate::logging;
@@ -7,29 +7,29 @@ use crate::raft::types::{Index, NodeId, Term};
 use crate::replica::io::{MemberStatus, ReplicaStatus, RoleName};
 use crate::util::time::Millis;
 
-/// What was seen at the last look.
+/// The status at the last update.
 #[derive(Debug)]
 pub(super) struct StatusTracker {
     /// This node's name.
     own_name: String,
     members: Vec<Member>,
-    /// Where the log lists them; 0 as long as it does not.
+    /// The index of the configuration entry that `members` comes from; 0 until there is one.
     members_index: Index,
     role: RoleName,
     term: Term,
     leader: Option<NodeId>,
-    standing: MemberStatus,
+    member_status: MemberStatus,
     is_full: bool,
     leader_is_full: bool,
-    /// When to say again how far the entries that were committed before the start are applied. `None`: they all are.
-    replay_told: Option<Millis>,
+    /// When the progress of the log replay was last logged. `None`: the replay is complete.
+    replay_logged_at: Option<Millis>,
 }
 
 impl StatusTracker {
-    /// Of the first of these nodes, which the configuration names.
+    /// `members` are the nodes of the configuration file, with this node first.
     #[must_use]
     pub(super) fn new(members: Vec<Member>) -> StatusTracker {
-        learn_names(&members);
+        set_log_names(&members);
         StatusTracker {
             own_name: members[0].name.clone(),
             members,
@@ -37,10 +37,10 @@ impl StatusTracker {
             role: RoleName::Follower,
             term: Term(0),
             leader: None,
-            standing: MemberStatus::default(),
+            member_status: MemberStatus::default(),
             is_full: false,
             leader_is_full: false,
-            replay_told: Some(Millis(0)),
+            replay_logged_at: Some(Millis(0)),
         }
     }
 
@@ -50,50 +50,50 @@ impl StatusTracker {
         &self.own_name
     }
 
-    /// All members, in the order of their names; the nodes of the configuration as long as there is no cluster.
+    /// All members, sorted by name. Until there is a cluster: the nodes of the configuration file.
     #[must_use]
     pub(super) fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// Takes note of who belongs to the cluster, and says whether that is news.
-    pub(super) fn look_at_members(&mut self, index: Index, configuration: &Configuration) -> bool {
+    /// Updates the members. Returns whether the configuration entry has changed.
+    pub(super) fn update_members(&mut self, index: Index, configuration: &Configuration) -> bool {
         if index == self.members_index {
             return false;
         }
         self.members_index = index;
         self.members = configuration.members().to_vec();
         self.members.sort_by(|one, other| one.name.cmp(&other.name));
-        learn_names(&self.members);
+        set_log_names(&self.members);
         true
     }
 
-    /// The leader's name, as far as it is known.
+    /// The leader's name, if it is known.
     #[must_use]
     pub(super) fn leader(&self) -> Option<&str> {
         self.identity(self.leader?)
     }
 
-    /// Looks at the replica after something may have changed, and logs what did. Returns whether another node leads.
-    pub(super) fn look(&mut self, now: Millis, status: &ReplicaStatus) -> bool {
-        self.look_at_replay(now, status);
-        self.look_at_health(status);
-        self.look_at_role(status)
+    /// Logs what has changed since the last update. Returns whether the leader has changed.
+    pub(super) fn update(&mut self, now: Millis, status: &ReplicaStatus) -> bool {
+        self.log_replay(now, status);
+        self.log_health(status);
+        self.update_role(status)
     }
 
-    /// A long log takes its time at the start.
-    fn look_at_replay(&mut self, now: Millis, status: &ReplicaStatus) {
-        let Some(told) = self.replay_told else { return };
+    /// Replaying a long log at startup takes time, so the progress is logged.
+    fn log_replay(&mut self, now: Millis, status: &ReplicaStatus) {
+        let Some(logged_at) = self.replay_logged_at else { return };
         let (applied, committed) = (status.applied_index, status.commit_index);
         if applied >= committed {
-            self.replay_told = None;
-        } else if now - told >= RECOVERY_PROGRESS_MS {
-            self.replay_told = Some(now);
+            self.replay_logged_at = None;
+        } else if now - logged_at >= RECOVERY_PROGRESS_MS {
+            self.replay_logged_at = Some(now);
             log::info!("applying the log: at entry {applied} of {committed}");
         }
     }
 
-    fn look_at_role(&mut self, status: &ReplicaStatus) -> bool {
+    fn update_role(&mut self, status: &ReplicaStatus) -> bool {
         let (role, term, leader) = (status.role, status.term, status.leader);
         if (role, term, leader) == (self.role, self.term, self.leader) {
             return false;
@@ -117,27 +117,25 @@ impl StatusTracker {
         self.members.iter().find(|member| member.id == id).map(|member| member.name.as_str())
     }
 
-    /// Says what a node that does not vote waits for, when a disk is full and what then works, and when that is over.
-    fn look_at_health(&mut self, status: &ReplicaStatus) {
-        match std::mem::replace(&mut self.standing, status.standing) {
-            old if old == status.standing => {}
-            _ if status.standing == MemberStatus::Voter => log::info!("this node votes from here on"),
-            _ if status.standing == MemberStatus::Learner => {
-                log::info!("this node is a member of the cluster, and votes as soon as it has everything");
+    /// Logs changes of this node's voting status, and when this node or the leader runs out of space or recovers.
+    fn log_health(&mut self, status: &ReplicaStatus) {
+        let old = std::mem::replace(&mut self.member_status, status.standing);
+        match status.standing {
+            new if new == old => {}
+            MemberStatus::Voter => log::info!("this node is now a voter"),
+            MemberStatus::Learner => {
+                log::info!("this node is a learner: it gets a vote when it has caught up")
             }
-            _ if status.standing == MemberStatus::Spare => log::info!(
-                "this node is a member of the cluster, and a spare: it gets a vote when a voter is removed, or with a second \
-                 spare"
+            MemberStatus::Spare => log::info!(
+                "this node is a spare: it gets a vote when a voter is removed or a second spare joins"
             ),
-            _ if status.standing == MemberStatus::ReadOnly => {
-                log::info!("this node is a member of the cluster, without a vote");
-            }
+            MemberStatus::ReadOnly => log::info!("this node is a read-only member: it does not vote"),
             _ => {}
         }
         match (std::mem::replace(&mut self.is_full, status.is_full), status.is_full) {
             (false, true) => log::warn!(
-                "there is no space for more data: this node refuses writes that need it with 507; make space on the disk of its working \
-                 directory, or delete keys, and it goes on by itself"
+                "there is no space for more data: this node refuses writes that need space with 507; make space on the \
+                 disk of its working directory, or delete keys; writes then resume automatically"
             ),
             (true, false) => log::info!("there is space again"),
             _ => {}
@@ -147,13 +145,13 @@ impl StatusTracker {
             if status.leader_is_full {
                 log::warn!("the leader's disk is full: writes that need space are refused with 507");
             } else {
-                log::info!("the leader's disk has room: writes are taken again");
+                log::info!("the leader's disk has space again: writes are accepted");
             }
         }
     }
 }
 
-/// The protocol knows nodes by their numbers only, and so does what it logs.
-fn learn_names(members: &[Member]) {
+/// Raft logs node IDs. This lets the logger replace them with names.
+fn set_log_names(members: &[Member]) {
     logging::set_names(members.iter().map(|member| (member.id.to_string(), member.name.clone())).collect());
 }

@@ -1,11 +1,11 @@
-//! What systemd is told of a node.
+//! Readiness notification for systemd.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Tells systemd that the node works, where its unit has `Type=notify`. Whether there is a leader is another question: the
-/// first of three hosts must not wait for the others.
+/// Tells systemd that the node has started, if its unit has `Type=notify`. This does not wait for a leader: the first of
+/// three hosts must be able to start without the others.
 pub(super) fn notify_ready() {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let address = match name.as_bytes().strip_prefix(b"@") {
@@ -14,6 +14,6 @@ pub(super) fn notify_ready() {
     };
     let sent = address.and_then(|address| UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address));
     if let Err(error) = sent {
-        log::warn!("cannot tell the service manager that the node works: {error}");
+        log::warn!("cannot notify systemd that the node has started: {error}");
     }
 }

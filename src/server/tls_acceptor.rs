@@ -1,4 +1,4 @@
-//! Which certificate clients are shown.
+//! Chooses the certificate that is presented to clients.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,48 +14,49 @@ use crate::secrets::tls::{ServerConfig, server, server_from_files};
 use crate::secrets::{Secret, Validity};
 use crate::util::time::Millis;
 
-/// Offers TLS to new clients. A certificate that the operator has replaced is taken from its files within a minute.
+/// Offers TLS to new clients. If the operator replaces the certificate files, they are reloaded within a minute.
 #[derive(Debug)]
 pub struct TlsAcceptor {
     server: Arc<ServerConfig>,
     files: Option<CertificateFiles>,
-    /// When the certificate in the files is valid.
+    /// The validity period of the certificate in the files.
     pub validity: Option<Validity>,
-    /// That it is not was said.
+    /// The warning that the certificate is not valid has been logged.
     has_warned: bool,
-    /// Without files: what the certificate is made of, and whom it names.
+    /// Without files: the secret that the certificate is derived from.
     secret: Option<Secret>,
     names: Vec<String>,
-    /// When the files were changed that `server` is made of.
+    /// The modification times of the files that `server` was loaded from.
     changed: [Option<SystemTime>; 2],
-    next_look: Millis,
+    next_check_at: Millis,
 }
 
 impl TlsAcceptor {
-    /// With the operator's certificate, or one that is made of the cluster's secret. `None` without both.
+    /// Uses the operator's certificate, or else derives one from the cluster's secret. Returns `None` if there is
+    /// neither.
     ///
     /// # Errors
-    /// When the operator's certificate cannot be used.
+    /// If the operator's certificate cannot be used.
     pub fn new(config: &Config) -> Result<Option<TlsAcceptor>, String> {
         let files = config.access.certificate_files.clone();
-        let changed = files.as_ref().map(when_changed).unwrap_or_default();
+        let changed = files.as_ref().map(modification_times).unwrap_or_default();
         let secret = config.secrets.for_clients().filter(|_| files.is_none()).cloned();
         let names = certificate_names(config);
         let (server, validity) = match (&files, &secret) {
             (Some(files), _) => read(files).map(|(server, validity)| (server, Some(validity)))?,
             (None, Some(secret)) => {
-                log::info!("clients can use https://, and know every node by its key {}", pin(secret));
+                log::info!("clients can use https://, and can verify every node by the key {}", pin(secret));
                 (make(secret, &names)?, None)
             }
             (None, None) => return Ok(None),
         };
-        // What is wrong with it at the start was said there.
+        // A problem that exists at startup has already been logged.
         let has_warned = validity.is_some_and(|it| it.problem_now().is_some());
-        let next_look = Millis(0);
-        Ok(Some(TlsAcceptor { server, files, validity, has_warned, secret, names, changed, next_look }))
+        let next_check_at = Millis(0);
+        Ok(Some(TlsAcceptor { server, files, validity, has_warned, secret, names, changed, next_check_at }))
     }
 
-    /// Lets a new client choose between HTTP and HTTPS. `address` is this node's, where the client has found it.
+    /// Lets a new client choose between HTTP and HTTPS. `address` is the local address that the client connected to.
     pub fn accept(
         &mut self,
         now: Millis,
@@ -65,15 +66,15 @@ impl TlsAcceptor {
         if let Some(address) = address {
             self.add_name(address);
         }
-        if self.next_look <= now {
-            self.next_look = now.after(CERTIFICATE_PAUSE_MS);
-            self.look_at_files();
-            self.look_at_dates();
+        if self.next_check_at <= now {
+            self.next_check_at = now.after(CERTIFICATE_PAUSE_MS);
+            self.reload_files();
+            self.check_validity();
         }
         Box::new(TlsSocket::new(socket, Arc::clone(&self.server)))
     }
 
-    /// Has the certificate name this one, too: a node is not told all addresses that lead to it.
+    /// Adds `address` to the derived certificate. The configuration does not list every address that leads to the node.
     fn add_name(&mut self, address: IpAddr) {
         let Some(secret) = &self.secret else { return };
         let name = address.to_canonical().to_string();
@@ -81,13 +82,13 @@ impl TlsAcceptor {
             self.names.push(name);
             match make(secret, &self.names) {
                 Ok(server) => self.server = server,
-                Err(problem) => log::warn!("cannot make another certificate: {problem}"),
+                Err(problem) => log::warn!("cannot create a certificate for a new address: {problem}"),
             }
         }
     }
 
-    /// Says once that clients refuse the certificate.
-    fn look_at_dates(&mut self) {
+    /// Warns once if the certificate is outside its validity period.
+    fn check_validity(&mut self) {
         let problem = self.validity.and_then(Validity::problem_now);
         if let Some(problem) = problem.filter(|_| !self.has_warned) {
             log::warn!("this node's certificate {problem}");
@@ -95,20 +96,20 @@ impl TlsAcceptor {
         self.has_warned = problem.is_some();
     }
 
-    /// Takes a new certificate. One that is half written comes later.
-    fn look_at_files(&mut self) {
+    /// Reloads the files if they have changed. Partly written files are tried again at the next check.
+    fn reload_files(&mut self) {
         let Some(files) = &self.files else { return };
-        let changed = when_changed(files);
+        let changed = modification_times(files);
         if changed == self.changed {
             return;
         }
         match read(files) {
             Ok((server, validity)) => {
-                log::info!("new clients are shown the new certificate in {}", files.certificate.display());
+                log::info!("new connections use the new certificate in {}", files.certificate.display());
                 (self.server, self.validity, self.changed) = (server, Some(validity), changed);
             }
             Err(problem) => {
-                log::warn!("{problem}; clients are shown the old certificate until that is mended");
+                log::warn!("{problem}; the old certificate stays in use until this is fixed");
             }
         }
     }
@@ -123,11 +124,11 @@ fn read(files: &CertificateFiles) -> Result<(Arc<ServerConfig>, Validity), Strin
     server_from_files(&files.certificate, &files.key)
 }
 
-fn when_changed(files: &CertificateFiles) -> [Option<SystemTime>; 2] {
+fn modification_times(files: &CertificateFiles) -> [Option<SystemTime>; 2] {
     [&files.certificate, &files.key].map(|file| file.metadata().and_then(|metadata| metadata.modified()).ok())
 }
 
-/// All names under which a node answers, and its addresses.
+/// All host names and addresses that the node answers to.
 fn certificate_names(config: &Config) -> Vec<String> {
     let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
     let nodes = config.node_names().iter().flat_map(|name| HostNames::forms_of(name)).collect();
@@ -144,9 +145,9 @@ mod tests {
     use super::*;
     use crate::secrets::Keyring;
 
-    /// Clients compare names exactly: the certificate has every name that the node answers to.
+    /// Clients compare names exactly, so the certificate must have every name that the node answers to.
     #[test]
-    fn every_name_is_named() {
+    fn the_certificate_has_every_host_name() {
         let node = "[[node]]\nidentity = 'host1'\naddress = 'pi1.home'\nkeva_port = 1\nuser_port = 2";
         let config = Config::parse(node, "keva.toml".as_ref()).unwrap();
         let names = certificate_names(&config);
@@ -155,9 +156,9 @@ mod tests {
         }
     }
 
-    /// Whoever reaches the node at an address that nobody has told it finds that in the certificate.
+    /// A client that connects to an address outside the configuration still finds it in the certificate.
     #[test]
-    fn every_address_is_named() {
+    fn the_certificate_gets_every_local_address() {
         let mut config = Config::one_node("host1").unwrap();
         config.secrets = Keyring::parse(&Secret::random().to_text()).unwrap();
         let mut acceptor = TlsAcceptor::new(&config).unwrap().unwrap();
@@ -168,9 +169,9 @@ mod tests {
         }
     }
 
-    /// A renewed certificate is served within a minute, and one that is half written does no harm.
+    /// A renewed certificate is loaded, and a partly written one does no harm.
     #[test]
-    fn new_certificates_are_taken_when_they_are_complete() {
+    fn a_new_certificate_is_loaded_when_it_is_complete() {
         let directory = tempfile::tempdir().unwrap();
         let [certificate, key] = ["own.pem", "own.key"].map(|name| directory.path().join(name));
         let [old, new] = [(); 2].map(|()| server_certificate(&Secret::random(), vec!["host1".into()]));
@@ -182,13 +183,13 @@ mod tests {
         write(&key, old.1).unwrap();
         let mut acceptor = TlsAcceptor::new(&config).unwrap().unwrap();
         let first = Arc::clone(&acceptor.server);
-        acceptor.look_at_files();
+        acceptor.reload_files();
         assert!(Arc::ptr_eq(&acceptor.server, &first), "nothing has changed");
         write(&certificate, new.0).unwrap();
-        acceptor.look_at_files();
+        acceptor.reload_files();
         assert!(Arc::ptr_eq(&acceptor.server, &first), "the old key does not fit");
         write(&key, new.1).unwrap();
-        acceptor.look_at_files();
+        acceptor.reload_files();
         assert!(!Arc::ptr_eq(&acceptor.server, &first));
     }
 }

@@ -1,4 +1,4 @@
-//! The connection itself: reading, answering, and how it ends.
+//! The state machine of a connection: reading, responding and closing.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use crate::server::client::outbox::{CallId, Outbox};
 use crate::server::client::pace::Pace;
 use crate::util::time::Millis;
 
-/// A complete request that the node must carry out.
+/// A complete request that the node must execute.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Call {
-    /// To be handed back with the response.
+    /// Pass this back with the response.
     pub id: CallId,
     /// What to do.
     pub action: Action,
@@ -33,46 +33,47 @@ pub struct Call {
 /// 3. write `output` to the socket and report with `sent`, until it is empty or the socket is full;
 /// 4. look at `is_finished`, `wants_shutdown_write`, `wants_input` and `next_deadline`.
 ///
-/// It ends in stages, as RFC 9112, section 9.6 asks: the last response says `Connection: close`; when it was sent the
-/// writing half of the socket is shut down; until the client closes its side, or sends nothing for a while, input is
-/// thrown away, as closing a socket with unread input would reset it and could destroy the response on its way. Many
-/// clients send all that they have before they read.
+/// The connection closes in stages (RFC 9112, section 9.6). The last response says `Connection: close`. After it is sent,
+/// the writing half of the socket is shut down. Input is then discarded until the client closes its side or stays silent
+/// for a while. Closing with unread input would reset the connection and could destroy the response in transit, and many
+/// clients send everything before they read.
 #[derive(Debug)]
 pub struct ClientConnection {
     context: Rc<ClientContext>,
     inbox: Inbox,
     outbox: Outbox,
     began: Millis,
-    /// When bytes last went in either direction.
+    /// When bytes were last received or sent.
     last_activity: Millis,
-    /// The client sends nothing more.
+    /// The end of the input has been read.
     input_ended: bool,
-    /// What the client has sent is all that it sends, received or not.
+    /// The client has closed its side, but some of its data may still be unread.
     end_announced: bool,
-    /// There are too many connections: see [`ClientConnection::surplus`].
+    /// The connection is over the limit: see [`ClientConnection::surplus`].
     is_surplus: bool,
-    stage: Stage,
+    stage: ConnectionStage,
 }
 
-/// How far the end of a connection is.
+/// How far a connection is from being closed.
 #[derive(Debug)]
-enum Stage {
+enum ConnectionStage {
     Open,
-    /// The node stops: what was received is answered. If there is nothing, a request may come until `last_call_by`.
+    /// The node is shutting down, and answers the requests that it has received. If there are none, one may still arrive
+    /// until `last_call_by`.
     Stopping {
         last_call_by: Option<Millis>,
     },
-    /// Everything was sent, input is thrown away.
+    /// All output is sent, and input is discarded.
     Lingering {
         until: Millis,
         pace: Pace,
     },
-    /// The socket is to be closed.
+    /// The socket must be closed.
     Finished,
 }
 
 impl ClientConnection {
-    /// A connection that was just accepted.
+    /// A newly accepted connection.
     #[must_use]
     pub fn new(now: Millis, context: Rc<ClientContext>) -> ClientConnection {
         ClientConnection {
@@ -84,18 +85,18 @@ impl ClientConnection {
             input_ended: false,
             end_announced: false,
             is_surplus: false,
-            stage: Stage::Open,
+            stage: ConnectionStage::Open,
         }
     }
 
-    /// A connection where there are too many: it gets one answer, 503 unless somebody asks how the node is. That waits
-    /// for the request, as many clients take an answer for a broken connection that comes before they have asked.
+    /// A connection over the limit. It gets one response: 503, unless the request is a health probe. The response waits
+    /// for the request, because many clients treat an earlier response as a broken connection.
     #[must_use]
     pub fn surplus(now: Millis, context: Rc<ClientContext>) -> ClientConnection {
         ClientConnection { is_surplus: true, ..ClientConnection::new(now, context) }
     }
 
-    /// Others can read what the client sends.
+    /// Sets whether the client's traffic crosses the network unencrypted.
     pub fn set_plaintext(&mut self, is_plaintext: bool) {
         self.inbox.is_plaintext = is_plaintext;
     }
@@ -104,25 +105,24 @@ impl ClientConnection {
     pub fn receive(&mut self, now: Millis, bytes: &[u8]) {
         self.last_activity = now;
         self.context.traffic.received.update(|total| total + bytes.len() as u64);
-        if let Stage::Lingering { pace, .. } = &mut self.stage {
+        if let ConnectionStage::Lingering { pace, .. } = &mut self.stage {
             pace.advance(now, bytes.len());
         }
         self.inbox.receive(now, bytes);
     }
 
-    /// The client will send nothing more (FIN). It may still read.
+    /// The end of the input (FIN) has been read. The client may still read.
     pub fn receive_end(&mut self, now: Millis) {
         self.input_ended = true;
         self.announce_end(now);
     }
 
-    /// The client will send nothing behind what it has sent (FIN), some of which may not have been received yet. It may
-    /// still read.
+    /// The client has closed its side (FIN), but some of its data may still be unread. The client may still read.
     pub fn announce_end(&mut self, now: Millis) {
         self.end_announced = true;
-        // Nobody watches any more. Who only closed one side cannot be told from who went away.
+        // End the watch: a half-closed connection looks the same as a client that has gone.
         if self.outbox.is_endless() {
-            self.stage = Stage::Finished;
+            self.stage = ConnectionStage::Finished;
         }
         self.settle(now);
     }
@@ -136,7 +136,7 @@ impl ClientConnection {
 
     fn find_call(&mut self, now: Millis) -> Option<Call> {
         loop {
-            // A body is always read on: its request was let in already.
+            // Always finish reading a body: its request has already been admitted.
             if self.outbox.is_full() && !self.inbox.has_body() {
                 self.inbox.pause();
                 return None;
@@ -148,15 +148,15 @@ impl ClientConnection {
         }
     }
 
-    /// Gives the request back if the node is to carry it out. Otherwise it is answered here.
+    /// Returns the request if the node must execute it. Otherwise answers it here.
     fn take_request(&mut self, request: Incoming) -> Option<Call> {
         let Incoming { action: Some(action), mut persistence, is_head } = request else { return None };
-        if let Stage::Stopping { last_call_by } = &mut self.stage {
+        if let ConnectionStage::Stopping { last_call_by } = &mut self.stage {
             *last_call_by = None;
         }
         let options = action.options();
         if options.is_streamed || self.is_surplus {
-            // Nothing can follow it, and nothing behind it is read.
+            // No response can follow this one, so no further request is read.
             persistence = Persistence::Close;
             self.inbox.end();
         }
@@ -173,7 +173,7 @@ impl ClientConnection {
     /// Takes the response to a call. Calls may be answered in any order; responses leave in the order of requests.
     ///
     /// # Panics
-    /// When the call was answered before, or is not one of this connection.
+    /// If the call is already answered, or does not belong to this connection.
     pub fn respond(&mut self, now: Millis, id: CallId, response: Response) {
         if !self.is_finished() {
             self.outbox.answer(id, response, &self.context.responses);
@@ -181,8 +181,8 @@ impl ClientConnection {
         }
     }
 
-    /// Bytes that wait to be sent in front of the stream's next piece. `None`: it takes none at this moment, or no response
-    /// with [`Body::Stream`](crate::http::response::Body::Stream) was given and had its turn.
+    /// Unsent bytes before the stream's next piece. `None`: the stream cannot take a piece right now, or no response with
+    /// [`Body::Stream`](crate::http::response::Body::Stream) has started.
     #[must_use]
     pub fn stream_unsent_bytes(&self) -> Option<usize> {
         self.outbox.stream_unsent_bytes().filter(|_| !self.is_finished())
@@ -191,32 +191,32 @@ impl ClientConnection {
     /// Sends a piece of the stream.
     ///
     /// # Panics
-    /// When the stream takes none, or the piece is empty.
+    /// If the stream cannot take a piece, or the piece is empty.
     pub fn send_piece(&mut self, now: Millis, piece: &Arc<[u8]>) {
         self.outbox.send_piece(now, piece);
     }
 
-    /// The stream is complete.
+    /// Ends the stream normally.
     pub fn end_stream(&mut self, now: Millis) {
         self.outbox.end_stream(now);
         self.settle(now);
     }
 
-    /// Breaks the stream off: its end does not look like one.
+    /// Aborts the stream, so that the client can see that it is incomplete.
     pub fn abort_stream(&mut self) {
-        self.stage = Stage::Finished;
+        self.stage = ConnectionStage::Finished;
     }
 
-    /// Bytes for the socket. There may be more after these were sent.
+    /// The next bytes to send. More may follow after them.
     #[must_use]
     pub fn output(&self) -> &[u8] {
         self.outbox.output()
     }
 
-    /// The socket took `count` bytes of `output`.
+    /// Reports that `count` bytes of `output` were sent.
     ///
     /// # Panics
-    /// When there were fewer.
+    /// If `output` had fewer bytes.
     pub fn sent(&mut self, now: Millis, count: usize) {
         self.last_activity = now;
         self.context.traffic.sent.update(|total| total + count as u64);
@@ -224,70 +224,73 @@ impl ClientConnection {
         self.settle(now);
     }
 
-    /// Since when nothing has happened, if the client may send a request and has not begun with one.
+    /// The time of the last activity, if the connection is idle between requests.
     #[must_use]
     pub fn idle_since(&self) -> Option<Millis> {
         let is_busy = self.inbox.has_body() || self.inbox.has_partial_head() || !self.outbox.is_empty();
         (!is_busy && !self.wants_shutdown_write()).then_some(self.last_activity)
     }
 
-    /// Whether it is one too many, and has had its answer or its time to ask.
+    /// Whether the connection is over the limit, and has received its response or sent no request in time.
     #[must_use]
     pub fn is_spent_surplus(&self, now: Millis) -> bool {
         let is_late = now - self.began >= SURPLUS_TIMEOUT_MS && !self.outbox.had_request();
         self.is_surplus && (self.wants_shutdown_write() || is_late)
     }
 
-    /// When the connection began, if its client should show a token and has shown none.
+    /// When the connection was accepted, if the node uses tokens and the client has not sent a valid one.
     #[must_use]
     pub fn stranger_since(&self) -> Option<Millis> {
         let is_stranger = self.context.access.asks_for_tokens() && !self.inbox.has_shown_token;
         is_stranger.then_some(self.began)
     }
 
-    /// Whether to read from the socket. False: too much waits already; look again after `respond` or `sent`.
+    /// Whether to read from the socket. If too much is pending, this is false; check again after `respond` or `sent`.
     #[must_use]
     pub fn wants_input(&self) -> bool {
         match self.stage {
-            Stage::Finished => false,
+            ConnectionStage::Finished => false,
             _ if self.input_ended => false,
-            // Behind a stream, only to see the end: what comes is thrown away.
-            Stage::Lingering { .. } => true,
+            // While lingering or streaming, input is read only to detect its end, and is discarded.
+            ConnectionStage::Lingering { .. } => true,
             _ if self.inbox.has_body() || self.outbox.is_streaming() => true,
-            Stage::Stopping { last_call_by: None } => false,
-            Stage::Open | Stage::Stopping { .. } => !self.inbox.is_ended() && !self.outbox.is_full(),
+            ConnectionStage::Stopping { last_call_by: None } => false,
+            ConnectionStage::Open | ConnectionStage::Stopping { .. } => {
+                !self.inbox.is_ended() && !self.outbox.is_full()
+            }
         }
     }
 
-    /// Everything was sent: shut down the writing half of the socket, once. Go on reading while `wants_input`.
+    /// Whether all output is sent. The caller then shuts down the writing half once, and keeps reading while
+    /// `wants_input`.
     #[must_use]
     pub fn wants_shutdown_write(&self) -> bool {
-        matches!(self.stage, Stage::Lingering { .. })
+        matches!(self.stage, ConnectionStage::Lingering { .. })
     }
 
-    /// Close the socket and drop the connection. Calls without a response need none any more.
+    /// Whether the caller must close the socket and drop the connection. Pending calls no longer need a response.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        matches!(self.stage, Stage::Finished)
+        matches!(self.stage, ConnectionStage::Finished)
     }
 
-    /// When `handle_deadline` wants to be called.
+    /// When `handle_deadline` is due.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
         let last_call = match &self.stage {
-            Stage::Finished => return Millis::NEVER,
-            Stage::Lingering { until, pace } => return pace.deadline(LINGER_MS).min(*until),
-            Stage::Stopping { last_call_by: Some(by) } if !self.inbox.has_body() => *by,
-            Stage::Open | Stage::Stopping { .. } => Millis::NEVER,
+            ConnectionStage::Finished => return Millis::NEVER,
+            ConnectionStage::Lingering { until, pace } => return pace.deadline(LINGER_MS).min(*until),
+            ConnectionStage::Stopping { last_call_by: Some(by) } if !self.inbox.has_body() => *by,
+            ConnectionStage::Open | ConnectionStage::Stopping { .. } => Millis::NEVER,
         };
         self.outbox.deadline(self.context.limits.stall_timeout_ms).min(self.input_deadline()).min(last_call)
     }
 
-    /// While a request waits for the node, reading is paused or the client waits for `100 Continue`, it has all the
-    /// time.
+    /// The deadline for the client's input. There is none while the client waits for a response or for `100 Continue`, or
+    /// while reading is paused.
     fn input_deadline(&self) -> Millis {
         let limits = &self.context.limits;
-        if !self.wants_input() || self.inbox.wants_leave() {
+        if !self.wants_input() || self.inbox.expects_continue() {
             return Millis::NEVER;
         }
         if let Some(deadline) = self.inbox.deadline(limits.head_timeout_ms, limits.stall_timeout_ms) {
@@ -296,24 +299,25 @@ impl ClientConnection {
         if !self.outbox.is_empty() {
             return Millis::NEVER;
         }
-        let patience_ms = if self.outbox.had_request() {
+        let timeout_ms = if self.outbox.had_request() {
             limits.idle_timeout_ms
         } else {
             limits.head_timeout_ms.min(limits.idle_timeout_ms)
         };
-        self.last_activity.after(patience_ms)
+        self.last_activity.after(timeout_ms)
     }
 
-    /// Time has passed. Does nothing before `next_deadline`.
+    /// Handles a timeout. Does nothing before `next_deadline`.
     pub fn handle_deadline(&mut self, now: Millis) {
         if now < self.next_deadline() {
             return;
         }
-        let is_too_late = matches!(self.stage, Stage::Stopping { last_call_by: Some(by) } if by <= now);
+        let is_too_late =
+            matches!(self.stage, ConnectionStage::Stopping { last_call_by: Some(by) } if by <= now);
         let is_reading = self.inbox.has_body() || self.inbox.has_partial_head() && !is_too_late;
         if self.outbox.deadline(self.context.limits.stall_timeout_ms) <= now || !is_reading {
-            // The client is gone, or has nothing to say. An idle connection is closed without a word.
-            self.stage = Stage::Finished;
+            // The client does not read, or is idle. Close without a response.
+            self.stage = ConnectionStage::Finished;
             return;
         }
         self.fail(&Problem::new(
@@ -324,18 +328,19 @@ impl ClientConnection {
         self.settle(now);
     }
 
-    /// Answers what was received completely, then closes. A request that is only half there is refused. Without any
-    /// request, one that was on its way is waited for: a socket that is closed with unread input is reset, and the
-    /// client could not tell whether its request had an effect.
+    /// Answers the complete requests, refuses a partly received one, and then closes.
+    ///
+    /// An idle connection waits briefly for a request that may be in transit. Closing with unread input would reset the
+    /// connection, and the client could not tell whether its request had an effect.
     pub fn start_shutdown(&mut self, now: Millis) {
         match &mut self.stage {
-            // What was broken off must not get a proper end.
-            Stage::Finished => return,
-            Stage::Lingering { until, .. } => *until = now.after(LINGER_MS).min(*until),
-            Stage::Open | Stage::Stopping { .. } => {
+            // An aborted stream must not get a normal end.
+            ConnectionStage::Finished => return,
+            ConnectionStage::Lingering { until, .. } => *until = now.after(LINGER_MS).min(*until),
+            ConnectionStage::Open | ConnectionStage::Stopping { .. } => {
                 let is_idle = self.outbox.is_empty() && !self.inbox.has_body();
                 let last_call_by = is_idle.then(|| now.after(SHUTDOWN_LAST_CALL_MS));
-                self.stage = Stage::Stopping { last_call_by };
+                self.stage = ConnectionStage::Stopping { last_call_by };
             }
         }
         if self.inbox.has_body() {
@@ -344,8 +349,8 @@ impl ClientConnection {
         self.settle(now);
     }
 
-    /// Memory this connection holds in buffers, requests and unsent responses, in bytes. A value counts by the share
-    /// that this connection has in it, next to the store and to others that read it.
+    /// The memory of this connection's buffers, requests and unsent responses, in bytes. A value that is shared with the
+    /// store or with other connections counts proportionally.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.inbox.memory_bytes() + self.outbox.memory_bytes()
@@ -357,14 +362,15 @@ impl ClientConnection {
         }
     }
 
-    /// Writes the responses whose turn it is, and takes the next step of ending.
+    /// Encodes the responses that are next in order, and advances the closing stages.
     fn settle(&mut self, now: Millis) {
-        let is_stopping = matches!(self.stage, Stage::Stopping { .. });
-        // During a shutdown the last request that was read is the last one answered.
-        let is_last = matches!(self.stage, Stage::Stopping { last_call_by: None }) && !self.inbox.has_body();
+        let is_stopping = matches!(self.stage, ConnectionStage::Stopping { .. });
+        // During a shutdown, the connection closes after the last request that was read.
+        let is_last =
+            matches!(self.stage, ConnectionStage::Stopping { last_call_by: None }) && !self.inbox.has_body();
         self.outbox.pump(now, &self.context, is_last);
-        if self.inbox.wants_leave() && self.outbox.give_leave(now) {
-            self.inbox.give_leave(now);
+        if self.inbox.expects_continue() && self.outbox.send_continue(now) {
+            self.inbox.start_body(now);
         }
         if self.outbox.is_endless() && (is_stopping || self.end_announced) {
             self.outbox.end_stream(now);
@@ -373,14 +379,15 @@ impl ClientConnection {
             self.inbox.end();
         }
         let is_done = self.inbox.is_ended() && self.outbox.is_empty();
-        if is_done && matches!(self.stage, Stage::Open | Stage::Stopping { .. }) {
-            let patience_ms = if is_stopping { LINGER_MS } else { LINGER_MS_MAX };
-            self.stage = Stage::Lingering { until: now.after(patience_ms), pace: Pace::new(now) };
+        if is_done && matches!(self.stage, ConnectionStage::Open | ConnectionStage::Stopping { .. }) {
+            let timeout_ms = if is_stopping { LINGER_MS } else { LINGER_MS_MAX };
+            self.stage = ConnectionStage::Lingering { until: now.after(timeout_ms), pace: Pace::new(now) };
         }
-        // Nobody waits any more, as with a stream. Nobody is kept from closing one side behind other requests.
-        let is_left_alone = self.end_announced && self.outbox.only_waits();
-        if is_left_alone || self.input_ended && self.wants_shutdown_write() {
-            self.stage = Stage::Finished;
+        // As with a watch, a half-close ends a long wait. After other requests, a client may half-close and still get its
+        // responses.
+        let is_abandoned = self.end_announced && self.outbox.only_waits();
+        if is_abandoned || self.input_ended && self.wants_shutdown_write() {
+            self.stage = ConnectionStage::Finished;
         }
     }
 }

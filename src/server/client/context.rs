@@ -1,4 +1,4 @@
-//! What all client connections share.
+//! State shared by all client connections.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, UNIX_EPOCH};
@@ -13,39 +13,38 @@ use crate::util::time::Millis;
 /// Shared by all client connections of a node, behind an `Rc`.
 #[derive(Debug, Default)]
 pub struct ClientContext {
-    /// The bounds.
+    /// Size limits and timeouts.
     pub limits: LimitSettings,
-    /// The names that the node answers to.
+    /// The host names that the node answers to.
     pub hosts: HostNames,
-    /// Whom the node knows.
+    /// Tokens and their rights.
     pub access: Access,
-    /// The wall-clock second, and the line with the `Date` (RFC 9110, section 6.6.1): made once per second for all
-    /// connections. Without a time no `Date` is sent, as the RFC asks of servers without a clock.
+    /// The wall-clock second and its `Date` header line (RFC 9110, section 6.6.1), formatted once a second for all
+    /// connections. Until the time is set, no `Date` is sent, as the RFC requires of servers without a clock.
     pub date: RefCell<(u64, String)>,
-    /// When the operator's certificate is valid, if there is one.
+    /// The validity period of the operator's certificate, if there is one.
     pub certificate: Cell<Option<Validity>>,
-    /// For the heads of all answers: `Keva-Node`, the node that answers, and `Keva-Leader`, the leader as far as it
-    /// knows.
+    /// Header lines for every response: `Keva-Node` (this node) and `Keva-Leader` (if the leader is known).
     pub names: RefCell<Vec<u8>>,
-    /// When to say again that a token was refused.
+    /// Throttles the warning about refused tokens.
     pub token_warnings: RefCell<Throttle>,
-    /// Requests that were answered.
+    /// Metrics of the responses.
     pub responses: Responses,
-    /// What all connections together have read and written.
+    /// Bytes received and sent on all connections.
     pub traffic: Traffic,
 }
 
 impl ClientContext {
-    /// A client's token was refused, for this reason. Said now and then: somebody may be guessing.
+    /// Logs a refused token, because an attacker may be guessing. The warning is throttled.
     pub fn warn_of_token(&self, now: Millis, reason: &str) {
         if self.token_warnings.borrow_mut().permits(now) {
             log::warn!("refused a client's token: {reason}");
         }
     }
 
-    /// Sets the wall-clock time, in seconds since 1970. To be called at the start of every turn.
+    /// Sets the wall-clock time, in seconds since 1970. Call this at the start of every turn.
     pub fn set_date(&self, second: u64) {
-        // Year 9999: the format has no fifth digit.
+        // The end of the year 9999: the format has only four digits for the year.
         let second = second.min(253_402_300_799);
         let mut date = self.date.borrow_mut();
         if date.0 != second {
@@ -54,7 +53,7 @@ impl ClientContext {
         }
     }
 
-    /// From now on these are the names in the head of every answer.
+    /// Sets the names in the headers of all later responses.
     pub fn set_names(&self, node: &str, leader: Option<&str>) {
         let leader = leader.map_or_else(String::new, |leader| format!("Keva-Leader: {leader}\r\n"));
         self.names.replace(format!("Keva-Node: {node}\r\n{leader}").into_bytes());

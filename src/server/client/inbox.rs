@@ -17,48 +17,48 @@ use crate::server::client::context::ClientContext;
 use crate::server::client::pace::Pace;
 use crate::util::time::Millis;
 
-/// A request. With [`Persistence::Close`] nothing more is read behind it.
+/// A parsed request. With [`Persistence::Close`], nothing after it is read.
 #[derive(Debug)]
 pub(crate) struct Incoming {
-    /// What becomes of it. `None`: it has its answer, and only its body was still to come.
+    /// What to do. `None`: the request is already answered, and its body was only being discarded.
     pub(crate) action: Option<Action>,
     pub(crate) persistence: Persistence,
     pub(crate) is_head: bool,
 }
 
-/// The state of reading.
+/// The state of the request parser.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     input: Buffer,
     scanner: HeadScanner,
-    /// When the first byte of the head came that is being read.
+    /// When the first byte of the current head arrived.
     head_began: Option<Millis>,
     /// The request whose body is being read.
-    unfinished: Option<Unfinished>,
-    /// The body that is being read is malformed or too large.
+    partial: Option<PartialRequest>,
+    /// Set if the current body is malformed or too large.
     failure: Option<Problem>,
     /// No more requests are read.
     is_ended: bool,
-    /// Others can read what comes.
+    /// The client's traffic crosses the network unencrypted.
     pub(crate) is_plaintext: bool,
-    /// One of the requests came with a token that the node knows.
+    /// At least one request had a valid token.
     pub(crate) has_shown_token: bool,
 }
 
 /// A request whose body is being read.
 #[derive(Debug)]
-struct Unfinished {
+struct PartialRequest {
     request: Incoming,
-    /// What its sender may do: the body can ask for more than the head.
+    /// The client's rights. They are checked again, because the body can require more rights than the head.
     grant: Rc<Grant>,
     decoder: BodyDecoder,
     pace: Pace,
     /// The client waits for `100 Continue`.
-    wants_leave: bool,
+    expects_continue: bool,
 }
 
-impl Unfinished {
-    /// Takes bytes of the body from the front of `input`, and says how many.
+impl PartialRequest {
+    /// Decodes body bytes from the start of `input`, and returns how many it used.
     fn decode(&mut self, now: Millis, input: &[u8]) -> Result<usize, Problem> {
         let used = self.decoder.decode(input)?;
         self.pace.advance(now, used);
@@ -67,14 +67,14 @@ impl Unfinished {
 }
 
 impl Inbox {
-    /// Takes bytes. A body's bytes are decoded at once, the rest waits for `next`.
+    /// Takes received bytes. Body bytes are decoded at once; the rest is buffered for `next`.
     pub(crate) fn receive(&mut self, now: Millis, bytes: &[u8]) {
         if self.is_ended || self.failure.is_some() {
             return;
         }
         let mut rest = bytes;
-        if let Some(unfinished) = self.unfinished.as_mut().filter(|_| self.input.is_empty()) {
-            match unfinished.decode(now, bytes) {
+        if let Some(partial) = self.partial.as_mut().filter(|_| self.input.is_empty()) {
+            match partial.decode(now, bytes) {
                 Ok(used) => rest = &bytes[used..],
                 Err(problem) => return self.failure = Some(problem),
             }
@@ -109,7 +109,7 @@ impl Inbox {
         if let Some(problem) = self.failure.take() {
             return Err(problem);
         }
-        if self.unfinished.is_none()
+        if self.partial.is_none()
             && let Some(refused) = self.read_head(now, context)?
         {
             return Ok(Some(refused));
@@ -117,9 +117,9 @@ impl Inbox {
         self.read_body(now, context.limits.value_bytes_max)
     }
 
-    /// Ends reading with an error. A request that has its answer gets no second one.
+    /// Stops reading, and returns the error response. Returns `None` if the current request is already answered.
     pub(crate) fn fail(&mut self, problem: &Problem) -> Option<Incoming> {
-        let request = self.unfinished.take().map(|unfinished| unfinished.request);
+        let request = self.partial.take().map(|partial| partial.request);
         let is_answered = request.as_ref().is_some_and(|request| request.action.is_none());
         let answer = self.end_with(problem, request.is_some_and(|request| request.is_head));
         (!is_answered).then_some(answer)
@@ -131,9 +131,9 @@ impl Inbox {
         Incoming { action, persistence: Persistence::Close, is_head }
     }
 
-    /// Reads no more requests. What was read of an incomplete one is forgotten.
+    /// Stops reading requests, and discards an incomplete one.
     pub(crate) fn end(&mut self) {
-        // A stream may follow that is idle for hours: the memory is not kept.
+        // Free the buffers: a stream may follow that is idle for hours.
         *self = Inbox { is_ended: true, has_shown_token: self.has_shown_token, ..Inbox::default() };
     }
 
@@ -144,45 +144,45 @@ impl Inbox {
 
     /// Whether a body is being read.
     pub(crate) fn has_body(&self) -> bool {
-        self.unfinished.is_some()
+        self.partial.is_some()
     }
 
-    /// Whether part of a head is there.
+    /// Whether part of a head has been received.
     pub(crate) fn has_partial_head(&self) -> bool {
-        self.unfinished.is_none() && !self.input.is_empty()
+        self.partial.is_none() && !self.input.is_empty()
     }
 
-    /// Reading pauses: the time of the client does not run.
+    /// Pauses reading, and resets the client's timeout for the head.
     pub(crate) fn pause(&mut self) {
         self.head_began = None;
     }
 
     /// Whether the client waits for `100 Continue`.
-    pub(crate) fn wants_leave(&self) -> bool {
-        self.unfinished.as_ref().is_some_and(|unfinished| unfinished.wants_leave)
+    pub(crate) fn expects_continue(&self) -> bool {
+        self.partial.as_ref().is_some_and(|partial| partial.expects_continue)
     }
 
-    /// The client got leave to send the body: its time begins.
-    pub(crate) fn give_leave(&mut self, now: Millis) {
-        if let Some(unfinished) = &mut self.unfinished {
-            (unfinished.wants_leave, unfinished.pace) = (false, Pace::new(now));
+    /// `100 Continue` has been queued, so the timeout for the body starts.
+    pub(crate) fn start_body(&mut self, now: Millis) {
+        if let Some(partial) = &mut self.partial {
+            (partial.expects_continue, partial.pace) = (false, Pace::new(now));
         }
     }
 
-    /// When the request that is being read counts as too slow. `None` when none is.
+    /// When the current request times out. `None` if no request is being read.
     pub(crate) fn deadline(&self, head_ms: u64, stall_ms: u64) -> Option<Millis> {
-        match &self.unfinished {
-            Some(unfinished) => Some(unfinished.pace.deadline(stall_ms)),
+        match &self.partial {
+            Some(partial) => Some(partial.pace.deadline(stall_ms)),
             None => self.head_began.map(|began| began.after(head_ms)),
         }
     }
 
     /// Memory held, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.input.capacity() + self.unfinished.as_ref().map_or(0, |unfinished| unfinished.decoder.capacity())
+        self.input.capacity() + self.partial.as_ref().map_or(0, |partial| partial.decoder.capacity())
     }
 
-    /// Reads a head. Gives the request if it is refused.
+    /// Parses a head. Returns the request only if it is refused.
     fn read_head(&mut self, now: Millis, context: &ClientContext) -> Result<Option<Incoming>, Problem> {
         let Some(end) = self.scanner.scan(&mut self.input)? else {
             if self.has_partial_head() {
@@ -192,8 +192,8 @@ impl Inbox {
         };
         self.scanner = HeadScanner::default();
         self.head_began = None;
-        let mut room = [const { MaybeUninit::uninit() }; REQUEST_HEADERS_MAX];
-        let head = RequestHead::parse(&self.input.as_slice()[..end], &mut room)?;
+        let mut headers = [const { MaybeUninit::uninit() }; REQUEST_HEADERS_MAX];
+        let head = RequestHead::parse(&self.input.as_slice()[..end], &mut headers)?;
         let is_head = head.method == "HEAD";
         let framing = match Framing::of(&head) {
             Ok(framing) => framing,
@@ -209,17 +209,17 @@ impl Inbox {
         match begun {
             Ok(((action, decoder), grant)) => {
                 let request = Incoming { action: Some(action), persistence: framing.persistence, is_head };
-                let (pace, wants_leave) = (Pace::new(now), framing.wants_leave);
-                self.unfinished = Some(Unfinished { request, grant, decoder, pace, wants_leave });
+                let (pace, expects_continue) = (Pace::new(now), framing.wants_leave);
+                self.partial = Some(PartialRequest { request, grant, decoder, pace, expects_continue });
                 Ok(None)
             }
             Err(problem) => Ok(Some(self.refuse(now, &problem, framing, is_head))),
         }
     }
 
-    /// Answers a request without its body. A short body is read and dropped to keep the connection; otherwise the
-    /// connection ends. It also ends when the client waits for leave to send the body: whether the body follows
-    /// is then unknown (RFC 9110, section 10.1.1).
+    /// Refuses a request before its body is read. A short body is read and discarded, to keep the connection open; a long
+    /// or chunked one closes it. The connection also closes if the client waits for `100 Continue`, because the body may
+    /// or may not follow (RFC 9110, section 10.1.1).
     fn refuse(&mut self, now: Millis, problem: &Problem, framing: Framing, is_head: bool) -> Incoming {
         let is_end_known =
             framing.length.is_empty() || !framing.wants_leave && framing.length != BodyLength::Chunked;
@@ -229,20 +229,21 @@ impl Inbox {
                 let request = Incoming { action: None, persistence, is_head };
                 let pace = Pace::new(now);
                 let grant = Rc::default();
-                self.unfinished = Some(Unfinished { request, grant, decoder, pace, wants_leave: false });
+                self.partial =
+                    Some(PartialRequest { request, grant, decoder, pace, expects_continue: false });
                 Incoming { action: Some(Action::Answer(problem.to_response())), persistence, is_head }
             }
             _ => self.end_with(problem, is_head),
         }
     }
 
-    /// Reads on in a body. Gives the request when that is complete.
+    /// Continues reading a body. Returns the request when the body is complete.
     fn read_body(&mut self, now: Millis, value_bytes_max: usize) -> Result<Option<Incoming>, Problem> {
-        let Some(unfinished) = &mut self.unfinished else { return Ok(None) };
-        let used = unfinished.decode(now, self.input.as_slice())?;
+        let Some(partial) = &mut self.partial else { return Ok(None) };
+        let used = partial.decode(now, self.input.as_slice())?;
         self.input.consume(used);
-        let Some(Unfinished { mut request, grant, decoder, .. }) =
-            self.unfinished.take_if(|unfinished| unfinished.decoder.is_complete())
+        let Some(PartialRequest { mut request, grant, decoder, .. }) =
+            self.partial.take_if(|partial| partial.decoder.is_complete())
         else {
             return Ok(None);
         };

@@ -1,4 +1,4 @@
-//! The answering half of a connection: responses in request order, and their bytes.
+//! The writing half of a connection: responses in request order, and their bytes.
 
 use std::collections::VecDeque;
 use std::io::Write as _;
@@ -16,25 +16,25 @@ use crate::server::client::context::ClientContext;
 use crate::server::client::pace::Pace;
 use crate::util::time::Millis;
 
-/// Bodies up to this length are copied behind their head, so that one write sends both. Longer ones are lent out.
+/// A body up to this length is copied after its head, so that one write sends both. A longer body is sent without a copy.
 const COPY_BYTES_MAX: usize = 16 << 10;
-/// No further response is written while this many bytes wait.
+/// No further response is encoded while this many bytes are unsent.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
 const _: () = assert!(COPY_BYTES_MAX < OUTPUT_BYTES_MAX, "several small responses must share a write");
-const _: () = assert!(OUTPUT_BYTES_MAX <= UNSENT_BYTES_MAX, "what is written counts as unsent");
+const _: () = assert!(OUTPUT_BYTES_MAX <= UNSENT_BYTES_MAX, "encoded output counts as unsent");
 
-/// A connection's name for one of its requests. Counts up; unique within the connection.
+/// Identifies a request within its connection. IDs count up from 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct CallId(pub u64);
 
-/// A request that was read, and its response as soon as there is one.
+/// A request that has been read, and its response once it has one.
 #[derive(Debug)]
 struct Slot {
     persistence: Persistence,
-    /// `HEAD`: the body is counted, not sent.
+    /// `HEAD`: the body's length is sent, but not the body.
     is_head: bool,
     options: RequestOptions,
     /// When the request was complete.
@@ -42,33 +42,33 @@ struct Slot {
     response: Option<Response>,
 }
 
-/// The queue of requests that wait for their response, and the bytes of those that have it.
+/// The requests that wait for a response, and the bytes of the responses that are being sent.
 ///
 /// ```text
 ///     slots    [r7: answered] [r6: answered] [r5: waiting]   <- r6 and r7 must not overtake r5
-///     output   head of r4, then what is `lent`               <- lent to the socket
+///     output   head of r4, then its `large` body          <- being sent
 /// ```
 ///
-/// A stream is the last response of a connection: its pieces are added to `output`, or are `lent` if they are long.
+/// A stream is the last response on its connection. Short pieces are added to `output`; a long piece becomes `large`.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     slots: VecDeque<Slot>,
-    /// The id of the first slot.
+    /// The ID of the first slot.
     first_id: u64,
     output: Buffer,
-    /// Follows the bytes of `output`.
-    lent: Option<Lent>,
+    /// Sent after the bytes of `output`.
+    large: Option<LargeBody>,
     pace: Option<Pace>,
-    /// The last response is a stream, and its end was not written.
+    /// Set while the last response is a stream that has not ended.
     stream: Option<Pieces>,
 }
 
-/// A long body, or a long piece of a stream.
+/// A long body or stream piece, which is sent from its own allocation.
 #[derive(Debug)]
-struct Lent {
+struct LargeBody {
     body: Body,
     sent: usize,
-    /// What follows it.
+    /// Chunk framing to send after it.
     end: &'static [u8],
 }
 
@@ -86,10 +86,10 @@ impl Outbox {
         id
     }
 
-    /// Gives a request its response, and counts it.
+    /// Stores the response to a request, and counts it in the metrics.
     pub(crate) fn answer(&mut self, id: CallId, mut response: Response, counts: &Responses) {
         let slot = id.0.checked_sub(self.first_id).and_then(|offset| self.slots.get_mut(offset as usize));
-        let slot = slot.expect("a response is for a request of this connection that has none");
+        let slot = slot.expect("the call is pending on this connection");
         assert!(slot.response.is_none(), "a request is answered once");
         counts.count(response.status);
         if let Some(work) = slot.options.work {
@@ -101,9 +101,10 @@ impl Outbox {
         slot.response = Some(response);
     }
 
-    /// Writes what is in turn. `closes_when_empty`: the last request that was read is the last of the connection.
+    /// Encodes the responses that are next in order. `closes_when_empty`: the connection closes after the last request
+    /// that was read.
     pub(crate) fn pump(&mut self, now: Millis, context: &ClientContext, closes_when_empty: bool) {
-        while self.lent.is_none()
+        while self.large.is_none()
             && self.output.len() < OUTPUT_BYTES_MAX
             && let Some(response) = self.slots.front_mut().and_then(|slot| slot.response.take())
         {
@@ -125,18 +126,18 @@ impl Outbox {
     fn write_body(&mut self, body: Body) {
         if let Body::Stream(pieces) = body {
             self.stream = Some(pieces);
-            // Nothing follows: a stream that is idle for a long time holds no memory that it does not need.
+            // No request can follow. Free the queue, because a stream may be idle for a long time.
             self.slots = VecDeque::new();
         } else if body.as_slice().len() <= COPY_BYTES_MAX {
             self.output.extend(body.as_slice());
         } else {
-            self.lent = Some(Lent { body, sent: 0, end: b"" });
+            self.large = Some(LargeBody { body, sent: 0, end: b"" });
         }
     }
 
-    /// Writes `100 Continue`, if all requests before have their answer.
-    pub(crate) fn give_leave(&mut self, now: Millis) -> bool {
-        let is_next = self.slots.is_empty() && self.lent.is_none();
+    /// Queues `100 Continue` if all earlier requests are answered. Returns whether it did.
+    pub(crate) fn send_continue(&mut self, now: Millis) -> bool {
+        let is_next = self.slots.is_empty() && self.large.is_none();
         if is_next {
             self.output.extend(CONTINUE);
             self.start_pace(now);
@@ -152,25 +153,25 @@ impl Outbox {
 
     /// The bytes to send next.
     pub(crate) fn output(&self) -> &[u8] {
-        match &self.lent {
-            Some(lent) if self.output.is_empty() => &lent.body.as_slice()[lent.sent..],
+        match &self.large {
+            Some(large) if self.output.is_empty() => &large.body.as_slice()[large.sent..],
             _ => self.output.as_slice(),
         }
     }
 
-    /// Takes `count` sent bytes away.
+    /// Removes `count` bytes that have been sent.
     pub(crate) fn sent(&mut self, now: Millis, count: usize) {
         if let Some(pace) = &mut self.pace {
             pace.advance(now, count);
         }
-        assert!(count <= self.output().len(), "sent {count} bytes, more than there were");
+        assert!(count <= self.output().len(), "sent {count} bytes, more than the output had");
         if !self.output.is_empty() {
             self.output.consume(count);
-        } else if let Some(lent) = &mut self.lent {
-            lent.sent += count;
-            if lent.sent == lent.body.as_slice().len() {
-                self.output.extend(lent.end);
-                self.lent = None;
+        } else if let Some(large) = &mut self.large {
+            large.sent += count;
+            if large.sent == large.body.as_slice().len() {
+                self.output.extend(large.end);
+                self.large = None;
             }
         }
         if self.output().is_empty() {
@@ -181,32 +182,30 @@ impl Outbox {
         }
     }
 
-    /// Whether a stream is open: its pieces can be sent, one day or now.
+    /// Whether a stream is open, even if it cannot take a piece right now.
     pub(crate) fn is_streaming(&self) -> bool {
         self.stream.is_some()
     }
 
-    /// Whether a stream is open that has no end of its own.
+    /// Whether the open stream is endless, like a watch.
     pub(crate) fn is_endless(&self) -> bool {
         self.stream.is_some_and(|stream| stream.is_endless)
     }
 
-    /// Bytes that wait to be sent in front of the stream's next piece. `None`: no stream is open, or a long piece is
-    /// being sent.
+    /// Unsent bytes before the stream's next piece. `None`: no stream is open, or a long piece is being sent.
     pub(crate) fn stream_unsent_bytes(&self) -> Option<usize> {
-        (self.stream.is_some() && self.lent.is_none()).then(|| self.output.len())
+        (self.stream.is_some() && self.large.is_none()).then(|| self.output.len())
     }
 
-    /// Adds a piece to the stream. It is not empty: that would be the last chunk.
+    /// Adds a piece to the stream.
     ///
     /// # Panics
-    /// When the stream takes nothing: see [`Outbox::stream_unsent_bytes`].
+    /// If the piece is empty (an empty chunk ends the stream), or if [`Outbox::stream_unsent_bytes`] is `None`.
     pub(crate) fn send_piece(&mut self, now: Millis, piece: &Arc<[u8]>) {
         /// The length of a chunk, and its two line ends.
         const FRAMING_BYTES_MAX: usize = "ffffffff\r\n\r\n".len();
         assert!(!piece.is_empty(), "an empty chunk is the last one");
-        let stream =
-            self.stream.filter(|_| self.lent.is_none()).expect("a piece is for a stream that takes one");
+        let stream = self.stream.filter(|_| self.large.is_none()).expect("the stream can take a piece");
         // An idle stream has no buffer.
         let is_copied = piece.len() <= COPY_BYTES_MAX;
         self.output.tail().reserve(FRAMING_BYTES_MAX + if is_copied { piece.len() } else { 0 });
@@ -218,17 +217,17 @@ impl Outbox {
             self.output.extend(piece);
             self.output.extend(end);
         } else {
-            self.lent = Some(Lent { body: Body::Value(Arc::clone(piece)), sent: 0, end });
+            self.large = Some(LargeBody { body: Body::Value(Arc::clone(piece)), sent: 0, end });
         }
         self.start_pace(now);
     }
 
-    /// The stream ends in good order, if there is one.
+    /// Ends the stream normally, if there is one.
     pub(crate) fn end_stream(&mut self, now: Millis) {
         if self.stream.take().is_some_and(|stream| stream.is_chunked) {
             // RFC 9112, section 7.1.
-            match &mut self.lent {
-                Some(lent) => lent.end = b"\r\n0\r\n\r\n",
+            match &mut self.large {
+                Some(large) => large.end = b"\r\n0\r\n\r\n",
                 None => self.output.extend(b"0\r\n\r\n"),
             }
         }
@@ -240,28 +239,28 @@ impl Outbox {
         self.slots.is_empty()
     }
 
-    /// Whether there was a request at any time.
+    /// Whether the connection has ever had a request.
     pub(crate) fn had_request(&self) -> bool {
         self.first_id > 0 || !self.slots.is_empty()
     }
 
-    /// Whether nothing waits, neither for a response nor to be sent.
+    /// Whether there are no pending requests, no unsent bytes and no open stream.
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty() && self.output().is_empty() && self.stream.is_none()
     }
 
-    /// Whether everything before the next answer was sent, and that one may come much later.
+    /// Whether all output is sent and the next response belongs to a long wait.
     pub(crate) fn only_waits(&self) -> bool {
         let is_next = self.slots.front().is_some_and(|slot| slot.options.waits && slot.response.is_none());
         is_next && self.output().is_empty()
     }
 
-    /// Whether no further request should be read. An answer that may be very long counts as if it were: there is one of
-    /// them at a time, which is the last one then.
+    /// Whether reading should pause. A pending response that may be very long counts as full, so a connection has at most
+    /// one of them, in its last slot.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
-        // This is asked a dozen times for each request, mostly when nothing waits.
-        (!self.slots.is_empty() || self.lent.is_some() || self.output.len() >= UNSENT_BYTES_MAX)
+        // This runs about a dozen times for each request, usually with an empty queue.
+        (!self.slots.is_empty() || self.large.is_some() || self.output.len() >= UNSENT_BYTES_MAX)
             && self.holds_too_much()
     }
 
@@ -269,17 +268,17 @@ impl Outbox {
     #[inline(never)]
     fn holds_too_much(&self) -> bool {
         let is_long = |slot: &Slot| slot.options.reads_many && slot.response.is_none();
-        let lent = self.lent.as_ref().map_or(0, |lent| lent.body.as_slice().len() - lent.sent);
-        // Until there is an answer, the node may still hold the value that it was given.
+        let large = self.large.as_ref().map_or(0, |large| large.body.as_slice().len() - large.sent);
+        // Until the request is answered, the node may still hold its value.
         let held = |slot: &Slot| {
             slot.response.as_ref().map_or(slot.options.value_bytes, |it| it.body.as_slice().len())
         };
         self.slots.len() >= PIPELINED_REQUESTS_MAX
             || self.slots.back().is_some_and(is_long)
-            || self.output.len() + lent + self.slots.iter().map(held).sum::<usize>() >= UNSENT_BYTES_MAX
+            || self.output.len() + large + self.slots.iter().map(held).sum::<usize>() >= UNSENT_BYTES_MAX
     }
 
-    /// When the client counts as gone, because it does not take what is sent.
+    /// When the client times out because it does not read its responses.
     pub(crate) fn deadline(&self, stall_ms: u64) -> Millis {
         self.pace.map_or(Millis::NEVER, |pace| pace.deadline(stall_ms))
     }
@@ -289,7 +288,7 @@ impl Outbox {
         let held = |slot: &Slot| {
             slot.response.as_ref().map_or(slot.options.value_bytes, |it| it.body.memory_bytes())
         };
-        let lent = self.lent.as_ref().map_or(0, |lent| lent.body.memory_bytes());
-        self.output.capacity() + lent + self.slots.iter().map(held).sum::<usize>()
+        let large = self.large.as_ref().map_or(0, |large| large.body.memory_bytes());
+        self.output.capacity() + large + self.slots.iter().map(held).sum::<usize>()
     }
 }

@@ -1,4 +1,4 @@
-//! How long a transfer may take: it must not stall, and it must not trickle.
+//! The timeout of a transfer: it must not stall, and it must keep a minimum speed.
 
 use crate::limits::CLIENT_BYTES_PER_SECOND_MIN;
 use crate::util::time::Millis;
@@ -12,12 +12,12 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// A transfer that begins.
+    /// Starts a transfer.
     pub(crate) fn new(now: Millis) -> Pace {
         Pace { began: now, last: now, bytes: 0 }
     }
 
-    /// Some bytes went over.
+    /// Records `count` transferred bytes.
     pub(crate) fn advance(&mut self, now: Millis, count: usize) {
         if count > 0 {
             self.last = now;
@@ -25,8 +25,8 @@ impl Pace {
         }
     }
 
-    /// When the transfer counts as dead: after `stall_ms` without a byte, or when it fell behind the slowest speed that
-    /// is allowed by as much time.
+    /// When the transfer times out: after `stall_ms` without a byte, or when it is `stall_ms` behind a transfer at the
+    /// minimum speed.
     pub(crate) fn deadline(&self, stall_ms: u64) -> Millis {
         let earned_ms = self.bytes.saturating_mul(1000) / CLIENT_BYTES_PER_SECOND_MIN;
         self.last.after(stall_ms).min(self.began.after(stall_ms).after(earned_ms))
@@ -41,12 +41,12 @@ mod tests {
     fn neither_stalls_nor_trickles() {
         let mut pace = Pace::new(Millis(0));
         assert_eq!(pace.deadline(30_000), Millis(30_000));
-        // One byte every second pleases the first rule; the second one ends it.
+        // One byte a second never stalls, but is below the minimum speed.
         for second in 1..=31 {
             pace.advance(Millis(second * 1000), 1);
         }
         assert!(pace.deadline(30_000) < Millis(30_100), "{}", pace.deadline(30_000));
-        // A fast transfer may pause only for the stall time, however much it has earned.
+        // Even a fast transfer may pause only for the stall timeout.
         pace.advance(Millis(31_000), 100 << 20);
         assert_eq!(pace.deadline(30_000), Millis(61_000));
     }
