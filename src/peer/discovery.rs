@@ -23,7 +23,7 @@
 //!
 //! # When a peer is lost
 //!
-//! The operating system closes the sockets of a process that ends. A peer is therefore *lost* (certainly gone, not just slow)
+//! The operating system closes the sockets of a process that ends. A peer is therefore *lost* (gone, not just slow)
 //! when the link to it broke, its host refuses a new connection, and no link from it is left. This takes milliseconds, so
 //! followers can replace a dead leader without waiting for their election timeout.
 
@@ -128,7 +128,7 @@ impl Peers {
             self.close_links(now, earlier.id, || LinkError::Replaced);
         }
         if self.peers.iter().filter(|peer| !peer.is_wanted() && !peer.is_removable()).count() >= NODES_MAX {
-            return Err(LinkError::Unwanted("too many unknown nodes call".into()));
+            return Err(LinkError::Unwanted("too many unknown nodes are connected".into()));
         }
         let mut peer = Peer { is_id_known: true, ..self.new_peer(member) };
         peer.set_wanted(false);

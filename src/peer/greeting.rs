@@ -90,13 +90,13 @@ pub enum Greeting {
 pub enum GreetingError {
     /// The other side uses another protocol. Most likely it is a browser, or the port is wrong.
     #[error(
-        "the other side is no Keva node's keva_port; compare address and keva_port in the nodes' configuration"
+        "the other side is not the keva_port of a Keva node; check address and keva_port in the nodes' configuration"
     )]
     NotKeva,
     /// The other side's protocol has another version.
     #[error(
-        "the two nodes run versions of Keva that do not work together (protocol {0} and {PROTOCOL_VERSION}): update the older \
-         one; keva help disks says how its keys are taken along"
+        "the two nodes run incompatible versions of Keva (protocol {0} and {PROTOCOL_VERSION}): update the older one; \
+         keva help disks explains how to keep its keys"
     )]
     Protocol(u16),
     /// The greeting is damaged or too long.
@@ -148,27 +148,27 @@ impl Identity {
         for (membership, node) in [(self.membership, other), (hello.membership, own)] {
             if let Some(Membership { level, .. }) = membership.filter(|known| known.level > node.level_max) {
                 return Err(format!(
-                    "the cluster uses format {level}, the Keva of {} knows {}: start a newer Keva there",
+                    "the cluster uses format {level}, but Keva on {} supports only format {}: start a newer Keva there",
                     node.name, node.level_max
                 ));
             }
         }
         if other.id == own.id {
             return Err(format!(
-                "{} and {} run on copies of one working directory: empty the one of the node that is new",
+                "{} and {} run on copies of one working directory: empty the directory of the new node",
                 other.name, own.name
             ));
         }
         if hello.to.is_some_and(|to| to != own.id) {
             return Err(format!(
-                "{} is here, and not on the working directory that was meant: either an address or keva_port belongs to \
-                 another node, or this one comes to take the place of one that lost its data",
+                "{} answers here, but not with the expected working directory: either the address or keva_port belongs to \
+                 another node, or this node is replacing one that lost its data",
                 own.name
             ));
         }
         let is_valid_incarnation = (1..=COUNTER_MAX).contains(&other.process_id.incarnation.0);
         if !is_valid_incarnation || !other.is_sound() || hello.version.len() > GREETING_TEXT_BYTES_MAX {
-            return Err("the greeting has impossible values".into());
+            return Err("the greeting has invalid values".into());
         }
         Ok(())
     }
@@ -187,11 +187,11 @@ impl Identity {
         }
         let called = |name: &Option<String>| match name {
             Some(name) => format!("called '{name}'"),
-            None => "without a name".into(),
+            None => "unnamed".into(),
         };
         Err(format!(
-            "{}'s cluster is {}, the one of {} is {}: one of them has another cluster's address in its configuration, or \
-             the name is missing there",
+            "{}'s cluster is {}, but {}'s cluster is {}: the configuration of one node has an address of another \
+             cluster, or lacks the cluster's name",
             hello.member.name,
             called(theirs),
             self.own.name,
@@ -206,7 +206,7 @@ impl Identity {
         if own.cluster == other.cluster {
             return Ok(());
         }
-        let advice = "keva status says what to do about that";
+        let advice = "run keva status to see what to do";
         Err(if own.before == Some(other.cluster) {
             format!("{}; {advice}", went_on_without(name))
         } else if other.before == Some(own.cluster) {
@@ -219,8 +219,8 @@ impl Identity {
         } else {
             format!(
                 "the working directories of the two nodes belong to different clusters ({} and {}); nothing was changed in \
-                 either. Start each node with the directory and configuration of its own cluster; one that is to join the \
-                 other cluster needs an empty directory",
+                 either. Start each node with the directory and configuration of its own cluster; a node that should \
+                 join the other cluster needs an empty directory",
                 own.cluster, other.cluster
             )
         })
@@ -436,8 +436,8 @@ mod tests {
             "went on without host2",
         );
         // One of the nodes cannot read the cluster's format.
-        refused(|hello| with(hello, |its| its.level = 2), "the Keva of host2 knows 1");
-        refused(|hello| hello.member.level_max = 0, "the Keva of host1 knows 0");
+        refused(|hello| with(hello, |its| its.level = 2), "Keva on host2 supports only format 1");
+        refused(|hello| hello.member.level_max = 0, "Keva on host1 supports only format 0");
         refused(|hello| hello.to = Some(NodeId(3)), "belongs to another node");
         refused(|hello| hello.member.id = NodeId(2), "copies of one working directory");
         assert_eq!(
@@ -445,10 +445,10 @@ mod tests {
             Ok(()),
             "a new node is accepted"
         );
-        refused(|hello| hello.member.wait_time_ms = 0, "impossible");
-        refused(|hello| hello.member.name = String::new(), "impossible");
-        refused(|hello| hello.member.process_id.incarnation = Incarnation(0), "impossible");
-        refused(|hello| hello.member.process_id.incarnation = Incarnation(COUNTER_MAX + 1), "impossible");
+        refused(|hello| hello.member.wait_time_ms = 0, "invalid");
+        refused(|hello| hello.member.name = String::new(), "invalid");
+        refused(|hello| hello.member.process_id.incarnation = Incarnation(0), "invalid");
+        refused(|hello| hello.member.process_id.incarnation = Incarnation(COUNTER_MAX + 1), "invalid");
     }
 
     #[test]

@@ -74,7 +74,8 @@ impl Peers {
         let (ours, theirs) =
             (self.identity.secrets.to_string(), theirs.map_or_else(String::new, |id| id.to_string()));
         LinkError::Unwanted(format!(
-            "{} has {}, the other side has {}; unless the secret is just being replaced, copy secret_file from one node to all",
+            "{} has {}, the other side has {}; unless you are replacing the secret, copy secret_file from one node to \
+             all others",
             self.identity.own.name,
             named(ours),
             named(theirs)
@@ -176,7 +177,7 @@ impl Peers {
             peer.dial_at(now);
         }
         Err(LinkError::Unwanted(
-            "a later process of the same node was seen already; this node calls back".into(),
+            "a later process of the same node is already known; this node will dial back to check".into(),
         ))
     }
 

@@ -16,10 +16,10 @@ use crate::util::time::Millis;
 #[must_use]
 pub fn two_clusters(names: &str) -> String {
     format!(
-        "keva recover has made two clusters of one: this one, and that of {names}. Writes to one do not reach the other. \
-         Keep the cluster that your clients use. On each node of the other cluster: stop Keva, save the keys if you may need \
-         them (keva backup --working-directory DIRECTORY FILE), and empty the working directory. Then start those nodes \
-         again, and they will join"
+        "keva recover has made two clusters of one: this one, and that of {names}. Writes to one do not reach the \
+         other. Keep the cluster that your clients use. On each node of the other cluster: stop Keva, save the keys if you \
+         may need them (keva backup --working-directory DIRECTORY FILE), and empty the working directory. Then start those \
+         nodes again, and they will join"
     )
 }
 

@@ -44,7 +44,7 @@ impl Backups {
         if self.is_stopping {
             return Some(not_applied(NotApplied::Stopping));
         }
-        let detail = "this node is giving a snapshot to another client; try again, or ask another node";
+        let detail = "this node is sending a snapshot to another client; try again, or use another node";
         self.current.as_ref().map(|_| Problem::new(Status::SERVICE_UNAVAILABLE, "overloaded", detail))
     }
 

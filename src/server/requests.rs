@@ -159,7 +159,7 @@ impl<S: NodeStorage> Node<S> {
     }
 
     fn refuse_subscription(&mut self, ticket: Ticket) {
-        let detail = "too many requests follow keys on this node; try again, or use another node";
+        let detail = "too many requests are watching keys on this node; try again, or use another node";
         self.refuse(ticket, &Problem::new(Status::SERVICE_UNAVAILABLE, "overloaded", detail));
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | signal | what the node does |
 //! |---|---|
-//! | SIGTERM, SIGINT, SIGQUIT, SIGPWR, and SIGRTMIN+3 (systemd, for containers) | clean shutdown; a second signal stops it at once |
+//! | SIGTERM, SIGINT, SIGQUIT, SIGPWR, SIGRTMIN+3 (systemd, for containers) | clean shutdown; a second signal forces it |
 //! | SIGHUP | in a terminal: clean shutdown; otherwise it keeps running and logs that it does not reload |
 //! | other signals that end a program by default | keeps running and logs a warning |
 

@@ -323,7 +323,7 @@ impl ClientConnection {
         self.fail(&Problem::new(
             Status::REQUEST_TIMEOUT,
             "request-timeout",
-            "the request came too slowly and was dropped; send it again",
+            "the request arrived too slowly and was dropped; send it again",
         ));
         self.settle(now);
     }

@@ -94,7 +94,7 @@ impl Inbox {
         }
         match self.find(now, context) {
             Ok(None) if input_ended && (self.has_body() || self.has_partial_head()) => {
-                self.fail(&malformed("the connection ended before the request did"))
+                self.fail(&malformed("the connection ended in the middle of the request"))
             }
             Ok(None) if input_ended => {
                 self.end();
@@ -268,7 +268,7 @@ fn begin(
     grant: &Grant,
 ) -> Result<(Action, BodyDecoder), Problem> {
     if !head.members("expect").all(is_continue) {
-        let detail = "the only expectation this server knows is 100-continue";
+        let detail = "this server supports only Expect: 100-continue";
         return Err(Problem::new(Status::EXPECTATION_FAILED, "unknown-expectation", detail));
     }
     let value_bytes_max = context.limits.value_bytes_max;
