@@ -19,7 +19,7 @@ pub(super) struct Addresses {
     /// The next attempt goes to `alternate`, if there is one.
     uses_alternate: bool,
     /// `uses_alternate` at the time when the last link came up. `None`: no link came up since the peer last moved.
-    last_link_used_alternate: Option<bool>,
+    alternate_worked: Option<bool>,
     /// The source address of the peer's last hello.
     source_ip: Option<IpAddr>,
 }
@@ -27,13 +27,7 @@ pub(super) struct Addresses {
 impl Addresses {
     pub(super) fn new(host: &str, port: u16) -> Addresses {
         let primary = PeerAddress::new(host, port);
-        Addresses {
-            primary,
-            alternate: None,
-            uses_alternate: false,
-            last_link_used_alternate: None,
-            source_ip: None,
-        }
+        Addresses { primary, alternate: None, uses_alternate: false, alternate_worked: None, source_ip: None }
     }
 
     /// The address to dial.
@@ -57,13 +51,13 @@ impl Addresses {
 
     /// Whether the last link came up at the other address, not at the current one.
     pub(super) fn is_current_unlikely(&self) -> bool {
-        self.last_link_used_alternate == Some(!self.uses_alternate)
+        self.alternate_worked == Some(!self.uses_alternate)
     }
 
     /// Makes this address the alternate, unless it is already known.
     pub(super) fn add(&mut self, host: &str, port: u16) {
         if !self.contains(host, port) {
-            (self.alternate, self.last_link_used_alternate) = (Some(PeerAddress::new(host, port)), None);
+            (self.alternate, self.alternate_worked) = (Some(PeerAddress::new(host, port)), None);
         }
     }
 
@@ -84,16 +78,16 @@ impl Addresses {
     pub(super) fn handle_hello(&mut self, source: IpAddr, port: u16) {
         if self.source_ip.replace(source).is_some_and(|before| before != source) {
             self.add(&source.to_canonical().to_string(), port);
-            (self.uses_alternate, self.last_link_used_alternate) = (!self.primary.is_at(source), None);
+            (self.uses_alternate, self.alternate_worked) = (!self.primary.is_at(source), None);
         } else {
-            self.uses_alternate = self.last_link_used_alternate.unwrap_or(self.uses_alternate);
+            self.uses_alternate = self.alternate_worked.unwrap_or(self.uses_alternate);
         }
     }
 
     /// A link came up at the current address.
     pub(super) fn handle_success(&mut self) {
         self.current().handle_success();
-        self.last_link_used_alternate = Some(self.uses_alternate);
+        self.alternate_worked = Some(self.uses_alternate);
     }
 
     /// An attempt at the current address failed. Returns whether that address has timed out, and if so, switches to the

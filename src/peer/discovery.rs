@@ -8,7 +8,7 @@
 //! | the membership changes | its nodes become members, all other named peers become guests | [`Peers::set_members`] |
 //! | an unknown node dials this one | it becomes a guest and is dialled back | `admit`, `call_back` |
 //! | a contact answers | it becomes a member; it is spent if the node is already in the table | `handle_welcome` |
-//! | a contact fails | it is spent if this node has a cluster; otherwise it is redialled | `handle_dial_failed` |
+//! | a contact fails | it is spent if this node has a cluster; otherwise it is redialled | `dial_failed` |
 //! | a peer cannot be found | configured nodes that are not in the table become contacts | `add_contacts` |
 //! | a guest or spent contact has no link | it is removed | [`Peers::handle_deadline`] |
 //!
@@ -281,18 +281,12 @@ impl Peers {
         let socket = self.network.connect(remote);
         match socket.and_then(|socket| self.add_link(now, socket, remote, Direction::Outgoing(id))) {
             Ok(key) => self.start_handshake(key, id),
-            Err(error) => self.handle_dial_failed(now, id, remote, LinkError::Io(error)),
+            Err(error) => self.dial_failed(now, id, remote, LinkError::Io(error)),
         }
     }
 
     /// The link to a peer ended before it was up.
-    pub(super) fn handle_dial_failed(
-        &mut self,
-        now: Millis,
-        id: NodeId,
-        remote: SocketAddr,
-        error: LinkError,
-    ) {
+    pub(super) fn dial_failed(&mut self, now: Millis, id: NodeId, remote: SocketAddr, error: LinkError) {
         if matches!(error, LinkError::Replaced) {
             // This node closed the link itself.
             return self.redial_later(now, id, &error);
@@ -360,13 +354,7 @@ impl Peers {
     ///
     /// If the link was stable or timed out, the peer or the network has failed. A series of brief links has another cause:
     /// two processes that run with this node's identity keep replacing each other's link.
-    pub(super) fn handle_outgoing_closed(
-        &mut self,
-        now: Millis,
-        id: NodeId,
-        was_stable: bool,
-        error: LinkError,
-    ) {
+    pub(super) fn outgoing_closed(&mut self, now: Millis, id: NodeId, was_stable: bool, error: LinkError) {
         let Peer { name, attempts, .. } = self.peer_mut(id);
         let is_silent = matches!(error, LinkError::Silent);
         if is_silent {
@@ -391,7 +379,7 @@ impl Peers {
     }
 
     /// A link from a peer ended after it was up.
-    pub(super) fn handle_incoming_closed(&mut self, now: Millis, key: Key, id: NodeId, error: LinkError) {
+    pub(super) fn incoming_closed(&mut self, now: Millis, key: Key, id: NodeId, error: LinkError) {
         // Drop its requests to join. If this node was slow to read them, the peer may have joined and been removed since.
         self.events.retain(|event| match event {
             PeerEvent::Message(it) => it.from != id || !matches!(it.message, Message::Join { .. }),

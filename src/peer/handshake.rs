@@ -127,7 +127,7 @@ impl Peers {
         }
         self.admit(now, &hello.member)?;
         self.peer_mut(id).addresses.add_reported(&hello.member.address, hello.member.keva_port, remote);
-        self.refuse_earlier_process(now, id, process_id)?;
+        self.refuse_if_stale(now, id, process_id)?;
         self.peer_mut(id).addresses.handle_hello(remote, hello.member.keva_port);
         if let Some(older) = self.peer_mut(id).incoming {
             // Switch to the new link first, so that closing the old one is not taken for a failure of the peer. Unread
@@ -163,12 +163,7 @@ impl Peers {
     /// Either the hello is a late one from a process that has ended, or the peer's disk was replaced by an older copy.
     /// Dialling the peer decides this, because only a running process answers. Until then its messages are refused, so
     /// that the replica never gets them before it learns what happened to the disk.
-    fn refuse_earlier_process(
-        &mut self,
-        now: Millis,
-        id: NodeId,
-        process_id: ProcessId,
-    ) -> Result<(), LinkError> {
+    fn refuse_if_stale(&mut self, now: Millis, id: NodeId, process_id: ProcessId) -> Result<(), LinkError> {
         let peer = self.peer_mut(id);
         if peer.process_id.is_none_or(|known| known == process_id || is_later(process_id, known)) {
             return Ok(());
@@ -254,23 +249,18 @@ impl Peers {
         let is_other = peer.is_id_known && has_cluster && hello.member.id != dialled;
         if peer.name != hello.member.name || is_other {
             return Err(LinkError::Unwanted(format!(
-                "another node, {}, answers at this address",
+                "{} answers at this address instead",
                 hello.member.name
             )));
         }
         self.assign_id(now, dialled, id)?;
-        self.drop_earlier_incoming(now, id, process_id)?;
+        self.drop_stale_link(now, id, process_id)?;
         self.link_mut(key).handle_greeted(now, id, process_id);
         let peer = self.peer_mut(id);
-        // A link that keeps breaking is reported once, by the warning in `handle_outgoing_closed`.
+        // A link that keeps breaking is reported once, by the warning in `outgoing_closed`.
         let level = if peer.attempts.brief_links > 0 { log::Level::Debug } else { log::Level::Info };
-        log::log!(
-            level,
-            "{} is up: {remote}, Keva {}, start {}",
-            peer.name,
-            hello.version,
-            process_id.incarnation
-        );
+        let (version, start) = (&hello.version, process_id.incarnation);
+        log::log!(level, "{} is up: {remote}, Keva {version}, start {start}", peer.name);
         peer.addresses.handle_success();
         peer.attempts.was_up = true;
         peer.membership = hello.membership;
@@ -287,12 +277,7 @@ impl Peers {
 
     /// A process of the peer has answered. If the link from the peer belongs to an earlier process, closes it and drops
     /// its unread input. Fails if that link belongs to another process that is not earlier.
-    fn drop_earlier_incoming(
-        &mut self,
-        now: Millis,
-        id: NodeId,
-        process_id: ProcessId,
-    ) -> Result<(), LinkError> {
+    fn drop_stale_link(&mut self, now: Millis, id: NodeId, process_id: ProcessId) -> Result<(), LinkError> {
         let Some(incoming) = self.peer_mut(id).incoming else { return Ok(()) };
         match self.process_id_of(incoming) {
             Some(known) if known == process_id => Ok(()),

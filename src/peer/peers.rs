@@ -224,7 +224,9 @@ impl Peers {
         // The small limit keeps an unknown sender from filling the memory.
         let budget = if link.is_up() { PEER_READ_BYTES_PER_TURN_MAX } else { GREETING_BYTES_MAX };
         let end = link.read(&mut self.scratch[..budget.min(READ_BYTES_MAX)], budget);
-        self.process(now, key);
+        if let Err(error) = self.process(now, key) {
+            self.fail(now, key, error);
+        }
         match end {
             Ok(false) => {}
             Ok(true) => self.readable.push(key),
@@ -233,37 +235,27 @@ impl Peers {
     }
 
     /// Handles all complete greetings and frames in a link's input.
-    fn process(&mut self, now: Millis, key: Key) {
+    fn process(&mut self, now: Millis, key: Key) -> Result<(), LinkError> {
         while let Some(link) = self.links.get_mut(key) {
-            let result = match link.stage {
-                LinkStage::Connecting => return,
-                LinkStage::Greeting => match Greeting::decode(link.input.as_slice()) {
-                    Ok(None) => return,
-                    Ok(Some((greeting, len))) => {
-                        link.input.consume(len);
-                        self.handle_greeting(now, key, greeting)
-                    }
-                    Err(error) => Err(error.into()),
-                },
+            match link.stage {
+                LinkStage::Connecting => break,
+                LinkStage::Greeting => {
+                    let Some((greeting, len)) = Greeting::decode(link.input.as_slice())? else { break };
+                    link.input.consume(len);
+                    self.handle_greeting(now, key, greeting)?;
+                }
                 LinkStage::Up(peer, _) if link.direction == Direction::Incoming => {
-                    match decode_frame(link.input.as_slice()) {
-                        Ok(None) => return,
-                        Ok(Some((envelope, len))) => {
-                            link.input.consume(len);
-                            self.handle_envelope(now, peer, envelope)
-                        }
-                        Err(error) => Err(error.into()),
-                    }
+                    let Some((envelope, len)) = decode_frame(link.input.as_slice())? else { break };
+                    link.input.consume(len);
+                    self.handle_envelope(now, peer, envelope)?;
                 }
-                LinkStage::Up(..) if link.input.is_empty() => return,
+                LinkStage::Up(..) if link.input.is_empty() => break,
                 LinkStage::Up(..) => {
-                    Err(LinkError::Unwanted("it sent data on a link on which only this node sends".into()))
+                    return Err(LinkError::Unwanted("it sent data on a one-way link".into()));
                 }
-            };
-            if let Err(error) = result {
-                self.fail(now, key, error);
             }
         }
+        Ok(())
     }
 
     fn handle_envelope(&mut self, now: Millis, peer: NodeId, envelope: Envelope) -> Result<(), LinkError> {
@@ -328,12 +320,10 @@ impl Peers {
         let Some(link) = self.links.remove(key) else { return };
         match (link.direction, link.stage) {
             (Direction::Outgoing(peer), LinkStage::Up(..)) => {
-                self.handle_outgoing_closed(now, peer, link.is_stable(now), error);
+                self.outgoing_closed(now, peer, link.is_stable(now), error);
             }
-            (Direction::Outgoing(peer), _) => self.handle_dial_failed(now, peer, link.remote, error),
-            (Direction::Incoming, LinkStage::Up(peer, _)) => {
-                self.handle_incoming_closed(now, key, peer, error)
-            }
+            (Direction::Outgoing(peer), _) => self.dial_failed(now, peer, link.remote, error),
+            (Direction::Incoming, LinkStage::Up(peer, _)) => self.incoming_closed(now, key, peer, error),
             (Direction::Incoming, _) => self.refuse_stranger(now, link, &error),
         }
     }

@@ -172,20 +172,15 @@ impl<S: NodeStorage> Node<S> {
     /// # Errors
     /// If the storage fails. The node must then send nothing more, and the process must exit.
     pub fn do_step(&mut self, clock: &dyn Fn() -> Millis) -> Result<(), StorageError> {
-        self.step = match self.step {
+        self.step = match self.step() {
             Step::Read => {
                 // The time for all input of this turn.
                 self.now = clock();
                 self.read();
                 Step::Input
             }
-            Step::Input => {
-                if self.take_input()? {
-                    Step::Input
-                } else {
-                    Step::Deadlines
-                }
-            }
+            Step::Input if self.take_input()? => Step::Input,
+            Step::Input => Step::Deadlines,
             Step::Deadlines => {
                 self.handle_deadlines()?;
                 Step::Gather
