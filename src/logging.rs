@@ -1,34 +1,31 @@
-//! Log lines on standard error, written so that a reader who stops reading never stops the node.
+//! Logging to standard error that never blocks the node.
 //!
-//! The poll loop is one thread: a blocking write to a full pipe or a paused terminal would take the node out of its
-//! cluster. So a line is written only when it surely fits at once. Otherwise it is dropped and counted, and the count
-//! is told as soon as lines can be written again.
+//! The event loop is a single thread, so a blocking write to a full pipe or a paused terminal would take the node out of
+//! its cluster. A line is therefore written only if it fits at once. Otherwise it is dropped, and the number of dropped
+//! lines is reported when writing works again.
 //!
-//! Each place in the program may say so much in a minute, whatever happens: a log that grows by megabytes would make a
-//! full disk out of any other trouble.
+//! Each log statement is rate-limited, so that a lasting problem cannot fill the disk.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use env_logger::Builder;
-use log::{Level, LevelFilter, Record};
+use log::{Level, LevelFilter};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::limits::{LAST_WORDS_MS_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_PER_MINUTE_MAX, MEMBERS_MAX};
-use crate::util::line_quota::LineQuota;
-use crate::util::time::Millis;
 
-/// What takes the place of the end of a line that is too long.
+/// Replaces the end of a line that is too long.
 const CLIPPED_END: &[u8] = b"...\n";
 
-/// Reads which records become lines: a level, or levels for single parts of the program behind it, as in
-/// `warn,raft=debug`.
+/// Parses a log filter: a level, optionally with levels for single modules, as in `warn,raft=debug`.
 ///
 /// # Errors
-/// Names the first item that is neither.
+/// Names the first invalid item.
 pub fn parse_level(text: &str) -> Result<Builder, String> {
     let mut builder = Builder::new();
     builder.filter_level(LevelFilter::Info);
@@ -36,7 +33,7 @@ pub fn parse_level(text: &str) -> Result<Builder, String> {
         let (part, level) =
             item.split_once('=').map_or((None, item), |(part, level)| (Some(part.trim()), level));
         let level = level.trim().parse().ok().filter(|_| part != Some("")).ok_or_else(|| {
-            let advice = "use off, error, warn, info or debug, and for parts such as info,raft=debug";
+            let advice = "use off, error, warn, info or debug, and for one module as in info,raft=debug";
             format!("log level {item:?} is unknown; {advice}")
         })?;
         let Some(part) = part else {
@@ -50,8 +47,7 @@ pub fn parse_level(text: &str) -> Result<Builder, String> {
     Ok(builder)
 }
 
-/// The modules that a part in `--log-level` stands for. Filters that were written for version 0.1.0 find all of the
-/// server below `net`.
+/// The modules that a name in `--log-level` selects. Filters written for version 0.1.0 expect the whole server under `net`.
 fn modules_of(part: &str) -> Vec<String> {
     match part.strip_prefix("net::") {
         Some(rest) => vec![part.to_owned(), rest.replace("event_loop", "server"), format!("server::{rest}")],
@@ -60,11 +56,11 @@ fn modules_of(part: &str) -> Vec<String> {
     }
 }
 
-/// What stands in a line for a node, and the name that people know it by.
+/// Pairs of a formatted node ID and the identity that replaces it in log lines.
 static NAMES: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
 
-/// From here on lines have these names in the place of what stands for them. The last ones are kept: late lines may speak
-/// of who was there before.
+/// Sets the identities that replace node IDs in log lines. Recent older pairs are kept, because late lines may mention
+/// former members.
 pub fn set_names(names: Vec<(String, String)>) {
     let mut known = NAMES.write().unwrap_or_else(PoisonError::into_inner);
     known.retain(|old| !names.contains(old));
@@ -72,36 +68,32 @@ pub fn set_names(names: Vec<(String, String)>) {
     known.truncate(2 * MEMBERS_MAX);
 }
 
-/// Starts logging. What the program says when an invariant breaks goes the same way.
+/// Starts logging, and routes panic messages through the same non-blocking writer.
 ///
 /// # Panics
-/// When logging was started before.
+/// If logging was already started.
 pub fn start(mut builder: Builder) {
     let has_time = !is_journal();
-    let (start, quota) = (Instant::now(), Mutex::new(LineQuota::new(LOG_LINES_PER_MINUTE_MAX)));
+    let (start, quota) = (Instant::now(), Mutex::new(LineQuota::default()));
     builder
         .format(move |line, record| {
-            let now = Millis(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX));
-            let Some(end) = permit(&quota, now, record) else { return Ok(()) };
+            // Debug and trace lines are not limited: an operator who enables them wants all of them.
+            let site = record.file_static().zip(record.line()).filter(|_| record.level() <= Level::Info);
+            let permit = |site| quota.lock().expect("no thread panics here").permit(start.elapsed(), site);
+            let Some(end) = site.map_or(Some(""), permit) else { return Ok(()) };
             let target = record.target().strip_prefix("keva::").unwrap_or(record.target());
             if has_time {
                 write!(line, "{} ", line.timestamp_millis())?;
             }
-            writeln!(
-                line,
-                "{:<5} {target}: {}{end}",
-                record.level(),
-                one_line(&with_names(&known_names(), record.args().to_string()))
-            )
+            writeln!(line, "{:<5} {target}: {}{end}", record.level(), readable(record.args().to_string()))
         })
         .target(env_logger::Target::Pipe(Box::new(LineWriter::new(standard_error()))))
         .try_init()
         .expect("the program starts logging once");
     std::panic::set_hook(Box::new(move |panic| {
-        // The usual hook would wait for a full pipe, and a process that waits looks alive to its peers.
+        // The default hook would block on a full pipe, and a blocked process looks alive to its peers.
         let mut writer = LineWriter::new(standard_error());
-        let text = with_names(&known_names(), panic.to_string().replace(":\n", ": "));
-        writer.put(format!("keva stops: {}\n", one_line(&text)).as_bytes());
+        writer.put(format!("keva stops: {}\n", readable(panic.to_string().replace(":\n", ": "))).as_bytes());
         let backtrace = std::backtrace::Backtrace::capture();
         if backtrace.status() == std::backtrace::BacktraceStatus::Captured {
             backtrace.to_string().split_inclusive('\n').for_each(|line| writer.put(line.as_bytes()));
@@ -109,54 +101,65 @@ pub fn start(mut builder: Builder) {
     }));
 }
 
-fn known_names() -> RwLockReadGuard<'static, Vec<(String, String)>> {
-    NAMES.read().unwrap_or_else(PoisonError::into_inner)
+/// A message as one line, with identities instead of node IDs.
+fn readable(text: String) -> String {
+    one_line(&with_names(&NAMES.read().unwrap_or_else(PoisonError::into_inner), text))
 }
 
-/// Whether standard error is systemd's journal, which knows the time: then the variable has its device and inode.
+/// Whether standard error is the systemd journal, which adds its own timestamps. `JOURNAL_STREAM` then holds its device and
+/// inode.
 fn is_journal() -> bool {
     let stream = std::env::var("JOURNAL_STREAM");
     let own = rustix::fs::fstat(io::stderr()).map(|stat| format!("{}:{}", stat.st_dev, stat.st_ino));
     own.is_ok_and(|own| stream.as_ref() == Ok(&own))
 }
 
-/// The protocol knows nodes by their numbers only.
+/// Replaces node IDs with identities. The protocol layers know only the IDs.
 fn with_names(names: &[(String, String)], text: String) -> String {
     names.iter().fold(text, |text, (number, name)| text.replace(number, name))
 }
 
-/// Who asks for more than the information level wants all of it.
-fn permit(quota: &Mutex<LineQuota>, now: Millis, record: &Record<'_>) -> Option<&'static str> {
-    match (record.file_static(), record.line()) {
-        (Some(file), Some(line)) if record.level() <= Level::Info => {
-            quota.lock().expect("no thread panics with it").permit(now, (file, line))
+/// The rate limit: for each log statement (file and line), the start of its current minute and its lines since then.
+#[derive(Default)]
+struct LineQuota(BTreeMap<(&'static str, u32), (Duration, u32)>);
+
+impl LineQuota {
+    /// Counts a line from `site`. Returns the text to append to it, or `None` if it must be dropped.
+    fn permit(&mut self, now: Duration, site: (&'static str, u32)) -> Option<&'static str> {
+        let (since, lines) = self.0.entry(site).or_insert((now, 0));
+        if now.saturating_sub(*since) >= Duration::from_secs(60) {
+            (*since, *lines) = (now, 0);
         }
-        _ => Some(""),
+        *lines = lines.saturating_add(1);
+        match *lines {
+            LOG_LINES_PER_MINUTE_MAX => Some(" (more lines like this one are left out for up to a minute)"),
+            lines => (lines < LOG_LINES_PER_MINUTE_MAX).then_some(""),
+        }
     }
 }
 
-/// Writes what the program says last. A process that ends can wait a moment for a reader who is behind, but not for
-/// one who never reads: then the exit code has to do.
+/// Writes the program's final message. It waits briefly for a slow reader. If the reader is stuck, only the exit code
+/// remains.
 pub fn say_last(text: &str) {
     let mut writer = LineWriter::new(standard_error());
-    writer.patience = Duration::from_millis(LAST_WORDS_MS_MAX);
+    writer.timeout = Duration::from_millis(LAST_WORDS_MS_MAX);
     writer.put(format!("{text}\n").as_bytes());
 }
 
-/// Takes whole lines and never blocks.
+/// Writes whole lines without blocking.
 struct LineWriter<F> {
     output: F,
-    /// How long a line may wait for room. 0 while the node runs.
-    patience: Duration,
+    /// How long a line may wait for space in the output. Zero while the node runs.
+    timeout: Duration,
     /// Lines lost since the last one that was written.
     dropped: u64,
-    /// The last line was written in part: its rest is lost, and the next one must not go on in its middle.
+    /// The last line was written only in part, so a newline must come before the next one.
     is_torn: bool,
 }
 
 impl<F: AsFd> LineWriter<F> {
     fn new(output: F) -> LineWriter<F> {
-        LineWriter { output, patience: Duration::ZERO, dropped: 0, is_torn: false }
+        LineWriter { output, timeout: Duration::ZERO, dropped: 0, is_torn: false }
     }
 
     /// Writes a line, or counts it as dropped.
@@ -170,7 +173,7 @@ impl<F: AsFd> LineWriter<F> {
                 self.dropped = 0;
             }
         }
-        // The line end and the report go first: without them, the output would seem to be complete.
+        // The newline and the report must come first. Otherwise the output would look complete.
         if self.is_torn || self.dropped > 0 || !self.try_write(&clip(line)) {
             self.dropped += 1;
         }
@@ -179,8 +182,8 @@ impl<F: AsFd> LineWriter<F> {
     /// Whether all of `bytes` were written.
     fn try_write(&mut self, bytes: &[u8]) -> bool {
         let mut descriptors = [PollFd::new(&self.output, PollFlags::OUT)];
-        let patience = Timespec::try_from(self.patience).expect("a second or less is a time for the system");
-        let is_ready = rustix::io::retry_on_intr(|| poll(&mut descriptors, Some(&patience))).is_ok()
+        let timeout = Timespec::try_from(self.timeout).expect("the timeout fits a timespec");
+        let is_ready = rustix::io::retry_on_intr(|| poll(&mut descriptors, Some(&timeout))).is_ok()
             && descriptors[0].revents().contains(PollFlags::OUT);
         if !is_ready {
             return false;
@@ -196,7 +199,7 @@ impl<F: AsFd> LineWriter<F> {
 }
 
 impl<F: AsFd> Write for LineWriter<F> {
-    /// `env_logger` hands over one whole line per call.
+    /// `env_logger` passes one whole line per call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.put(line);
         Ok(line.len())
@@ -207,11 +210,11 @@ impl<F: AsFd> Write for LineWriter<F> {
     }
 }
 
-/// Standard error, through a descriptor that does not block where there can be one.
+/// Standard error, through a non-blocking descriptor if possible.
 ///
-/// `O_NONBLOCK` belongs to the open file, which other processes share, so it must not be set on standard error.
-/// A pipe or a terminal can be opened once more, and then it is safe even when another process fills it between
-/// our poll and our write. Files do not need that, and sockets take a line when poll says so.
+/// `O_NONBLOCK` belongs to the open file description, which other processes share, so it must not be set on standard error
+/// itself. A pipe or terminal is reopened instead. That is safe even if another process fills it between the poll and the
+/// write. Files do not need this, and sockets accept a line when poll reports them writable.
 fn standard_error() -> Box<dyn AsFd + Send> {
     let shared = io::stderr();
     let kind = rustix::fs::fstat(&shared).map(|stat| FileType::from_raw_mode(stat.st_mode));
@@ -225,26 +228,19 @@ fn standard_error() -> Box<dyn AsFd + Send> {
     }
 }
 
-/// A text with its control characters escaped: what a client sends cannot forge a line or drive a terminal.
+/// Escapes control characters, so that client input cannot forge a log line or control a terminal.
 fn one_line(text: &str) -> String {
-    let mut line = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() {
-            line.extend(character.escape_default());
-        } else {
-            line.push(character);
-        }
-    }
-    line
+    let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
+    if text.contains(char::is_control) { text.chars().map(escape).collect() } else { text.to_owned() }
 }
 
-/// At most `LOG_LINE_BYTES_MAX` bytes of a line, without half a character at its end.
+/// Shortens a line to `LOG_LINE_BYTES_MAX` bytes, at a character boundary.
 fn clip(line: &[u8]) -> std::borrow::Cow<'_, [u8]> {
     if line.len() <= LOG_LINE_BYTES_MAX {
         return line.into();
     }
     let mut end = LOG_LINE_BYTES_MAX - CLIPPED_END.len();
-    // Bytes of the form 10xxxxxx go on with a character (RFC 3629 section 3).
+    // Bytes of the form 10xxxxxx continue a character (RFC 3629 section 3).
     while end > 0 && line[end] & 0xC0 == 0x80 {
         end -= 1;
     }
@@ -276,7 +272,22 @@ mod tests {
         String::from_utf8(buffer).unwrap()
     }
 
-    /// Lines for a pipe that nobody reads are dropped at once, and their number is told when somebody does.
+    #[test]
+    fn each_log_statement_has_its_own_quota() {
+        let mut quota = LineQuota::default();
+        for minute in [0, 1, 7] {
+            for (site, per_second) in [(("a.rs", 1), 500), (("a.rs", 2), 1), (("b.rs", 1), 1)] {
+                let times = (0..60_000).step_by(1000 / per_second).map(|ms| minute * 60_000 + ms);
+                let permits: Vec<_> = times.map(|ms| quota.permit(Duration::from_millis(ms), site)).collect();
+                let logged = permits.iter().flatten().count();
+                assert_eq!(logged, LOG_LINES_PER_MINUTE_MAX as usize, "{site:?}");
+                assert_eq!(permits[logged - 2], Some(""));
+                assert!(permits[logged - 1].is_some_and(|end| end.contains("left out")));
+            }
+        }
+    }
+
+    /// Lines for a full pipe are dropped at once. Their number is reported when the pipe is read again.
     #[test]
     fn full_pipe_drops_and_reports() {
         let (mut reader, writer) = io::pipe().unwrap();
@@ -318,7 +329,7 @@ mod tests {
         assert!(line.starts_with("yyyy") && line.ends_with("y...\n"), "{line}");
     }
 
-    /// A reader that is gone is no error either.
+    /// A closed pipe is not an error.
     #[test]
     fn closed_pipe_is_survived() {
         let (reader, writer) = io::pipe().unwrap();
@@ -332,7 +343,7 @@ mod tests {
     #[test]
     fn torn_line_is_ended_before_the_next() {
         let (mut reader, writer) = io::pipe().unwrap();
-        let mut lines = LineWriter { output: writer, patience: Duration::ZERO, dropped: 1, is_torn: true };
+        let mut lines = LineWriter { output: writer, timeout: Duration::ZERO, dropped: 1, is_torn: true };
         lines.put(b"next\n");
         drop(lines);
         let mut text = String::new();

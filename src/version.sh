@@ -1,6 +1,6 @@
 #!/bin/sh
-# Prints the version of this source: release, time and commit. What comes later in the history has a higher one, for apt as
-# well. What is not committed counts as made now.
+# Prints the version of this source tree: release, time and commit. Later commits get higher versions, also in apt's
+# ordering. A tree with uncommitted changes gets the current time.
 set -eu
 unset CDPATH
 cd -- "$(dirname -- "$0")/.."
@@ -10,17 +10,17 @@ sources='Cargo.lock Cargo.toml src'
 # shellcheck disable=SC2016 # for git
 made='$Format:%ct %H$'
 is_committed=
-# Hooks of git have variables that name their own repository.
+# Git hooks set variables that point to their own repository.
 # shellcheck disable=SC2046 # names
 unset $(git rev-parse --local-env-vars 2>/dev/null)
-# With --git-dir, root may read a repository of another user, and none around this directory counts.
+# With --git-dir, root can read another user's repository, and repositories in parent directories are ignored.
 if log=$(git --git-dir=.git log --first-parent -99 --reverse --no-show-signature --format='%ct %H' 2>/dev/null); then
-    # Commits may be of the same second, or made while a clock was wrong.
+    # Keep times increasing: commits may share a second, or come from a wrong clock.
     made=$(printf '%s\n' "$log" | awk '{ time = $1 > time ? $1 : time + 1; commit = $2 } END { print time, commit }')
     # shellcheck disable=SC2086 # names
     [ -n "$(git --git-dir=.git --no-optional-locks status --porcelain -- $sources)" ] || is_committed=1
 elif [ "${made#*Format}" = "$made" ]; then
-    # The files of an archive are as old as its commit.
+    # Unchanged files from an archive have the time of its commit.
     # shellcheck disable=SC2086 # names
     latest=$(find $sources -exec stat -c %Y {} + 2>/dev/null | sort -n | tail -n 1)
     [ "$latest" -gt "${made% *}" ] || is_committed=1

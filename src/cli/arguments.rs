@@ -18,95 +18,94 @@ use crate::config::{NodeArguments, ShellSyntax, WORKING_DIRECTORY_DEFAULT};
 
 const EXAMPLES: &str = "\
 Examples:
-  A first try, on this host only:
+  Try Keva on this host:
     keva
     curl -d hello http://127.0.0.1:8380/v1/storage/key/greeting
     curl http://127.0.0.1:8380/v1/storage/key/greeting
 
-  One node of a cluster; start one process for each [[node]] in the file:
+  Start a node of a cluster (one process for each [[node]] in the file):
     keva --config-file keva.toml --node-identity host1 --working-directory ./workdir1
 
-  One more node of a cluster, or a new host in the place of a lost one; the same line on every host:
+  Add a node, or replace a lost one (the same command works on every host):
     keva --join host1,host2,host3 --secret-file keva.secret
 
-  From any host that reaches the cluster; KEVA_ENDPOINT is what --endpoint would say:
+  Use the cluster from any host (KEVA_ENDPOINT is the default for --endpoint):
     export KEVA_ENDPOINT=host1:8380,host2:8380,host3:8380
     keva put greeting hello && keva get greeting
     keva status
 
-  Let other hosts in, but no strangers: a secret for all nodes, named in keva.toml as secret_file:
+  Create the secret that nodes on different hosts need (secret_file in keva.toml):
     keva secret keva.secret
 
-  Look whether the files of a stopped node are sound:
+  Check the files of a stopped node for damage:
     keva check --working-directory ./workdir1
 
-  The same node with environment variables, for service managers and containers:
+  Configure a node with environment variables, for service managers and containers:
     KEVA_CONFIG_FILE=/etc/keva.toml KEVA_WORKING_DIRECTORY=/var/lib/keva keva
 
 Signals:
-  SIGTERM, SIGINT  a node stops in good order
-  SIGHUP           stops a node whose terminal was closed; a service goes on, and needs a restart to read its configuration
+  SIGTERM, SIGINT  stop the node cleanly
+  SIGHUP           stops a node whose terminal was closed; a service ignores it (restart to reload)
 
-More to read: keva help
+More help: keva help
 
 Exit codes:
-  0  done; for a node: stopped as asked
-  1  failed, or there is no such key to read; keva check: the files are not sound
-  2  wrong usage, configuration or storage: nothing was started, asked or checked
-  3  the cluster has removed this node: do not start it again
-  keva lock, hold and once end with the code of the command that they run";
+  0  success; for a node: it was asked to stop
+  1  failure, or the key does not exist; for keva check: the files are damaged
+  2  invalid usage, configuration or storage: nothing was started, sent or checked
+  3  this node was removed from the cluster: do not start it again
+  keva lock, hold and once exit with the code of the command that they run";
 
-/// A replicated, linearizable key-value store that people drive with curl.
+/// A replicated, linearizable key-value store that you can use with curl.
 ///
-/// Without a configuration file, runs a cluster of one node on 127.0.0.1 (clients on port 8380).
+/// Without a configuration file, keva runs a single node on 127.0.0.1, with port 8380 for clients.
 #[derive(Parser, Clone, PartialEq, Eq, Debug)]
 #[command(name = "keva", version = env!("KEVA_VERSION"), after_help = EXAMPLES, max_term_width = 100)]
 #[command(args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
 pub struct Arguments {
-    /// What to do. Without one, a node is run.
+    /// The subcommand. Without one, the program runs a node.
     #[command(subcommand)]
     pub command: Option<Command>,
 
     #[command(flatten)]
-    #[allow(missing_docs, reason = "the type says it")]
+    #[allow(missing_docs, reason = "the type is documented")]
     pub node: NodeArguments,
 }
 
-/// What else the program does.
+/// The subcommands.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "flattened types have their own documentation")]
 pub enum Command {
-    /// Read all files of a stopped node and say whether they are sound; nothing is changed
+    /// Check all files of a stopped node for damage, without changing them
     Check {
         #[command(flatten)]
-        #[allow(missing_docs, reason = "the type says it")]
         node: StoppedNode,
 
-        /// List every entry of the log
+        /// List every log entry
         #[arg(long)]
         verbose: bool,
     },
 
-    /// Read the configuration, and say which node this would be; nothing is started
+    /// Check the configuration and show which node would start, without starting it
     CheckConfig(NodeArguments),
 
-    /// Make a new cluster of a stopped node's data, when more than half of the nodes are gone for good
+    /// Create a new cluster from a stopped node's data, after a majority of nodes is permanently lost
     Recover {
         #[command(flatten)]
-        #[allow(missing_docs, reason = "the type says it")]
         node: StoppedNode,
 
-        /// Do it; without this, only say what there is
+        /// Really do it; without this option, only show what data the node has
         #[arg(long)]
         yes: bool,
     },
 
-    /// Print a text for people: recipes, members, disks and so on
+    /// Show a help page: recipes, members, disks and more
     Help {
-        /// What it is about [default: say what there is]
+        /// The topic [default: list all topics]
         topic: Option<String>,
     },
 
-    /// Print the manual page of keva, or of one of its commands, in the format that man reads
+    /// Print the man page of keva or of one of its commands
     #[command(after_help = "\
 Example:
   keva manual put | man -l -")]
@@ -115,9 +114,9 @@ Example:
         command: Option<String>,
     },
 
-    /// Print the script with which a shell completes the commands and options of keva
+    /// Print a shell completion script
     #[command(after_help = "\
-Examples, each for the shells that you start later:
+Examples (they take effect in new shells):
   echo 'source <(keva completions bash)' >> ~/.bashrc
   echo 'keva completions fish | source' >> ~/.config/fish/config.fish
   echo 'source <(keva completions zsh)' >> ~/.zshrc    (after the line with compinit)")]
@@ -126,56 +125,50 @@ Examples, each for the shells that you start later:
         shell: Shell,
     },
 
-    /// Make the file with the secret that all nodes of a cluster share
+    /// Create the secret file that all nodes of a cluster share
     Secret {
-        /// The file, for secret_file in keva.toml; copy it to every node
+        /// The file to create; copy it to every node, and set secret_file in keva.toml
         #[arg(value_name = "FILE")]
         file: PathBuf,
 
-        /// Put a new secret above the one in the file: nodes with the old file and with the new one understand one another
+        /// Add a new secret to the top of the file; nodes with the old and the new file still work together
         #[arg(long)]
         rotate: bool,
     },
 
-    /// Make a token for a client, and the file that it needs to show it
+    /// Create a token and a credentials file for a client
     Token(TokenArguments),
 
-    /// Print the certificate of the cluster's authority, for browsers and other clients that use https://
+    /// Print the cluster's CA certificate, for browsers and other clients that use https://
     #[cfg(feature = "tls")]
     Ca(ClusterFiles),
 
     #[command(flatten)]
-    #[allow(missing_docs, reason = "each of them says what it does")]
     Client(ClientCommand),
 }
 
-/// A shell that completes commands and options.
+/// The shells for which there is a completion script.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "their names say it")]
+#[allow(missing_docs, reason = "the names are clear")]
 pub enum Shell {
     Bash,
     Zsh,
     Fish,
 }
 
-/// Whose files a command works with.
+/// The option that selects a stopped node.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct StoppedNode {
-    /// Where the node keeps its data
-    #[arg(
-        long,
-        value_name = "DIRECTORY",
-        env = "KEVA_WORKING_DIRECTORY",
-        hide_env_values = true,
-        default_value = WORKING_DIRECTORY_DEFAULT
-    )]
+    /// The node's data directory
+    #[arg(long, value_name = "DIRECTORY", default_value = WORKING_DIRECTORY_DEFAULT)]
+    #[arg(env = "KEVA_WORKING_DIRECTORY", hide_env_values = true)]
     pub working_directory: PathBuf,
 }
 
-/// What all client commands take, and a node does not.
+/// Options that every client command accepts, but a node does not.
 const ACCESS_OPTIONS: [&str; 3] = ["--endpoint", "--timeout", "--access-file"];
 
-/// Commands as others call them.
+/// Command names that users know from other tools, for "did you mean" hints.
 const OTHER_NAMES: [(&str, &[&str]); 12] = [
     ("keva put", &["write", "create", "store", "add", "incr"]),
     ("keva get", &["read", "cat", "fetch", "show"]),
@@ -192,20 +185,14 @@ const OTHER_NAMES: [(&str, &[&str]); 12] = [
 ];
 
 impl Arguments {
-    /// Reads a command line, whose first word is the program's own name, and the environment. Help and the version are
-    /// printed when they are asked for.
+    /// Parses the command line (starting with the program name) and the environment. Prints help or the version on request.
     ///
     /// # Errors
-    /// When the program should end at once, also because all is done.
+    /// The program should exit now. After help or the version, the exit code is 0.
     pub fn read(words: impl IntoIterator<Item = OsString>) -> Result<Arguments, Failure> {
         let words = with_command_first(words.into_iter().collect());
         let matches = without_empty_variables(Arguments::command()).try_get_matches_from(&words);
-        if let Some(option) = matches.as_ref().ok().and_then(surplus_access) {
-            return Err(Failure::usage(format!(
-                "{option} is for a running cluster, and --working-directory for the files of a stopped node; leave one out"
-            )));
-        }
-        if let Some(problem) = matches.as_ref().ok().and_then(shell_error) {
+        if let Some(problem) = matches.as_ref().ok().and_then(|it| access_conflict(it).or(shell_error(it))) {
             return Err(Failure::usage(problem));
         }
         matches.and_then(|matches| Arguments::from_arg_matches(&matches)).map_err(|error| {
@@ -214,31 +201,34 @@ impl Arguments {
             let failure = if error.use_stderr() {
                 Failure::usage(usage_line(&error, word))
             } else if words.iter().take_while(|word| *word != "--").any(asks) {
-                // Whoever asked may have closed the pipe already, as `keva --help | head -1` does.
+                // The reader may have closed the pipe already, as in `keva --help | head -1`.
                 let _ = error.print();
                 return Failure::output_closed();
             } else {
-                // "-hello" is -h to the parser. A script would take help that it never sees for success.
-                Failure::usage("help is --help; put -- before keys and values that begin with a dash")
+                // The parser reads "-hello" as -h. Printing help and exiting with 0 would look like success to a script.
+                Failure::usage("use --help for help; put -- before keys and values that begin with a dash")
             };
             if ["lock", "once", "hold"].contains(&word) { failure.of_runner() } else { failure }
         })
     }
 }
 
-/// The first option on the command line that says how to reach a cluster, where another one says that none is asked. The
-/// environment may say it for other commands.
-fn surplus_access(matches: &ArgMatches) -> Option<&'static str> {
+/// Refuses a cluster option together with `--working-directory`. Environment variables do not count, because they may be
+/// set for other commands.
+fn access_conflict(matches: &ArgMatches) -> Option<String> {
     let (_, command) = matches.subcommand()?;
-    let is_said = |option: &str| {
+    let is_given = |option: &str| {
         let id = option.trim_start_matches('-').replace('-', "_");
         command.try_contains_id(&id).is_ok() && command.value_source(&id) == Some(ValueSource::CommandLine)
     };
-    ACCESS_OPTIONS.into_iter().find(|option| is_said(option) && is_said("--working-directory"))
+    let option = ACCESS_OPTIONS.into_iter().find(|it| is_given(it) && is_given("--working-directory"))?;
+    Some(format!(
+        "{option} is for a running cluster and --working-directory for a stopped node; use only one"
+    ))
 }
 
-/// The first setting with something in it that only a shell replaces. Otherwise a node would make a new directory of that
-/// name, and start without its data.
+/// Refuses the first setting that contains unexpanded shell syntax. Otherwise a node would create a directory with that
+/// literal name and start without its data.
 fn shell_error(matches: &ArgMatches) -> Option<String> {
     let program = Arguments::command();
     let (command, matches) = match matches.subcommand() {
@@ -258,14 +248,12 @@ fn shell_error(matches: &ArgMatches) -> Option<String> {
             }
             _ => return None,
         };
-        let quotes = value.to_str().and_then(ShellSyntax::in_quotes);
-        let syntax = quotes.or_else(|| ShellSyntax::in_path(value.as_ref()).filter(|_| is_path));
-        let ShellSyntax { problem, meant } = syntax?;
+        let ShellSyntax { problem, meant } = ShellSyntax::find(value.to_str()?, is_path)?;
         Some(format!("{name} {problem}; write {}", meant.as_deref().unwrap_or("the whole path")))
     })
 }
 
-/// An empty variable says nothing: compose files have many of them.
+/// Treats empty environment variables as unset. Compose files often have them.
 fn without_empty_variables(command: clap::Command) -> clap::Command {
     let is_empty = |option: &Arg| option.get_env().and_then(env::var_os).is_some_and(|it| it.is_empty());
     command
@@ -273,7 +261,7 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
         .mut_subcommands(without_empty_variables)
 }
 
-/// Where the cluster is may stand before the command, as with many tools: `keva --endpoint host1 get a`.
+/// Allows cluster options before the subcommand, as many tools do: `keva --endpoint host1 get a`.
 fn with_command_first(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut position = 1;
     while let Some(word) = words.get(position).and_then(|word| word.to_str()) {
@@ -289,8 +277,8 @@ fn with_command_first(mut words: Vec<OsString>) -> Vec<OsString> {
     words
 }
 
-/// The explanation and the hints of a usage error on one line, without the usage that `--help` shows better. `word` is
-/// the first one behind the program's name: perhaps a command, which has a help of its own.
+/// Formats a usage error and its hints as one line, without the usage summary. `word` is the first argument, which may be a
+/// subcommand with its own help.
 fn usage_line(error: &clap::Error, word: &str) -> String {
     if error.kind() == ErrorKind::InvalidSubcommand
         && let Some((meant, _)) = OTHER_NAMES.iter().find(|(_, names)| names.contains(&word))
@@ -302,7 +290,7 @@ fn usage_line(error: &clap::Error, word: &str) -> String {
     let help = command.map_or(String::from("keva --help"), |name| format!("keva {name} --help"));
     if error.kind() == ErrorKind::UnknownArgument
         && let Some(ContextValue::String(surplus)) = error.get(ContextKind::InvalidArg)
-        && let Some(advice) = right_place(surplus, command)
+        && let Some(advice) = position_advice(surplus, command)
     {
         return format!("unexpected argument '{surplus}' found; {advice}; see {help}");
     }
@@ -315,14 +303,12 @@ fn usage_line(error: &clap::Error, word: &str) -> String {
     format!("{}; see {help}", parts.join("; ").replace(":; ", ": "))
 }
 
-/// Where a word belongs that stands in the wrong place.
-fn right_place(word: &str, command: Option<&str>) -> Option<&'static str> {
+/// Advice for an argument in the wrong position.
+fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
     match command {
-        Some("lock" | "once" | "hold") if !word.starts_with('-') => {
-            Some("put -- before the command that is to be run")
-        }
+        Some("lock" | "once" | "hold") if !word.starts_with('-') => Some("put -- before the command to run"),
         None if ACCESS_OPTIONS.contains(&word) => {
-            Some("it is for commands: put it behind one, as in keva status --endpoint host1:8380")
+            Some("it needs a command, as in keva status --endpoint host1:8380")
         }
         _ => None,
     }

@@ -1,56 +1,55 @@
-//! `keva bench`: writes, then reads, each connection one request after the other. Nothing is tried again, and nothing
-//! is prepared for that: what is measured is what curl would get.
+//! `keva bench`: measures writes, then reads. Each connection sends one request at a time, without retries or idempotency
+//! keys, so the results are what curl would get.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, Read as _};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 
 use crate::cli::client::Client;
-use crate::cli::connection::Connection;
+use crate::cli::connection::{Connection, describe_error};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::failure::Failure;
 use crate::cli::output::print;
-use crate::cli::request::{Request, in_millis, key_path, random_name};
+use crate::cli::request::{KEYS_PATH, Request, in_millis, key_path, random_name};
 use crate::limits::VALUE_BYTES_MAX;
 
-/// Each connection has this many keys of its own, which it writes again and again; one at least.
+/// Most keys that one connection writes in a loop. Each connection has its own keys, at least one.
 const KEYS_MAX: usize = 100;
-/// All keys together have about this many bytes, so that long values do not fill the nodes' memory.
+/// Approximate size of all values together, so that large values do not fill the nodes' memory.
 const DATA_BYTES: usize = 16 << 20;
-/// The keys go away by themselves this long after the end, should this program be ended before it.
-const KEYS_STAY: Duration = Duration::from_secs(60);
-/// After an error, so that a node that refuses everything is not asked without end.
+/// The keys expire this long after the benchmark, in case it is interrupted before it deletes them.
+const KEYS_LINGER: Duration = Duration::from_secs(60);
+/// Pause after an error, to avoid a busy loop against a node that refuses every request.
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
-/// What `keva bench` is told.
+/// The arguments of `keva bench`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct Bench {
-    /// How many requests are under way at the same time, spread over the endpoints
+    /// Number of parallel requests, spread over the endpoints
     #[arg(long, value_name = "COUNT", default_value = "16", value_parser = clap::value_parser!(u16).range(1..=4096))]
     connections: u16,
 
-    /// How long to write, and then to read
+    /// Duration of the write test, and of the read test
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = clap::value_parser!(u32).range(1..=86_400))]
     seconds: u32,
 
-    /// Bytes of each value
+    /// Size of each value in bytes
     #[arg(long, value_name = "BYTES", default_value = "256", value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX as i64))]
     value_size: u32,
 }
 
-/// What came of one kind of request.
+/// Latencies and errors of one kind of request.
 #[derive(Debug, Default)]
 struct Tally {
-    /// How many were answered within so many microseconds, of which only the first bits count: a small table, whatever
-    /// the number of requests.
+    /// Number of replies by latency in microseconds. Latencies are rounded, so the table stays small.
     answered: BTreeMap<u64, u64>,
     /// In microseconds.
     slowest: u64,
     errors: u64,
-    /// What the last error was.
+    /// The last error.
     reason: String,
 }
 
@@ -72,12 +71,12 @@ impl Tally {
         }
     }
 
-    /// How many were answered.
+    /// Number of successful requests.
     fn count(&self) -> u64 {
         self.answered.values().sum()
     }
 
-    /// Microseconds within which so many of a hundred requests were answered.
+    /// The latency at this percentile, in microseconds.
     fn percentile(&self, percent: u64) -> u64 {
         let wanted = (self.count() * percent).div_ceil(100);
         let mut seen = 0;
@@ -89,20 +88,20 @@ impl Tally {
     }
 }
 
-/// The greatest number with the same first five bits: more by a sixteenth at most.
+/// Rounds up to five significant bits, which adds at most a sixteenth.
 fn rounded_up(micros: u64) -> u64 {
     let others = (u64::BITS - micros.leading_zeros()).saturating_sub(5);
     micros | ((1 << others) - 1)
 }
 
 impl Bench {
-    /// Measures, prints, and removes what it wrote.
+    /// Runs the benchmark, prints the results and deletes its keys.
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let prefix = format!("keva-bench/{}/", random_name());
         let value = vec![b'x'; self.value_size as usize];
         let bytes = usize::from(self.connections) * value.len().max(1);
         let keys = (DATA_BYTES / bytes).clamp(1, KEYS_MAX);
-        let ttl = in_millis(2 * self.time() + KEYS_STAY);
+        let ttl = in_millis(2 * self.time() + KEYS_LINGER);
         let put = |name: &str| {
             let path = key_path(&format!("{prefix}{name}"));
             Request::new("PUT", &path, value.clone()).parameter("ttl", &ttl)
@@ -112,21 +111,19 @@ impl Bench {
             .measure("writes", &client, keys, &put)
             .and_then(|written| self.measure("reads", &client, written, &get));
         if measured.as_ref().is_err_and(|failure| failure.code != 0) {
-            // Nobody answers. What there may be goes away by itself.
+            // No node replies. Any keys that were written will expire.
             return measured.map(|_| ());
         }
-        let request = Request::write("DELETE", "/v1/storage/keys", Vec::new()).parameter("prefix", &prefix);
-        let deleted = client.carry_out(&request);
-        measured?;
-        deleted.map(|_| ())
+        let deleted = client.execute(&Request::delete(KEYS_PATH).parameter("prefix", &prefix));
+        measured.and(deleted).map(|_| ())
     }
 
     fn time(&self) -> Duration {
         Duration::from_secs(self.seconds.into())
     }
 
-    /// Sends requests for so many keys over each connection, again and again for the given time, and prints what came
-    /// of them. Gives the number of keys that every connection has come to, one at least.
+    /// Cycles through `keys` keys on each connection for the configured time, and prints the results. Returns how many keys
+    /// every connection reached, at least one.
     fn measure(
         &self,
         title: &str,
@@ -134,7 +131,7 @@ impl Bench {
         keys: usize,
         request: &(dyn Fn(&str) -> Request + Sync),
     ) -> Result<usize, Failure> {
-        let (endpoints, timeout) = (&client.endpoints, client.patience);
+        let (endpoints, timeout) = (&client.endpoints, client.timeout);
         let (mut sum, mut least) = (Tally::default(), keys);
         let start = Instant::now();
         thread::scope(|scope| {
@@ -146,7 +143,7 @@ impl Bench {
                 })
                 .collect();
             for connection in connections {
-                let tally = connection.join().expect("a panic ends the program");
+                let tally = connection.join().expect("a panic aborts the process");
                 least = least.min(usize::try_from(tally.count()).unwrap_or(keys));
                 sum.merge(tally);
             }
@@ -156,7 +153,7 @@ impl Bench {
     }
 }
 
-/// Sends one request after the other over one connection.
+/// Sends requests one at a time over one connection, until `end`.
 fn load(
     endpoint: &Endpoint,
     requests: impl Iterator<Item = Request>,
@@ -175,10 +172,7 @@ fn load(
             Err(error) => {
                 connection = None;
                 tally.errors += 1;
-                tally.reason = match error.kind() {
-                    ErrorKind::WouldBlock => format!("{endpoint}: the node does not answer"),
-                    _ => format!("{endpoint}: {error}"),
-                };
+                tally.reason = format!("{endpoint}: {}", describe_error(&error));
                 thread::sleep(ERROR_PAUSE);
             }
         }
@@ -186,7 +180,7 @@ fn load(
     tally
 }
 
-/// One request and its answer, which must be the one that is hoped for.
+/// Sends one request. Any status other than 200 is an error.
 fn exchange(
     connection: &mut Option<Connection>,
     endpoint: &Endpoint,
@@ -219,7 +213,7 @@ fn report(title: &str, tally: &Tally, time: Duration) -> Result<(), Failure> {
     print(text.as_bytes())
 }
 
-/// Microseconds in milliseconds.
+/// Formats microseconds as milliseconds.
 fn millis(micros: u64) -> String {
     format!("{}.{:02} ms", micros / 1000, micros % 1000 / 10)
 }

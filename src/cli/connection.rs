@@ -1,5 +1,4 @@
-//! A connection to a node: requests out, the heads of answers in, and their bodies as something to read from (RFC
-//! 9112).
+//! A blocking HTTP/1.1 connection to a node (RFC 9112). It sends requests, parses response heads and streams bodies.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write as _};
 use std::time::Duration;
@@ -9,86 +8,91 @@ use crate::cli::request::Request;
 use crate::limits::REQUEST_HEAD_BYTES_MAX;
 use crate::secrets::AccessFile;
 
-/// Most header fields of an answer. Keva sends less than half as many; proxies add some.
+/// Most header fields in a response. Keva sends fewer than half as many, and proxies add some.
 const HEADERS_MAX: usize = 64;
-/// Most heads with a status below 200 before the final one.
+/// Most interim (1xx) responses before the final one.
 const INTERIM_HEADS_MAX: usize = 16;
-/// How long a connection may take to come up at most.
+/// Longest time to connect, so that the next node is tried soon.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The head of an answer.
+/// The status and headers of a response.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Head {
+pub(super) struct ReplyHead {
     pub(super) status: u16,
-    /// With their names in lower case.
+    /// Names are in lower case.
     headers: Vec<(String, String)>,
 }
 
-impl Head {
-    /// The value of a header field, named in lower case.
+impl ReplyHead {
+    /// The value of a header. `name` must be in lower case.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    fn parse(bytes: &[u8]) -> io::Result<Head> {
+    /// The value of a header as a number.
+    pub(super) fn number(&self, name: &str) -> Option<u64> {
+        self.header(name)?.parse().ok()
+    }
+
+    fn parse(bytes: &[u8]) -> io::Result<ReplyHead> {
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut response = httparse::Response::new(&mut headers);
         if !matches!(response.parse(bytes), Ok(httparse::Status::Complete(_))) {
-            return Err(malformed("what answers does not speak HTTP; is this the user_port?"));
+            return Err(malformed("the server does not speak HTTP; is this the user_port?"));
         }
         let own = |header: &httparse::Header<'_>| {
             (header.name.to_ascii_lowercase(), String::from_utf8_lossy(header.value).into_owned())
         };
         let status = response.code.expect("a complete head has a status");
-        Ok(Head { status, headers: response.headers.iter().map(own).collect() })
+        Ok(ReplyHead { status, headers: response.headers.iter().map(own).collect() })
     }
 }
 
-/// How much of a body is still to come.
+/// How much of the body is still unread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Rest {
+enum BodyRest {
     Bytes(u64),
-    /// Of the present chunk; others follow.
+    /// Bytes left in the current chunk. More chunks follow.
     Chunk(u64),
-    /// All until the connection ends.
+    /// Everything until the connection closes.
     ToTheEnd,
 }
 
-/// See the module's text. Reading gives the body of the last answer.
+/// A connection to a node. Reading from it gives the body of the last response.
 #[derive(Debug)]
 pub(super) struct Connection {
     stream: BufReader<Box<dyn Transport>>,
-    rest: Rest,
-    /// Nothing follows the present answer.
+    rest: BodyRest,
+    /// The connection closes after the current response.
     is_last: bool,
 }
 
 impl Connection {
-    /// Connects, within `time`.
+    /// Connects within `time`.
     pub(super) fn open(endpoint: &Endpoint, time: Duration) -> io::Result<Connection> {
         let stream = endpoint.connect(time.min(CONNECT_TIMEOUT))?;
-        Ok(Connection { stream: BufReader::new(stream), rest: Rest::Bytes(0), is_last: false })
+        Ok(Connection { stream: BufReader::new(stream), rest: BodyRest::Bytes(0), is_last: false })
     }
 
     /// Whether another request can be sent.
     pub(super) fn is_reusable(&self) -> bool {
-        self.rest == Rest::Bytes(0) && !self.is_last
+        self.rest == BodyRest::Bytes(0) && !self.is_last
     }
 
-    /// Reading fails when nothing comes for this long.
+    /// Sets the read timeout.
     pub(super) fn set_silence(&self, silence: Duration) -> io::Result<()> {
         self.stream.get_ref().tcp().set_read_timeout(Some(silence))
     }
 
-    /// Sends a request and reads the head of its answer. `time` is what the node gets for it, `silence` the longest
-    /// pause of a node that works.
+    /// Sends a request and reads the response head. `time` is the timeout that the node is given. `silence` is the socket
+    /// timeout.
     pub(super) fn exchange(
         &mut self,
         endpoint: &Endpoint,
         request: &Request,
         time: Duration,
         silence: Duration,
-    ) -> io::Result<Head> {
+    ) -> io::Result<ReplyHead> {
         self.set_silence(silence)?;
         let stream = self.stream.get_mut();
         stream.tcp().set_write_timeout(Some(silence))?;
@@ -109,99 +113,105 @@ impl Connection {
         let head = match stream.write_all(&bytes).and_then(|()| stream.flush()) {
             Ok(()) => self.read_head()?,
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(error),
-            // A node that does not want a long body says so, and reads no further.
+            // A node that refuses a large body replies early and stops reading.
             Err(error) => self.read_head().map_err(|_| error)?,
         };
         (self.rest, self.is_last) = framing(&head)?;
         Ok(head)
     }
 
-    /// The head of the final answer. A proxy may send others before it, which only say that it goes on (RFC 9110, section
-    /// 15.2).
-    fn read_head(&mut self) -> io::Result<Head> {
+    /// Reads the head of the final response. A proxy may send interim responses first (RFC 9110, section 15.2).
+    fn read_head(&mut self) -> io::Result<ReplyHead> {
         for _ in 0..=INTERIM_HEADS_MAX {
             let mut bytes = Vec::new();
             while !bytes.ends_with(b"\r\n\r\n") {
                 self.read_line(&mut bytes)?;
             }
-            let head = Head::parse(&bytes)?;
+            let head = ReplyHead::parse(&bytes)?;
             if !matches!(head.status, 100..200) {
                 return Ok(head);
             }
         }
-        Err(malformed("the answer has no end of interim heads; is this the user_port?"))
+        Err(malformed("too many interim responses; is this the user_port?"))
     }
 
-    /// Adds a line to `bytes`, which stay shorter than a head may be.
+    /// Appends a line to `bytes`, up to the size limit of a head.
     fn read_line(&mut self, bytes: &mut Vec<u8>) -> io::Result<()> {
-        let room = REQUEST_HEAD_BYTES_MAX.saturating_sub(bytes.len());
-        (&mut self.stream).take(room as u64).read_until(b'\n', bytes)?;
+        let space = REQUEST_HEAD_BYTES_MAX.saturating_sub(bytes.len());
+        (&mut self.stream).take(space as u64).read_until(b'\n', bytes)?;
         if bytes.ends_with(b"\n") {
             Ok(())
         } else if bytes.len() >= REQUEST_HEAD_BYTES_MAX {
-            Err(malformed("the answer has a head without end; is this the user_port?"))
+            Err(malformed("the response head is too long; is this the user_port?"))
         } else {
             Err(ended())
         }
     }
 
-    /// Reads the line in front of a chunk.
-    fn next_chunk(&mut self) -> io::Result<Rest> {
+    /// Reads the size line of a chunk.
+    fn next_chunk(&mut self) -> io::Result<BodyRest> {
         let mut line = Vec::new();
         self.read_line(&mut line)?;
         match httparse::parse_chunk_size(&line) {
             Ok(httparse::Status::Complete((_, 0))) => {
-                // Keva sends no trailer, a proxy might.
+                // Keva sends no trailers, but a proxy might.
                 while line != b"\r\n" {
                     line.clear();
                     self.read_line(&mut line)?;
                 }
-                Ok(Rest::Bytes(0))
+                Ok(BodyRest::Bytes(0))
             }
-            Ok(httparse::Status::Complete((_, length))) => Ok(Rest::Chunk(length)),
-            _ => Err(malformed("the answer is malformed: a chunk without a length")),
+            Ok(httparse::Status::Complete((_, length))) => Ok(BodyRest::Chunk(length)),
+            _ => Err(malformed("the reply is malformed: a chunk without a length")),
         }
     }
 }
 
 impl Read for Connection {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.rest == Rest::Chunk(0) {
+        if self.rest == BodyRest::Chunk(0) {
             self.rest = self.next_chunk()?;
         }
-        let (Rest::Bytes(left) | Rest::Chunk(left)) = &mut self.rest else { return self.stream.read(out) };
-        let room = usize::try_from(*left).unwrap_or(usize::MAX).min(out.len());
-        if room == 0 {
+        let (BodyRest::Bytes(left) | BodyRest::Chunk(left)) = &mut self.rest else {
+            return self.stream.read(out);
+        };
+        let space = usize::try_from(*left).unwrap_or(usize::MAX).min(out.len());
+        if space == 0 {
             return Ok(0);
         }
-        let count = self.stream.read(&mut out[..room])?;
+        let count = self.stream.read(&mut out[..space])?;
         if count == 0 {
             return Err(ended());
         }
         *left -= count as u64;
-        if self.rest == Rest::Chunk(0) {
+        if self.rest == BodyRest::Chunk(0) {
             self.read_line(&mut Vec::new())?;
         }
         Ok(count)
     }
 }
 
-/// How long the body is, and whether the connection ends with it (RFC 9112, section 6.3).
-fn framing(head: &Head) -> io::Result<(Rest, bool)> {
+/// The length of the body, and whether the connection closes after it (RFC 9112, section 6.3).
+fn framing(head: &ReplyHead) -> io::Result<(BodyRest, bool)> {
     let says = |name, word: &str| {
         head.header(name)
             .is_some_and(|value| value.split(',').any(|part| part.trim().eq_ignore_ascii_case(word)))
     };
     let closes = says("connection", "close");
     if matches!(head.status, 204 | 304) {
-        return Ok((Rest::Bytes(0), closes));
+        return Ok((BodyRest::Bytes(0), closes));
     }
     if says("transfer-encoding", "chunked") {
-        return Ok((Rest::Chunk(0), closes));
+        return Ok((BodyRest::Chunk(0), closes));
     }
-    let Some(length) = head.header("content-length") else { return Ok((Rest::ToTheEnd, true)) };
-    let length = length.parse().map_err(|_| malformed("the answer is malformed: its length is no number"))?;
-    Ok((Rest::Bytes(length), closes))
+    let Some(length) = head.header("content-length") else { return Ok((BodyRest::ToTheEnd, true)) };
+    let length = length.parse().map_err(|_| malformed("the reply has an invalid Content-Length"))?;
+    Ok((BodyRest::Bytes(length), closes))
+}
+
+/// The text of a socket error. A socket timeout arrives as `WouldBlock`.
+pub(super) fn describe_error(error: &io::Error) -> String {
+    if error.kind() == ErrorKind::WouldBlock { "the node does not answer".into() } else { error.to_string() }
 }
 
 fn malformed(reason: &'static str) -> io::Error {
@@ -221,15 +231,15 @@ pub(super) mod fake_node {
 
     use crate::cli::endpoint::Endpoint;
 
-    /// A node that says what a test wants it to say.
+    /// A server that sends prepared responses.
     pub(in crate::cli) struct FakeNode {
         address: String,
         requests: Arc<Mutex<Vec<String>>>,
     }
 
     impl FakeNode {
-        /// Takes a request without a body on each connection, gives the next of these answers and closes. After the
-        /// last one it is gone.
+        /// On each connection, reads one request without a body, sends the next response and closes. Stops listening after
+        /// the last response.
         pub(in crate::cli) fn start(answers: &[&str]) -> FakeNode {
             let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
             let address = listener.local_addr().expect("it listens").to_string();
@@ -237,12 +247,12 @@ pub(super) mod fake_node {
             let answers: Vec<String> = answers.iter().map(ToString::to_string).collect();
             let heard = Arc::clone(&requests);
             thread::spawn(move || {
-                for answer in answers {
+                for reply in answers {
                     let Ok((mut stream, _)) = listener.accept() else { return };
                     let request = read_head(&mut stream);
                     heard.lock().unwrap_or_else(PoisonError::into_inner).push(request);
-                    // Whoever asked may have had enough already.
-                    let _ = stream.write_all(answer.as_bytes());
+                    // The client may have closed the connection already.
+                    let _ = stream.write_all(reply.as_bytes());
                 }
             });
             FakeNode { address, requests }
@@ -255,17 +265,17 @@ pub(super) mod fake_node {
             FakeNode { address, requests: Arc::default() }
         }
 
-        /// Where it is.
+        /// Its host and port.
         pub(in crate::cli) fn address(&self) -> &str {
             &self.address
         }
 
-        /// The same, parsed.
+        /// Its address as an endpoint.
         pub(in crate::cli) fn endpoint(&self) -> Endpoint {
-            Endpoint::parse(&self.address).expect("an address with a port")
+            Endpoint::parse(&self.address, None).expect("an address with a port")
         }
 
-        /// The heads of the requests that it was sent.
+        /// The heads of the requests that it received.
         pub(in crate::cli) fn requests(&self) -> Vec<String> {
             self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
         }
@@ -288,9 +298,9 @@ mod tests {
     use super::*;
     use crate::cli::connection::fake_node::FakeNode;
 
-    /// Status and body of an answer, or what is wrong with it.
-    fn receive(answer: &str) -> Result<(u16, String), String> {
-        let node = FakeNode::start(&[answer]);
+    /// The status and body of a response, or the error.
+    fn receive(reply: &str) -> Result<(u16, String), String> {
+        let node = FakeNode::start(&[reply]);
         let time = Duration::from_secs(30);
         let mut connection = Connection::open(&node.endpoint(), time).map_err(|error| error.to_string())?;
         let mut body = String::new();
@@ -311,28 +321,28 @@ mod tests {
             (format!("{chunked}1\r\na\r\n0\r\nTrailer: x\r\n\r\n"), "a"),
             (format!("{chunked}0\r\n\r\n"), ""),
         ];
-        for (answer, body) in rows {
-            assert_eq!(receive(&answer), Ok((200, body.to_owned())), "{answer:?}");
+        for (reply, body) in rows {
+            assert_eq!(receive(&reply), Ok((200, body.to_owned())), "{reply:?}");
         }
         for status in [204, 304] {
-            let answer = format!("HTTP/1.1 {status} x\r\nContent-Length: 3\r\n\r\nabc");
-            assert_eq!(receive(&answer), Ok((status, String::new())));
+            let reply = format!("HTTP/1.1 {status} x\r\nContent-Length: 3\r\n\r\nabc");
+            assert_eq!(receive(&reply), Ok((status, String::new())));
         }
     }
 
-    /// A lock is not there because a proxy says that it has begun to work.
+    /// A proxy's "100 Continue" must not count as success, for example when taking a lock.
     #[test]
     fn interim_answers_are_not_the_answer() {
         let interim = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n";
         let last = "HTTP/1.1 412 x\r\nContent-Length: 2\r\n\r\nno";
         assert_eq!(receive(&format!("{interim}{last}")), Ok((412, "no".to_owned())));
         let error = receive(&interim.repeat(INTERIM_HEADS_MAX)).expect_err("nothing else comes");
-        assert!(error.contains("no end of interim heads"), "{error}");
+        assert!(error.contains("too many interim responses"), "{error}");
     }
 
-    /// A part of a value must never pass for the whole.
+    /// A partial value must never be mistaken for the whole value.
     #[test]
-    fn what_is_cut_or_malformed_is_an_error() {
+    fn a_truncated_or_malformed_response_is_an_error() {
         let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
         let cut = "the connection ended in the middle";
         let endless = format!("HTTP/1.1 200 OK\r\nA: {}", "x".repeat(REQUEST_HEAD_BYTES_MAX));
@@ -340,30 +350,30 @@ mod tests {
             (String::new(), cut),
             ("HTTP/1.1 200 OK\r\nContent-".into(), cut),
             ("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nab".into(), cut),
-            ("HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\nab".into(), "its length is no number"),
+            ("HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\nab".into(), "invalid Content-Length"),
             (format!("{chunked}3\r\nab"), cut),
             (format!("{chunked}3\r\nabc\r\n"), cut),
             (format!("{chunked}3\r\nabc"), cut),
             (format!("{chunked}0\r\n"), cut),
             (format!("{chunked}x\r\nabc\r\n"), "a chunk without a length"),
-            (endless, "a head without end"),
+            (endless, "head is too long"),
             ("SSH-2.0-x\r\n\r\n".into(), "does not speak HTTP"),
         ];
-        for (answer, reason) in rows {
-            let error = receive(&answer).expect_err(&answer);
-            assert!(error.contains(reason), "{answer:?}: {error}");
+        for (reply, reason) in rows {
+            let error = receive(&reply).expect_err(&reply);
+            assert!(error.contains(reason), "{reply:?}: {error}");
         }
     }
 
     #[test]
     fn silence_is_an_error() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        let endpoint = Endpoint::parse(&listener.local_addr().expect("it listens").to_string());
+        let endpoint = Endpoint::parse(&listener.local_addr().expect("it listens").to_string(), None);
         let endpoint = endpoint.expect("an address");
         let time = Duration::from_millis(20);
         let mut connection = Connection::open(&endpoint, Duration::from_secs(30)).expect("it listens");
         let error =
-            connection.exchange(&endpoint, &Request::get("/"), time, time).expect_err("nobody answers");
+            connection.exchange(&endpoint, &Request::get("/"), time, time).expect_err("no reply comes");
         assert_eq!(error.kind(), ErrorKind::WouldBlock);
     }
 }

@@ -5,41 +5,39 @@ use serde::Deserialize;
 
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::cli::output::print;
-use crate::cli::request::{Request, key_path};
+use crate::cli::output::print_line;
+use crate::cli::request::{KEYS_PATH, Request, key_path};
 
-/// What `keva delete` is told.
+/// The arguments of `keva delete`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct Delete {
-    /// The key, exactly; one that is not there is deleted already
+    /// The key; it is not an error if the key does not exist
     #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
     key: Option<String>,
 
-    /// Delete all keys that begin with this, and print how many they were
+    /// Delete all keys that begin with this prefix, and print their number
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
 
-    /// Only if the key is still at this revision
+    /// Delete only if the key still has this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "prefix")]
     if_rev: Option<u64>,
 }
 
-/// The answer when keys with a prefix were deleted.
+/// The reply to a delete by prefix.
 #[derive(Deserialize)]
 struct DeletedJson {
     deleted: u64,
 }
 
 impl Delete {
-    /// Deletes a key, which need not be there, or all keys with a prefix.
+    /// Deletes one key or all keys with a prefix.
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
         if let Some(key) = &self.key {
-            let request = Request::write("DELETE", &key_path(key), Vec::new());
-            return client.carry_out(&request.maybe_parameter("if_rev", self.if_rev)).map(|_| ());
+            let request = Request::delete(&key_path(key)).maybe_parameter("if_rev", self.if_rev);
+            return client.execute(&request).map(|_| ());
         }
-        let request = Request::write("DELETE", "/v1/storage/keys", Vec::new());
-        let answer = client.carry_out(&request.prefix(self.prefix.as_ref()))?;
-        let DeletedJson { deleted } = answer.parse()?;
-        print(format!("{deleted}\n").as_bytes())
+        let reply = client.execute(&Request::delete(KEYS_PATH).prefix(self.prefix.as_ref()))?;
+        print_line(reply.parse::<DeletedJson>()?.deleted)
     }
 }

@@ -1,4 +1,4 @@
-//! Times as the command line has them.
+//! Parsers for durations on the command line.
 
 use std::time::Duration;
 
@@ -6,27 +6,22 @@ use crate::config::units::parse_duration_ms;
 use crate::limits::{LOCK_TTL_MS_MIN, TTL_MS_MAX};
 
 pub(super) fn duration_or_zero(text: &str) -> Result<Duration, String> {
-    let ms =
-        parse_duration_ms(text).map_err(|error| format!("it {error}; write 500ms, 30s, 5m, 2h or 7d"))?;
-    Ok(Duration::from_millis(ms))
+    let advice = |error| format!("it {error}; write 500ms, 30s, 5m, 2h or 7d");
+    parse_duration_ms(text).map(Duration::from_millis).map_err(advice)
 }
 
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let time = duration_or_zero(text)?;
-    if time.is_zero() { Err(String::from("it must be more than nothing")) } else { Ok(time) }
+    if time.is_zero() { Err(String::from("it must be greater than zero")) } else { Ok(time) }
 }
 
 /// A key's time to live.
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
     let time = duration(text)?;
-    if time > Duration::from_millis(TTL_MS_MAX) {
-        Err(String::from("it must be at most 3650d"))
-    } else {
-        Ok(time)
-    }
+    if time > Duration::from_millis(TTL_MS_MAX) { Err("it must be at most 3650d".into()) } else { Ok(time) }
 }
 
-/// A lock's time must have room for several requests.
+/// A lock's time to live, which must be long enough for several requests.
 pub(super) fn lock_ttl(text: &str) -> Result<Duration, String> {
     let time = ttl(text)?;
     if time < Duration::from_millis(LOCK_TTL_MS_MIN) {

@@ -1,4 +1,4 @@
-//! Where a node takes requests.
+//! The address of a node, and how to connect to it.
 
 use std::fmt::{self, Debug};
 use std::io::{self, ErrorKind, Read, Write};
@@ -16,12 +16,12 @@ use crate::secrets::AccessFile;
 use crate::secrets::tls::{self, ClientStream};
 use crate::util::loopback::is_loopback;
 
-/// The node that is asked when nobody says another one.
+/// The node to use without `--endpoint`.
 pub(super) const ENDPOINT_DEFAULT: &str = "127.0.0.1:8380";
 
 /// A connection that may be encrypted.
 pub(super) trait Transport: Read + Write + Send + Debug {
-    /// What is below it, for timeouts.
+    /// The underlying socket, for setting timeouts.
     fn tcp(&self) -> &TcpStream;
 }
 
@@ -41,45 +41,41 @@ impl Transport for ClientStream {
 /// A node's host and `user_port`.
 #[derive(Clone, Debug)]
 pub(super) struct Endpoint {
-    /// A name or an address, without the brackets of IPv6.
+    /// A host name or an IP address, without IPv6 brackets.
     host: String,
     port: u16,
-    /// As the user says. `None`: when a token is shown. On this host, too, anybody may listen where no node does.
+    /// The scheme that the user gave. `None`: use TLS if there is a token, even on this host, where another user could
+    /// listen on the port of a stopped node.
     is_encrypted: Option<bool>,
-    /// Who asks, and how the node is known over TLS. Without a public key, an authority must vouch for it that the
-    /// system trusts, or that is in the file `SSL_CERT_FILE`.
+    /// The client's token and the nodes' pinned keys. Without pins, the node's certificate must be signed by a CA that the
+    /// system trusts or that is in the file `SSL_CERT_FILE`.
     pub(super) access: Option<AccessFile>,
-    /// The host's addresses, as the last look-up has found them.
+    /// The result of the last successful name lookup.
     known: Arc<Mutex<Vec<SocketAddr>>>,
 }
 
 impl Endpoint {
-    /// `host`, `host:port`, `http://host:port` or `https://host:port`; IPv6 addresses in brackets.
-    pub(super) fn parse(text: &str) -> Result<Endpoint, Failure> {
-        let refuse = || {
-            Failure::usage(format!(
-                "\"{text}\" is no endpoint; write host:port, and several of them with commas between them"
-            ))
-        };
+    /// Parses `host`, `host:port`, `http://host:port` or `https://host:port`. IPv6 addresses need brackets.
+    pub(super) fn parse(text: &str, access: Option<AccessFile>) -> Result<Endpoint, Failure> {
+        let advice = "write host:port, with commas between several";
+        let refuse = || Failure::usage(format!("\"{text}\" is not a valid endpoint; {advice}"));
         let address = text.trim();
         let encrypted = address.strip_prefix("https://");
         if cfg!(not(feature = "tls")) && encrypted.is_some() {
-            return Err(Failure::usage(format!(
-                "{address}: this program was built without TLS; use http://"
-            )));
+            return Err(Failure::usage(format!("{address}: keva was built without TLS; use http://")));
         }
         let plain = address.strip_prefix("http://");
         let is_encrypted = encrypted.map(|_| true).or(plain.map(|_| false));
         let address = encrypted.or(plain).unwrap_or(address).trim_end_matches('/');
         let (host, port) = parse_host_and_port(address, USER_PORT_DEFAULT).ok_or_else(refuse)?;
-        Ok(Endpoint { host, port, is_encrypted, access: None, known: Arc::default() })
+        Ok(Endpoint { host, port, is_encrypted, access, known: Arc::default() })
     }
 
     fn is_local(&self) -> bool {
         self.host == "localhost" || is_loopback(&self.host)
     }
 
-    /// Connects to the node, and makes sure of it when that goes over TLS.
+    /// Connects to the node. With TLS, also verifies its identity.
     pub(super) fn connect(&self, timeout: Duration) -> io::Result<Box<dyn Transport>> {
         let stream = self.connect_tcp(timeout)?;
         stream.set_nodelay(true)?;
@@ -92,20 +88,15 @@ impl Endpoint {
         Ok(Box::new(stream))
     }
 
-    /// Another node, asked as this one is: by the same user, and without TLS only if this one on another host is, too, or the
-    /// other one is on this host as well.
-    pub(super) fn beside(&self, address: &str) -> Result<Endpoint, Failure> {
-        let other = Endpoint::parse(address)?;
+    /// Another node, with the same credentials and scheme. Exception: `http://` for a local node does not carry over to a
+    /// remote node.
+    pub(super) fn for_node(&self, address: &str) -> Result<Endpoint, Failure> {
+        let other = Endpoint::parse(address, self.access.clone())?;
         let is_encrypted = self.is_encrypted.filter(|it| *it || !self.is_local() || other.is_local());
-        Ok(Endpoint { is_encrypted, access: self.access.clone(), ..other })
+        Ok(Endpoint { is_encrypted, ..other })
     }
 
-    /// The same, for this user.
-    pub(super) fn with_access(self, access: Option<AccessFile>) -> Endpoint {
-        Endpoint { access, ..self }
-    }
-
-    /// Connects to the first of the host's addresses that takes it.
+    /// Connects to the first of the host's addresses that accepts.
     fn connect_tcp(&self, timeout: Duration) -> io::Result<TcpStream> {
         let mut result = Err(io::Error::new(ErrorKind::NotFound, "the host has no address"));
         for address in self.addresses(timeout)? {
@@ -117,20 +108,20 @@ impl Endpoint {
         result
     }
 
-    /// Looks the host up. When the system has no answer in time, the last one is used; a late one is there for the next
-    /// try.
+    /// Resolves the host name. If the lookup fails or times out, the previous result is used. A late result is kept for the
+    /// next attempt.
     fn addresses(&self, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
         let (host, port, known) = (self.host.clone(), self.port, Arc::clone(&self.known));
-        let (sender, answer) = channel();
+        let (sender, reply) = channel();
         thread::Builder::new().spawn(move || {
             let found = (host.as_str(), port).to_socket_addrs().map(|found| {
                 *known.lock().unwrap_or_else(PoisonError::into_inner) = found.collect();
             });
-            // Nobody may wait any more.
+            // The caller may have stopped waiting.
             let _ = sender.send(found);
         })?;
-        let late = || io::Error::new(ErrorKind::TimedOut, "the host's name is not found in time");
-        let found = answer.recv_timeout(timeout).unwrap_or_else(|_| Err(late()));
+        let late = || io::Error::new(ErrorKind::TimedOut, "the lookup of the host name timed out");
+        let found = reply.recv_timeout(timeout).unwrap_or_else(|_| Err(late()));
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if known.is_empty() { found.map(|()| known) } else { Ok(known) }
     }
@@ -147,11 +138,11 @@ mod tests {
     use super::*;
     use crate::cli::failure::EXIT_USAGE;
 
-    /// Name servers may fail for as long as they like.
+    /// The client keeps working while name servers are down.
     #[test]
-    fn what_was_found_is_remembered() {
+    fn resolved_addresses_are_cached() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        let endpoint = Endpoint::parse("http://name.invalid").expect("a name");
+        let endpoint = Endpoint::parse("http://name.invalid", None).expect("a name");
         assert!(endpoint.connect(Duration::from_millis(1)).is_err());
         endpoint.known.lock().expect("no panic").push(listener.local_addr().expect("it has one"));
         endpoint.connect(Duration::from_secs(5)).expect("it connects");
@@ -169,13 +160,16 @@ mod tests {
             ("https://host1/", "host1:8380"),
         ];
         for (text, expected) in rows {
-            assert_eq!(Endpoint::parse(text).map(|endpoint| endpoint.to_string()), Ok(expected.to_owned()));
+            assert_eq!(
+                Endpoint::parse(text, None).map(|endpoint| endpoint.to_string()),
+                Ok(expected.to_owned())
+            );
         }
         for bad in
             ["", "host:", "host:0", "host:x", "host:99999", "::1", "[::1", "[::1]80", "a b", "u@h", "h/p"]
         {
-            assert!(Endpoint::parse(bad).is_err_and(|failure| failure.code == EXIT_USAGE), "{bad}");
+            assert!(Endpoint::parse(bad, None).is_err_and(|failure| failure.code == EXIT_USAGE), "{bad}");
         }
-        assert_eq!(Endpoint::parse("https://h").is_ok(), cfg!(feature = "tls"));
+        assert_eq!(Endpoint::parse("https://h", None).is_ok(), cfg!(feature = "tls"));
     }
 }

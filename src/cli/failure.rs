@@ -1,55 +1,62 @@
-//! Why a command has not done what it was to do, and what the program's exit code says about it.
+//! The error of a command, and the exit codes.
 
-/// See the module's text.
+use std::io;
+use std::path::Path;
+
+/// An exit code with its message.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{reason}")]
 pub struct Failure {
-    /// What the program ends with.
+    /// The exit code.
     pub code: u8,
-    /// Empty when there is nothing to be said, or a command that was run for the user has said it.
+    /// The message. Empty if there is nothing to report, or the user's command has reported it already.
     pub reason: String,
 }
 
-/// It did not work, a condition did not hold, or there is no such key.
+/// The operation failed, a condition was false, or the key does not exist.
 const EXIT_FAILED: u8 = 1;
-/// It was called in a wrong way: nothing was started, asked or checked.
+/// Invalid usage: nothing was started, sent or checked.
 pub(super) const EXIT_USAGE: u8 = 2;
-/// A node was removed from its cluster.
+/// The node was removed from its cluster.
 const EXIT_REMOVED: u8 = 3;
-/// Somebody else has the lock: what `timeout` ends with when the time is over.
+/// Another client holds the lock. `timeout` uses this code when its time is up.
 pub(super) const EXIT_BUSY: u8 = 124;
-/// It was not the command that failed: what `env` and `timeout` end with then.
+/// Keva itself failed, not the user's command. `env` and `timeout` use the same code.
 const EXIT_RUNNER_FAILED: u8 = 125;
-/// There is such a command, but it cannot be started.
+/// The user's command exists, but cannot be started.
 pub(super) const EXIT_NOT_STARTED: u8 = 126;
-/// There is no such command.
+/// The user's command does not exist.
 pub(super) const EXIT_NOT_FOUND: u8 = 127;
-/// A signal has ended the command. Its number is added.
+/// A signal ended the user's command. The signal number is added to this code.
 pub(super) const EXIT_SIGNAL: u8 = 128;
 
 impl Failure {
-    /// It did not work.
+    /// The operation failed.
     pub fn failed(reason: impl ToString) -> Failure {
         Failure { code: EXIT_FAILED, reason: reason.to_string() }
     }
 
-    /// It was called in a wrong way.
+    /// The usage is invalid.
     pub fn usage(reason: impl ToString) -> Failure {
         Failure { code: EXIT_USAGE, reason: reason.to_string() }
     }
 
-    /// The cluster has removed this node: to start it again is of no use. The service's unit knows this code.
+    /// This node was removed from the cluster, so a restart is useless. The systemd unit depends on this code.
     pub fn removed(reason: impl ToString) -> Failure {
         Failure { code: EXIT_REMOVED, reason: reason.to_string() }
     }
 
-    /// Whoever reads the output has seen enough, as `keva keys | head -1` has, or all there is.
+    pub(super) fn cannot_write(path: &Path, error: &io::Error) -> Failure {
+        Failure::failed(format!("cannot write {}: {error}", path.display()))
+    }
+
+    /// Exits silently with 0: the output is complete, or its reader has left, as in `keva keys | head -1`.
     pub(super) fn output_closed() -> Failure {
         Failure { code: 0, reason: String::new() }
     }
 
-    /// Of a program that runs a command: its own exit codes are not to be taken for the command's, about which there is
-    /// nothing to be said.
+    /// For `lock`, `hold` and `once`: maps Keva's own exit codes to 125, so that they differ from those of the user's
+    /// command. A failure of that command has no message.
     pub(super) fn of_runner(self) -> Failure {
         let is_own = [EXIT_FAILED, EXIT_USAGE].contains(&self.code) && !self.reason.is_empty();
         if is_own { Failure { code: EXIT_RUNNER_FAILED, ..self } } else { self }

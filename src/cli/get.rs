@@ -6,70 +6,70 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 
+use crate::cli::boot_time::BootTime;
 use crate::cli::client::Client;
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::keys::each_page;
-use crate::cli::moment::Moment;
-use crate::cli::output::print;
-use crate::cli::request::{Request, key_path};
+use crate::cli::output::{print, print_line};
+use crate::cli::request::{KEYS_PATH, Request, key_path};
 
-/// What `keva get` is told.
+/// The arguments of `keva get`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct Get {
     /// The key
     #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
     key: Option<String>,
 
-    /// Print each key that begins with this, with its value, as a line of JSON
+    /// Print all keys that begin with this prefix, with their values, one line of JSON each
     #[arg(long, value_name = "PREFIX", conflicts_with_all = ["revision", "wait"])]
     prefix: Option<String>,
 
-    /// Print the key's revision instead, for --if-rev
+    /// Print the key's revision instead of its value, for use with --if-rev
     #[arg(long)]
     revision: bool,
 
-    /// Take what the node has, without asking the others: it may be old
+    /// Read from one node without asking the other nodes; the value may be out of date
     #[arg(long)]
     stale: bool,
 
-    /// Print this if there is no such key. Without an answer the command fails, and prints nothing
+    /// Print this value if the key does not exist; if no node answers, the command still fails
     #[arg(long, value_name = "VALUE", conflicts_with_all = ["prefix", "stale", "revision"], allow_hyphen_values = true)]
     default: Option<String>,
 
-    /// How long to wait until there is such a key [default: not at all]
+    /// How long to wait for the key to exist [default: do not wait]
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "stale")]
     wait: Option<Duration>,
 }
 
 impl Get {
-    /// Prints a key's value, byte for byte but for a line end that a terminal needs, or its revision.
+    /// Prints a key's value or revision, or all keys with a prefix.
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let Some(key) = &self.key else {
-            let request = Request::get("/v1/storage/keys").prefix(self.prefix.as_ref());
+            let request = Request::get(KEYS_PATH).prefix(self.prefix.as_ref());
             return each_page(&mut client, request.flag("values").consistency(self.stale), |keys| {
                 print(keys.iter().map(|key: &Value| format!("{key}\n")).collect::<String>().as_bytes())
             });
         };
         let request = Request::get(&key_path(key)).consistency(self.stale);
-        let answer = match self.wait {
-            Some(time) => client.wait(&request, 204, Some(Moment::now() + time))?,
+        let reply = match self.wait {
+            Some(time) => client.wait(&request, 204, Some(BootTime::now() + time))?,
             None => client.fetch(&request)?,
         };
-        match (answer.head.status, answer.head.header("etag")) {
-            (200, Some(etag)) if self.revision => print(format!("{}\n", etag.trim_matches('"')).as_bytes()),
-            (200, _) => print_value(answer.body),
-            // Other programs say this, too, but know no revisions.
-            (204, _) if self.default.is_some() && answer.head.header("keva-revision").is_some() => {
+        match (reply.head.status, reply.head.header("etag")) {
+            (200, Some(etag)) if self.revision => print_line(etag.trim_matches('"')),
+            (200, _) => print_value(reply.body),
+            // Other servers send 204 too, but without this header.
+            (204, _) if self.default.is_some() && reply.head.header("keva-revision").is_some() => {
                 print_value(self.default.clone().unwrap_or_default().into_bytes())
             }
             (204, _) => Err(Failure::failed(format!("there is no key \"{key}\""))),
-            _ => Err(answer.into_failure()),
+            _ => Err(reply.into_failure()),
         }
     }
 }
 
-/// Prints a value as it is. On a terminal, what the shell says next gets a line of its own.
+/// Prints a value unchanged. On a terminal, adds a newline so that the prompt starts on its own line.
 fn print_value(mut value: Vec<u8>) -> Result<(), Failure> {
     if stdout().is_terminal() && !value.ends_with(b"\n") {
         value.push(b'\n');

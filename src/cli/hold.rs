@@ -13,29 +13,29 @@ use crate::cli::output::warn;
 use crate::cli::running_command::RunningCommand;
 use crate::cli::signals::Signals;
 
-/// After a failure, and the longest time for which a signal waits.
+/// Pause after a failed renewal, and the timeout of a renewal. It bounds how long a signal waits.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What `keva hold` is told.
+/// The arguments of `keva hold`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
-The key says that the command runs: it is written before, renewed while it runs, and deleted when it ends. When this host \
-dies, or loses the others, the key goes away after its time; when the others are back, so is the key.
+The key shows that the command is running. keva writes the key, renews it while the command runs, and deletes it at the end. \
+If this host fails or loses its connection, the key expires. When the connection is back, keva writes the key again.
 
-When several hold one key, as while a service is restarted, the latest one's value stands. An earlier one leaves it alone, \
-and writes its own again if the key goes away.
+If several processes hold the same key, for example during a restart, the newest value wins. An older process does not \
+overwrite it, but writes its own value again if the key disappears.
 
   keva hold services/web/$(hostname) 192.0.2.7:80 -- nginx -g 'daemon off;'
 
-Exit codes: those of keva lock.")]
+Exit codes: the same as for keva lock.")]
 pub struct Hold {
     /// The key
     key: String,
 
-    /// Its value
+    /// The value
     value: String,
 
-    /// The key goes away after this time when it is not renewed; at least 1s
+    /// Time to live of the key: it expires after this time unless it is renewed; at least 1s
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = lock_ttl)]
     ttl: Duration,
 
@@ -45,36 +45,33 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// Keeps a key as long as a command runs.
+    /// Keeps a key alive while a command runs.
     pub(super) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
-        let patience = client.patience;
+        let timeout = client.timeout;
         let mut key = LockKey::new(client, &self.key, self.ttl);
-        // Others may have the same.
+        // Unlike a lock's value, this value need not be unique.
         key.value.clone_from(&self.value);
-        key.put(patience)?;
+        key.put(timeout)?;
         signals.end_at_once(false);
         let mut command = RunningCommand::start(&self.command, |command| command);
-        key.be_quiet();
-        let mut is_told = false;
+        key.disable_notices();
+        let mut has_warned = false;
         if let Ok(command) = &mut command {
             command.wait(signals, || {
                 if !key.until_renewal().is_zero() {
                     return Some(key.until_renewal());
                 }
-                let Err(reason) = key.keep(PAUSE) else {
-                    is_told = false;
-                    return Some(key.until_renewal());
-                };
-                if !is_told {
-                    is_told = true;
-                    warn(&format!("cannot renew \"{}\", and goes on trying: {reason}", self.key));
+                let error = key.keep(PAUSE).err();
+                if let Some(reason) = error.as_ref().filter(|_| !has_warned) {
+                    warn(&format!("cannot renew \"{}\", still trying: {reason}", self.key));
                 }
-                Some(PAUSE)
+                has_warned = error.is_some();
+                Some(if has_warned { PAUSE } else { key.until_renewal() })
             });
         }
         if let Err(reason) = key.delete_own() {
-            warn(&format!("cannot delete \"{}\"; it goes away when its time is over: {reason}", self.key));
+            warn(&format!("cannot delete \"{}\"; it will expire: {reason}", self.key));
         }
-        command?.verdict()
+        command?.exit_result()
     }
 }

@@ -8,46 +8,45 @@ use clap::Args;
 use crate::cli::client::Client;
 use crate::cli::duration::{duration_or_zero, lock_ttl};
 use crate::cli::failure::Failure;
-use crate::cli::keeper::Keeper;
 use crate::cli::lock_key::LockKey;
+use crate::cli::renewer::Renewer;
 use crate::cli::running_command::RunningCommand;
 use crate::cli::signals::Signals;
 
 const HELP: &str = "\
-The lock is the key: it is written if there is none, renewed while the command runs, and deleted at the end. Its value \
-is another one each time. The command has both in its environment:
+The lock is a key. keva creates it if it does not exist, renews it while the command runs, and deletes it at the end. Its value \
+is unique for each run. The command gets these environment variables:
   KEVA_LOCK_KEY    the key
-  KEVA_LOCK_VALUE  the value; transactions that require it take effect only while the lock is held
+  KEVA_LOCK_VALUE  the value; a transaction that requires it succeeds only while the lock is held
 
-When the lock cannot be renewed, the command and all that it has started are ended (SIGTERM, then SIGKILL) before the \
-lock's time is over; after a host was suspended for too long, as soon as it wakes up. So it is when a signal asks keva to \
-end: it is passed on to all of them, and they have 5 seconds more than the command itself. What a command leaves behind \
-when it ends by itself works on, without the lock. Signals that may ask for something else, \
-as SIGHUP, go to the command alone.
+If the lock cannot be renewed, keva stops the command and its child processes (SIGTERM, then SIGKILL) before the lock expires. \
+If the host was suspended for too long, keva stops them when it wakes up.
 
-What the command runs under sudo belongs to another user: keva cannot end it, and waits until it ends by itself.
+A signal that asks keva to stop is passed to the command and its child processes. The children get 5 more seconds after the command \
+exits. Other signals, such as SIGHUP, go only to the command. If the command exits by itself, its children continue without the lock.
 
-At a terminal the command stays in the shell's job: Ctrl-C and Ctrl-Z reach it directly. A job that is stopped for \
-longer than the lock's time has lost it, and is ended when it goes on.
+keva cannot stop processes of other users, such as those under sudo. It waits until they exit.
 
-Exit codes, as those of env and timeout:
-  the command's own, or 128 and the number of the signal that has ended it
-  124  somebody else has the lock, and --wait is over
-  125  keva has failed: wrong usage, no node answers, or the lock was lost and the command ended
-  126  the command cannot be started, 127: there is none; nothing was done";
+In a terminal, Ctrl-C and Ctrl-Z reach the command directly. A job that is suspended for longer than --ttl loses the lock, and \
+is stopped when it resumes.
 
-/// What `keva lock` is told.
+Exit codes (as for env and timeout): the command's own code, or 128 + the signal that ended it, or
+  124  another client holds the lock, and --wait has run out
+  125  keva failed: invalid usage, no node answers, or the lock was lost and the command stopped
+  126  the command cannot be started (127: it was not found); nothing was done";
+
+/// The arguments of `keva lock`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = HELP)]
 pub struct Lock {
-    /// The key that is the lock
+    /// The key to use as the lock
     key: String,
 
-    /// The lock goes away after this time when it is not renewed; at least 1s
+    /// Time to live of the lock: it expires after this time unless it is renewed; at least 1s
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = lock_ttl)]
     ttl: Duration,
 
-    /// How long to wait for the lock; 0s: not at all. When no majority answers, --timeout comes on top [default: for ever]
+    /// How long to wait for the lock (0s: do not wait); up to --timeout longer if no majority answers [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
     wait: Option<Duration>,
 
@@ -60,37 +59,37 @@ impl Lock {
     /// Runs a command while holding a lock.
     pub(super) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         let started = self.start(client, signals).inspect_err(|_| {
-            // One that came meanwhile is why nothing was started.
+            // If a signal prevented the start, exit with that signal.
             signals.end_at_once(true);
         });
-        let (keeper, mut command) = started?;
-        if !command.wait(signals, || keeper.time_left()) {
+        let (renewer, mut command) = started?;
+        if !command.wait(signals, || renewer.time_left()) {
             // The lock cannot be kept.
-            let is_ended = command.end(signals, keeper.kill_at());
-            return Err(keeper.loss(is_ended));
+            let is_ended = command.end(signals, renewer.kill_at());
+            return Err(renewer.loss(is_ended));
         }
-        keeper.give_back(signals)?;
-        command.verdict()
+        renewer.release(signals)?;
+        command.exit_result()
     }
 
     /// Takes the lock and starts the command.
-    fn start(&self, client: Client, signals: &Signals) -> Result<(Keeper, RunningCommand), Failure> {
+    fn start(&self, client: Client, signals: &Signals) -> Result<(Renewer, RunningCommand), Failure> {
         let mut lock = LockKey::new(client, &self.key, self.ttl);
         lock.take(self.wait, signals)?;
         let value = lock.value.clone();
-        let keeper = Keeper::start(lock, signals)?;
+        let renewer = Renewer::start(lock, signals)?;
         let environment = [("KEVA_LOCK_KEY", self.key.as_str()), ("KEVA_LOCK_VALUE", &value)];
-        let command = if signals.is_pending() || keeper.time_left().is_none() {
+        let command = if signals.is_pending() || renewer.time_left().is_none() {
             let key = &self.key;
-            Err(Failure::failed(format!("the lock \"{key}\" came too late, and the command was not started")))
+            Err(Failure::failed(format!("the lock \"{key}\" came too late, so the command was not started")))
         } else {
             RunningCommand::start(&self.command, |command| command.envs(environment))
         };
         match command {
-            Ok(command) => Ok((keeper, command)),
+            Ok(command) => Ok((renewer, command)),
             Err(failure) => {
                 // Nothing has relied on the lock.
-                let _ = keeper.give_back(signals);
+                let _ = renewer.release(signals);
                 Err(failure)
             }
         }

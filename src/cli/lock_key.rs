@@ -1,48 +1,48 @@
-//! A lock: a key that is written if there is none, with a time to live.
+//! A lock: a key with a time to live (TTL) that is written only if it does not exist.
 //!
 //! ```text
-//! request is sent        renewed               given up        all is over
-//!  |-- a third ----------|-- a third ----------|-- a third ----|
+//! request sent           renew                 give up         lock expires
+//!  |-- TTL / 3 ----------|-- TTL / 3 ----------|-- TTL / 3 ----|
 //! ```
 //!
-//! All is counted from before the request was sent, by this host's own clock, which goes on while the host sleeps. The
-//! cluster counts from later on, and so the lock is there for at least that long.
+//! The client counts from just before it sends the request, on a clock that keeps running during suspend. The cluster
+//! starts counting later, so the lock lasts at least as long as the client assumes.
 
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
-use crate::cli::answer::Answer;
+use crate::cli::boot_time::BootTime;
 use crate::cli::client::Client;
 use crate::cli::failure::{EXIT_BUSY, Failure};
-use crate::cli::moment::Moment;
 use crate::cli::output::warn;
-use crate::cli::request::{Request, in_millis, key_path, random_name};
+use crate::cli::reply::Reply;
+use crate::cli::request::{Request, TXN_PATH, in_millis, key_path, random_name};
 use crate::cli::signals::Signals;
 use crate::config::host_name;
 
-/// How long signals may have to wait when the cluster does not answer.
-const SLICE: Duration = Duration::from_secs(2);
-/// How long the lock is tried to be given back when somebody waits for that.
-pub(super) const GIVE_BACK: Duration = Duration::from_secs(5);
-/// Most characters of another holder's name that are shown.
+/// Timeout of one attempt to take the lock. It bounds how long a signal waits while the cluster is unreachable.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for releasing the lock while the user waits.
+pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Most characters of the holder's name in a message.
 const HOLDER_CHARS_MAX: usize = 200;
 
-/// See the module's text.
+/// The key of `keva lock`, `keva hold` or `keva once`.
 #[derive(Debug)]
 pub(super) struct LockKey {
     client: Client,
     pub(super) key: String,
     pub(super) value: String,
     ttl: Duration,
-    /// Before the request of its last renewal was sent.
-    since: Moment,
-    /// Of the last write of [`LockKey::keep`], unless somebody else has written the key since.
+    /// The time just before the last successful renewal was sent.
+    since: BootTime,
+    /// The revision that [`LockKey::keep`] last wrote. `None` if another client has written the key since.
     revision: Option<String>,
-    /// A write of [`LockKey::keep`] without an answer, and when it was first sent.
-    unanswered: Option<(Request, Moment)>,
+    /// A write by [`LockKey::keep`] that has no reply yet, and when it was first sent.
+    unanswered: Option<(Request, BootTime)>,
 }
 
-/// The value of a key that stands for something that this process does: who that is, and what nobody else writes.
+/// A unique lock value that identifies this process: host, process ID and a random part.
 fn holder_name() -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || "-._".contains(c) { c } else { '-' };
     let host: String = host_name().chars().map(plain).collect();
@@ -50,38 +50,31 @@ fn holder_name() -> String {
 }
 
 impl LockKey {
-    /// Nothing is written yet.
+    /// Does not contact the cluster.
     pub(super) fn new(client: Client, key: &str, ttl: Duration) -> LockKey {
-        LockKey {
-            client,
-            key: key.to_owned(),
-            value: holder_name(),
-            ttl,
-            since: Moment::now(),
-            revision: None,
-            unanswered: None,
-        }
+        let (key, value, since) = (key.to_owned(), holder_name(), BootTime::now());
+        LockKey { client, key, value, ttl, since, revision: None, unanswered: None }
     }
 
-    /// Writes the key, whatever it is.
-    pub(super) fn put(&mut self, patience: Duration) -> Result<(), Failure> {
-        self.unanswered = Some((self.write_value(), Moment::now()));
-        self.keep(patience)
+    /// Writes the key unconditionally.
+    pub(super) fn put(&mut self, timeout: Duration) -> Result<(), Failure> {
+        self.unanswered = Some((self.write_value(), BootTime::now()));
+        self.keep(timeout)
     }
 
-    /// Renews the key, or writes it again if it has gone. What somebody else has written stays, even the same value.
-    pub(super) fn keep(&mut self, patience: Duration) -> Result<(), Failure> {
-        self.client.patience = patience;
+    /// Renews the key, or writes it again if it is gone. Never overwrites another client's write, even of the same value.
+    pub(super) fn keep(&mut self, timeout: Duration) -> Result<(), Failure> {
+        self.client.timeout = timeout;
         loop {
-            // What may have been done is sent again as it was: only its own answer knows the revision.
+            // Resend a write with an unknown outcome unchanged: only its own reply tells its revision.
             let (request, since) = self.unanswered.take().unwrap_or_else(|| {
                 let request = self.write_value().maybe_parameter("if_rev", self.revision.as_ref());
-                (if self.revision.is_none() { request.flag("if_absent") } else { request }, Moment::now())
+                (request.flag_if("if_absent", self.revision.is_none()), BootTime::now())
             });
-            let answer =
+            let reply =
                 self.client.fetch(&request).inspect_err(|_| self.unanswered = Some((request, since)))?;
-            let revision = answer.head.header("etag").map(|tag| tag.trim_matches('"').to_owned());
-            let is_written = answer.condition_held()?;
+            let revision = reply.head.header("etag").map(|tag| tag.trim_matches('"').to_owned());
+            let is_written = reply.condition_held()?;
             let was_own = self.revision.take().is_some();
             self.revision = revision.filter(|_| is_written);
             if is_written || !was_own {
@@ -91,133 +84,130 @@ impl LockKey {
         }
     }
 
-    /// Deletes the key if it is what [`LockKey::keep`] has written.
+    /// Deletes the key if it still has the revision that [`LockKey::keep`] wrote.
     pub(super) fn delete_own(&mut self) -> Result<(), Failure> {
         if self.unanswered.is_some() {
-            self.keep(GIVE_BACK)?;
+            self.keep(RELEASE_TIMEOUT)?;
         }
         let Some(revision) = &self.revision else { return Ok(()) };
-        let request =
-            Request::write("DELETE", &key_path(&self.key), Vec::new()).parameter("if_rev", revision);
-        self.client.patience = GIVE_BACK;
+        let request = Request::delete(&key_path(&self.key)).parameter("if_rev", revision);
+        self.client.timeout = RELEASE_TIMEOUT;
         self.client.fetch(&request)?.condition_held().map(|_| ())
     }
 
-    /// Takes the lock, and waits for it as long as the user wants to.
+    /// Takes the lock. Waits for it up to `wait`, or without a limit.
     pub(super) fn take(&mut self, wait: Option<Duration>, signals: &Signals) -> Result<(), Failure> {
-        let patience = self.client.patience;
-        let deadline = wait.map(|time| Moment::now() + time);
-        let mut is_told = !stderr().is_terminal();
+        let timeout = self.client.timeout;
+        let deadline = wait.map(|time| BootTime::now() + time);
+        let mut has_warned = !stderr().is_terminal();
         loop {
             signals.end_at_once(false);
-            // When the answer was long in coming, not much may be left of the lock's time.
-            if self.try_take(patience, signals)?
-                && (!self.until_renewal().is_zero() || self.renew(patience)?)
-            {
+            // After a slow reply, little of the TTL may be left.
+            if self.try_take(timeout, signals)? && (!self.until_renewal().is_zero() || self.renew(timeout)?) {
                 return Ok(());
             }
-            // Nothing is held: whoever wants to end this program may do so.
+            // No lock is held, so a signal may end the process at once.
             signals.end_at_once(true);
-            self.client.patience = patience;
-            if !is_told && deadline.is_none_or(|deadline| !deadline.time_left().is_zero()) {
-                is_told = true;
+            self.client.timeout = timeout;
+            if !has_warned && deadline.is_none_or(|deadline| !deadline.time_left().is_zero()) {
+                has_warned = true;
                 warn(&format!("{} has the lock \"{}\"; waiting for it", self.holder(), self.key));
             }
             self.wait_until_gone(deadline)?;
         }
     }
 
-    /// Writes the key if there is none, and says whether it did. When nobody can say so, the key is deleted: it would
-    /// be in the way of all others.
-    pub(super) fn try_take(&mut self, patience: Duration, signals: &Signals) -> Result<bool, Failure> {
-        let taken = self.write(patience, signals);
+    /// Writes the key if it does not exist, and returns whether it did. If the outcome is unknown, tries to delete the key
+    /// so that it does not block other clients.
+    pub(super) fn try_take(&mut self, timeout: Duration, signals: &Signals) -> Result<bool, Failure> {
+        let taken = self.write(timeout, signals);
         if taken.is_err() && self.client.is_in_doubt {
-            // What has failed is told already. The key goes away when its time is over.
-            let _ = self.give_back(GIVE_BACK);
+            // The first error is the one to report. If this fails too, the key expires.
+            let _ = self.release(RELEASE_TIMEOUT);
         }
         taken
     }
 
-    fn write(&mut self, patience: Duration, signals: &Signals) -> Result<bool, Failure> {
+    fn write(&mut self, timeout: Duration, signals: &Signals) -> Result<bool, Failure> {
         let request = self.write_value().flag("if_absent");
-        let since = Moment::now();
-        let deadline = since + patience;
-        let answer = loop {
-            self.client.patience = SLICE.min(deadline.time_left());
+        let since = BootTime::now();
+        let deadline = since + timeout;
+        let reply = loop {
+            self.client.timeout = ATTEMPT_TIMEOUT.min(deadline.time_left());
             match self.client.fetch(&request) {
                 Err(_) if !deadline.time_left().is_zero() && !signals.is_pending() => {}
                 result => break result?,
             }
         };
-        // The key may be this process's own: the cluster forgets after a while which writes it has done.
-        Ok(self.is_written(answer, since)? || self.client.is_in_doubt && self.renew(patience)?)
+        // The existing key may be from an earlier attempt whose idempotency key the cluster has forgotten.
+        Ok(self.is_written(reply, since)? || self.client.is_in_doubt && self.renew(timeout)?)
     }
 
-    /// Renews the lock, and says whether it was still there.
-    pub(super) fn renew(&mut self, patience: Duration) -> Result<bool, Failure> {
+    /// Renews the lock. Returns whether it was still held.
+    pub(super) fn renew(&mut self, timeout: Duration) -> Result<bool, Failure> {
         let (key, value, ttl) = (json(&self.key), json(&self.value), self.ttl.as_millis());
         let request = self.change(&format!("{{\"put\":{key},\"value\":{value},\"ttl\":\"{ttl}ms\"}}"));
-        let since = Moment::now();
-        self.client.patience = patience;
-        let answer = self.client.fetch(&request)?;
-        self.is_written(answer, since)
+        let since = BootTime::now();
+        self.client.timeout = timeout;
+        let reply = self.client.fetch(&request)?;
+        self.is_written(reply, since)
     }
 
-    /// Deletes the key, and says whether it was still this lock's.
-    pub(super) fn give_back(&mut self, patience: Duration) -> Result<bool, Failure> {
+    /// Releases the lock. Returns whether it was still held.
+    pub(super) fn release(&mut self, timeout: Duration) -> Result<bool, Failure> {
         let request = self.change(&format!("{{\"delete\":{}}}", json(&self.key)));
-        self.client.patience = patience;
+        self.client.timeout = timeout;
         self.client.fetch(&request)?.condition_held()
     }
 
-    /// Says nothing more: the terminal belongs to the command.
-    pub(super) fn be_quiet(&mut self) {
+    /// Turns notices off, because the command now uses the terminal.
+    pub(super) fn disable_notices(&mut self) {
         self.client.notice.is_off = true;
     }
 
-    /// How long the lock need not be renewed.
+    /// Time until the next renewal is due.
     pub(super) fn until_renewal(&self) -> Duration {
         (self.since + self.ttl / 3).time_left()
     }
 
-    /// When whatever the lock protects must begin to end.
-    pub(super) fn give_up_at(&self) -> Moment {
+    /// When the command must be asked to stop.
+    pub(super) fn give_up_at(&self) -> BootTime {
         self.since + self.ttl / 3 * 2
     }
 
-    /// When whatever the lock protects must be killed, so that it has gone before the lock has.
-    pub(super) fn kill_at(&self) -> Moment {
+    /// When the command must be killed, so that it is gone before the lock expires.
+    pub(super) fn kill_at(&self) -> BootTime {
         self.since + self.ttl / 6 * 5
     }
 
-    /// Gives the key its value and its time.
+    /// A request that writes the value with its TTL.
     fn write_value(&self) -> Request {
         let request = Request::write("PUT", &key_path(&self.key), self.value.clone().into_bytes());
         request.parameter("ttl", in_millis(self.ttl))
     }
 
-    /// An operation that is only done while this lock is held. The value says so, and not the revision: a renewal may
-    /// have been done whose answer never came.
+    /// A transaction that runs `operation` only while this lock is held. It compares the value, not the revision, because a
+    /// renewal may have succeeded without a reply.
     fn change(&self, operation: &str) -> Request {
         let (key, value) = (json(&self.key), json(&self.value));
         let body = format!("{{\"if\":[{{\"key\":{key},\"value\":{value}}}],\"then\":[{operation}]}}");
-        Request::write("POST", "/v1/storage/txn", body.into_bytes())
+        Request::write("POST", TXN_PATH, body.into_bytes())
     }
 
-    /// Whether the condition of a write held, which was first sent after `since`.
-    fn is_written(&mut self, answer: Answer, since: Moment) -> Result<bool, Failure> {
-        let is_written = answer.condition_held()?;
+    /// Whether a conditional write succeeded. If so, the TTL now counts from `since`.
+    fn is_written(&mut self, reply: Reply, since: BootTime) -> Result<bool, Failure> {
+        let is_written = reply.condition_held()?;
         if is_written {
             self.since = since;
         }
         Ok(is_written)
     }
 
-    /// Waits until nobody has the lock, or fails at the deadline.
-    fn wait_until_gone(&mut self, deadline: Option<Moment>) -> Result<(), Failure> {
+    /// Waits until the lock is free, or fails at the deadline.
+    fn wait_until_gone(&mut self, deadline: Option<BootTime>) -> Result<(), Failure> {
         let request = Request::get(&key_path(&self.key)).flag("if_absent");
-        let answer = self.client.wait(&request, 304, deadline)?;
-        match answer.head.status {
+        let reply = self.client.wait(&request, 304, deadline)?;
+        match reply.head.status {
             204 => Ok(()),
             304 => {
                 let holder = self.holder();
@@ -225,18 +215,18 @@ impl LockKey {
                 let reason = format!("{holder} has the lock \"{}\"; {advice}", self.key);
                 Err(Failure { code: EXIT_BUSY, reason })
             }
-            _ => Err(answer.into_failure()),
+            _ => Err(reply.into_failure()),
         }
     }
 
-    /// Who has the lock, as far as a node knows.
+    /// The lock's current holder, for messages.
     fn holder(&mut self) -> String {
         match self.client.fetch(&Request::get(&key_path(&self.key))) {
-            Ok(answer) if answer.head.status == 200 => {
-                let name = String::from_utf8_lossy(&answer.body);
+            Ok(reply) if reply.head.status == 200 => {
+                let name = String::from_utf8_lossy(&reply.body);
                 format!("{:?}", name.chars().take(HOLDER_CHARS_MAX).collect::<String>())
             }
-            _ => String::from("somebody else"),
+            _ => String::from("another client"),
         }
     }
 }
@@ -251,30 +241,30 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::cli::client::Access;
+    use crate::cli::client::ClientOptions;
 
-    /// The cluster counts from when it has written the key, and not from when its answer arrives.
+    /// The cluster counts the TTL from the write, not from the arrival of the reply.
     #[test]
-    fn an_answer_that_is_late_makes_no_lock_longer() {
+    fn a_late_reply_does_not_extend_the_lock() {
         let node = TcpListener::bind("127.0.0.1:0").expect("a port");
         let endpoint = vec![node.local_addr().expect("it listens").to_string()];
         let node = std::thread::spawn(move || {
             [(); 2].map(|()| {
                 let (mut stream, _) = node.accept().expect("a client");
                 let _ = stream.read(&mut [0; 4096]).expect("a request");
-                let heard_at = Moment::now();
-                let answer = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
-                stream.write_all(answer).expect("the client waits");
+                let heard_at = BootTime::now();
+                let reply = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+                stream.write_all(reply).expect("the client waits");
                 heard_at
             })
         });
-        let access = Access { endpoint, access_file: None, timeout: GIVE_BACK };
+        let access = ClientOptions { endpoint, access_file: None, timeout: RELEASE_TIMEOUT };
         let client = Client::new(&access).expect("an address with a port");
         let mut lock = LockKey::new(client, "k", Duration::from_secs(60));
         let signals = Signals::new().expect("a pair of sockets");
-        assert_eq!(lock.try_take(60 * GIVE_BACK, &signals), Ok(true));
+        assert_eq!(lock.try_take(60 * RELEASE_TIMEOUT, &signals), Ok(true));
         let taken = lock.since;
-        assert_eq!(lock.renew(60 * GIVE_BACK), Ok(true));
+        assert_eq!(lock.renew(60 * RELEASE_TIMEOUT), Ok(true));
         let heard_at = node.join().expect("it was asked twice");
         assert!(taken <= heard_at[0] && lock.since <= heard_at[1], "{taken:?} {lock:?} {heard_at:?}");
         assert!(lock.give_up_at() < lock.kill_at() && lock.kill_at() < lock.since + lock.ttl);

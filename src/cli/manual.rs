@@ -1,4 +1,4 @@
-//! `keva manual` and `keva completions`: both are made from the definitions that the command line is read with.
+//! `keva manual` and `keva completions`. Both are generated from the `clap` definitions.
 
 use clap::CommandFactory as _;
 use clap_complete::{generate, shells};
@@ -11,7 +11,7 @@ use crate::cli::output::print;
 /// Prints the manual page of the program, or of one of its commands.
 ///
 /// # Errors
-/// There is no such command, or the output is closed.
+/// The command does not exist, or the output is closed.
 pub fn print_manual(name: Option<&str>) -> Result<(), Failure> {
     let mut program = Arguments::command();
     program.build();
@@ -23,12 +23,12 @@ pub fn print_manual(name: Option<&str>) -> Result<(), Failure> {
     };
     let mut text = Vec::new();
     Man::new(page.clone()).render(&mut text).map_err(Failure::failed)?;
-    // Commands are copied from the examples: no word is divided, and no line filled with spaces.
+    // Users copy commands from the examples, so turn hyphenation and justification off.
     let text = String::from_utf8_lossy(&text).replace("\n.SH EXTRA\n", "\n.SH NOTES\n.nh\n.ad l\n");
     print(text.as_bytes())
 }
 
-/// Prints the script that has a shell complete the program's commands and options.
+/// Prints the completion script for a shell.
 ///
 /// # Errors
 /// The output is closed.

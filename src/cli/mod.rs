@@ -1,16 +1,15 @@
-//! The command line, and the client commands: `keva get`, `keva put` and so on, for shells.
+//! The command line, and the client commands such as `keva get` and `keva put`.
 //!
-//! Each command is a file with the type that `clap` makes of its words, and a function `run` of that, which speaks to
-//! the cluster through `Client` and prints to standard output. What it says on standard error, and the exit code, are
-//! those of the [`Failure`] that it returns.
+//! Each command has a file with its `clap` arguments and a `run` method. That method talks to the cluster through `Client`
+//! and prints to standard output. The [`Failure`] that it returns gives the error message and the exit code.
 //!
-//! What is written is written once, however often it has to be sent: every write has an idempotency key. So commands
-//! can go on trying, at all the nodes that they know, until their time is over.
+//! Every write has an idempotency key, so it takes effect once even if it is sent many times. This lets commands retry on
+//! all known nodes until their timeout.
 
-mod answer;
 mod arguments;
 mod backup;
 mod bench;
+mod boot_time;
 mod client;
 mod command;
 mod connection;
@@ -22,29 +21,29 @@ mod failure;
 mod get;
 mod hold;
 mod input;
-mod keeper;
 mod keys;
 mod lock;
 mod lock_key;
 mod manual;
-mod moment;
-mod notice;
 mod once;
 mod output;
-mod progress;
 mod put;
 mod remove;
+mod renewer;
+mod reply;
 mod request;
 mod restore;
+mod retry;
 mod running_command;
 mod signals;
 mod snapshot_file;
 mod status;
 mod stopped_node;
 mod token;
-mod tries;
 mod txn;
+mod wait_notice;
 mod watch;
+mod watch_progress;
 
 pub use self::arguments::{Arguments, Command};
 pub use self::failure::Failure;

@@ -12,47 +12,48 @@ use crate::cli::input::{read_input, refuse_empty};
 use crate::cli::output::print;
 use crate::cli::request::{Request, in_millis, key_path};
 
-/// What `keva put` is told.
+/// The arguments of `keva put`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct Put {
     /// The key
     key: String,
 
-    /// The value, also if it is - [default: what standard input has]
+    /// The value; - is a normal value here [default: read standard input]
     #[arg(conflicts_with = "file", allow_negative_numbers = true)]
     value: Option<String>,
 
-    /// Take the value from this file
+    /// Read the value from this file
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 
-    /// Take an empty file or standard input for a value, and not for a program that has failed; '' is always one
+    /// Allow an empty file or empty standard input; by default they are refused, because they usually mean that an earlier
+    /// command failed. '' as VALUE always works
     #[arg(long)]
     allow_empty: bool,
 
-    /// Add to the end of the present value
+    /// Append to the current value
     #[arg(long)]
     append: bool,
 
-    /// Add this whole number to the present one, and print the sum
+    /// Add this integer to the current value, and print the sum
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true, conflicts_with_all = ["value", "file", "append"])]
     add: Option<i64>,
 
-    /// The key goes away after this time [default: it stays, even if it had a time before]
+    /// Time to live: the key expires after this time [default: never, even if it had a time to live]
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     ttl: Option<Duration>,
 
-    /// Only if the key is still at this revision
+    /// Write only if the key still has this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "if_absent")]
     if_rev: Option<u64>,
 
-    /// Only if there is no such key
+    /// Write only if the key does not exist
     #[arg(long)]
     if_absent: bool,
 }
 
 impl Put {
-    /// Gives a key a value, or adds to it.
+    /// Sets a value, appends to it, or adds a number to it.
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let path = key_path(&self.key);
         let request = match self.add {
@@ -61,19 +62,16 @@ impl Put {
             None => Request::write("PUT", &path, self.value()?),
         };
         let ttl = self.ttl.map(in_millis);
-        let mut request = request.maybe_parameter("ttl", ttl).maybe_parameter("if_rev", self.if_rev);
-        if self.if_absent {
-            request = request.flag("if_absent");
-        }
-        let mut answer = client.carry_out(&request)?;
+        let request = request.maybe_parameter("ttl", ttl).maybe_parameter("if_rev", self.if_rev);
+        let mut reply = client.execute(&request.flag_if("if_absent", self.if_absent))?;
         if self.add.is_none() {
             return Ok(());
         }
-        answer.body.push(b'\n');
-        print(&answer.body)
+        reply.body.push(b'\n');
+        print(&reply.body)
     }
 
-    /// The value from where it was given.
+    /// The value from the command line, the file or standard input.
     fn value(&self) -> Result<Vec<u8>, Failure> {
         if let Some(value) = &self.value {
             return Ok(value.clone().into_bytes());

@@ -1,4 +1,4 @@
-//! What a command asks of a node.
+//! Builds the requests that commands send.
 
 use std::time::Duration;
 
@@ -7,96 +7,104 @@ use crate::config::pattern_hint;
 use crate::util::entropy::entropy;
 use crate::util::percent::percent_encoded;
 
-/// A request that may be sent again: it reads, or has an idempotency key, or writes what nobody else does.
-#[derive(Clone, Debug)]
+/// The path for listing, watching and deleting keys by prefix.
+pub(super) const KEYS_PATH: &str = "/v1/storage/keys";
+/// The path for transactions.
+pub(super) const TXN_PATH: &str = "/v1/storage/txn";
+
+/// A request that is safe to retry: it reads, has an idempotency key, or writes a key that no other client writes.
+#[derive(Clone, Debug, Default)]
 #[must_use]
 pub(super) struct Request {
     pub(super) method: &'static str,
     path: String,
+    /// Each parameter is followed by `&`.
     query: String,
     pub(super) headers: Vec<(&'static str, String)>,
     pub(super) body: Vec<u8>,
-    /// How long an answer may take although the node works: the time for which it is asked to wait.
+    /// How long the node is asked to wait for a change. It extends the timeouts.
     pub(super) wait: Duration,
 }
 
 impl Request {
-    /// Reads something.
+    /// A read.
     pub(super) fn get(path: &str) -> Request {
         Request::new("GET", path, Vec::new())
     }
 
-    /// Has an effect, but only once, however often it is sent.
+    /// A delete that takes effect once.
+    pub(super) fn delete(path: &str) -> Request {
+        Request::write("DELETE", path, Vec::new())
+    }
+
+    /// A write that takes effect once, however often it is sent.
     pub(super) fn write(method: &'static str, path: &str, body: Vec<u8>) -> Request {
         Request::new(method, path, body).header("Idempotency-Key", random_name())
     }
 
-    /// May be done twice, and late: a write must be to a key that nobody else has, or it undoes newer ones.
+    /// A request without an idempotency key. It may be applied twice or late, so a write must not touch keys that other
+    /// clients write.
     pub(super) fn new(method: &'static str, path: &str, body: Vec<u8>) -> Request {
-        Request {
-            method,
-            path: path.to_owned(),
-            query: String::new(),
-            headers: Vec::new(),
-            body,
-            wait: Duration::ZERO,
-        }
+        Request { method, path: path.to_owned(), body, ..Request::default() }
     }
 
-    pub(super) fn header(mut self, name: &'static str, value: impl Into<String>) -> Request {
-        self.headers.push((name, value.into()));
+    pub(super) fn header(self, name: &'static str, value: impl Into<String>) -> Request {
+        self.maybe_header(name, Some(value))
+    }
+
+    pub(super) fn maybe_header(mut self, name: &'static str, value: Option<impl Into<String>>) -> Request {
+        self.headers.extend(value.map(|value| (name, value.into())));
         self
     }
 
-    /// Adds a parameter that says something by being there.
-    pub(super) fn flag(mut self, name: &str) -> Request {
-        self.query.push(if self.query.is_empty() { '?' } else { '&' });
-        self.query.push_str(name);
+    /// Adds a query parameter that has no value.
+    pub(super) fn flag(self, name: &str) -> Request {
+        self.flag_if(name, true)
+    }
+
+    pub(super) fn flag_if(mut self, name: &str, is_set: bool) -> Request {
+        self.query.extend(is_set.then(|| format!("{name}&")));
         self
     }
 
-    /// Adds a parameter with its value.
+    /// Adds a query parameter.
     pub(super) fn parameter(self, name: &str, value: impl ToString) -> Request {
         self.flag(&format!("{name}={}", percent_encoded(&value.to_string())))
     }
 
-    /// Adds a parameter if there is a value for it.
+    /// Adds a query parameter if `value` is set.
     pub(super) fn maybe_parameter(self, name: &str, value: Option<impl ToString>) -> Request {
-        match value {
-            Some(value) => self.parameter(name, value),
-            None => self,
-        }
+        value.into_iter().fold(self, |request, value| request.parameter(name, value))
     }
 
-    /// Asks for the keys that begin with this, and warns of what looks like a pattern.
+    /// Adds the `prefix` parameter, and warns if it looks like a pattern.
     pub(super) fn prefix(self, prefix: Option<&String>) -> Request {
         prefix.and_then(|prefix| pattern_hint(prefix)).iter().for_each(|hint| warn(hint));
         self.maybe_parameter("prefix", prefix)
     }
 
-    /// Whether the node may answer with what it has, without asking the others.
+    /// With `is_stale`, the node may reply without asking the other nodes.
     pub(super) fn consistency(self, is_stale: bool) -> Request {
         self.maybe_parameter("consistency", is_stale.then_some("stale"))
     }
 
-    /// What the request line says, with the time that the node is given.
+    /// The request target, with `time` as the node's timeout.
     pub(super) fn target(&self, time: Duration) -> String {
-        let separator = if self.query.is_empty() { '?' } else { '&' };
-        format!("{}{}{separator}timeout={}", self.path, self.query, in_millis(time))
+        format!("{}?{}timeout={}", self.path, self.query, in_millis(time))
     }
 }
 
-/// A time as nodes read it.
+/// Formats a duration for a query parameter.
 pub(super) fn in_millis(time: Duration) -> String {
     format!("{}ms", time.as_millis())
 }
 
-/// Where a key's value is.
+/// The URL path of a key.
 pub(super) fn key_path(key: &str) -> String {
     format!("/v1/storage/key/{}", percent_encoded(key))
 }
 
-/// A name that nobody else has: 128 random bits.
+/// A unique name: 128 random bits in hexadecimal.
 pub(super) fn random_name() -> String {
     format!("{:032x}", entropy())
 }

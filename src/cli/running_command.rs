@@ -1,8 +1,7 @@
-//! A command of the user that runs under this program's eyes: it is passed signals, and can be ended with all that it
-//! has started.
+//! Supervises the user's command: forwards signals to it, and can stop it with all its descendants.
 //!
-//! Whoever loses its parent becomes a child of this program, and not of process 1. So all that the command has started
-//! can be found, and when there is no child left, nothing of it is.
+//! This process is a child subreaper, so orphans become its children instead of children of process 1. All descendants can
+//! therefore be found, and none is left once this process has no children.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -17,42 +16,40 @@ use rustix::process::{
 };
 use rustix::termios::tcgetpgrp;
 
+use crate::cli::boot_time::BootTime;
 use crate::cli::failure::{EXIT_NOT_FOUND, EXIT_NOT_STARTED, EXIT_SIGNAL, Failure};
-use crate::cli::moment::Moment;
 use crate::cli::output::warn;
 use crate::cli::signals::{Signals, end_by, signal_text};
 
-/// How soon those are looked for that were started while others were killed.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
-/// How often a command is looked after although nothing has happened.
-pub(super) const END_PAUSE: Duration = Duration::from_secs(3600);
-/// What the command has started has this long to end after a signal that has ended the command.
-const LAST_WORK: Duration = Duration::from_secs(5);
-/// Signals that ask for an end, and not for something else.
-const ASKS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
+/// Interval between rounds of SIGKILL, which catch processes that were forked in the meantime.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Wake-up interval when there is no deadline to check.
+pub(super) const IDLE_WAIT: Duration = Duration::from_secs(3600);
+/// How long descendants may keep running after a signal has ended the command.
+const CHILD_GRACE: Duration = Duration::from_secs(5);
+/// The signals that ask a process to stop.
+const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
 
-/// See the module's text.
+/// A child process and its descendants.
 #[derive(Debug)]
 pub(super) struct RunningCommand {
     pid: Pid,
     name: String,
-    /// When it has ended.
+    /// Set when the command has exited.
     status: Option<WaitStatus>,
-    /// At a terminal it is part of the shell's job, because only that may read from the terminal, and gets the signals
-    /// of Ctrl-C and Ctrl-Z. Elsewhere it has a process group: who sends a signal to this program's does not send it
-    /// twice.
+    /// With a terminal, the command stays in the shell's job, so that it can read input and gets Ctrl-C and Ctrl-Z. Without
+    /// one, it has its own process group, so that a signal to this process's group does not reach it twice.
     terminal: Option<File>,
-    /// What has asked it to end.
+    /// The last signal that asked it to stop.
     pub(super) asked: Option<Signal>,
-    /// Who has got SIGTERM from this program. Many take a second one for impatience.
-    told: Vec<Pid>,
-    /// Who was there before it, as a daemon of an earlier command.
-    strangers: Vec<Pid>,
+    /// Processes that were already sent SIGTERM. Many programs skip their cleanup on a second one.
+    terminated: Vec<Pid>,
+    /// Descendants that existed before the command, such as a daemon that an earlier command started.
+    unrelated: Vec<Pid>,
 }
 
 impl RunningCommand {
-    /// Starts the command that these words are, with this program's input, output and environment, unless `prepare` says
-    /// more.
+    /// Starts the command `words`. It inherits input, output and environment, unless `prepare` changes them.
     pub(super) fn start(
         words: &[OsString],
         prepare: impl FnOnce(&mut Command) -> &mut Command,
@@ -64,33 +61,27 @@ impl RunningCommand {
         if terminal.is_none() {
             command.process_group(0);
         }
-        // Without it, what has lost its parent is not found. There is no Linux that refuses.
+        // Needed to find orphans. It cannot fail on Linux.
         let _ = set_child_subreaper(Some(getpid()));
         let name = program.to_string_lossy().into_owned();
-        let strangers = descendants(&[]);
-        match command.spawn() {
-            Ok(child) => {
-                let pid = Pid::from_child(&child);
-                Ok(RunningCommand {
-                    pid,
-                    name,
-                    status: None,
-                    terminal,
-                    asked: None,
-                    told: Vec::new(),
-                    strangers,
-                })
-            }
-            Err(error) => {
-                let code =
-                    if error.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_STARTED };
-                let reason = format!("cannot start {name}: {error}; nothing was done");
-                Err(Failure { code, reason })
-            }
-        }
+        let unrelated = descendants(&[]);
+        let child = command.spawn().map_err(|error| {
+            let code = if error.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_STARTED };
+            Failure { code, reason: format!("cannot start {name}: {error}; nothing was done") }
+        })?;
+        let pid = Pid::from_child(&child);
+        Ok(RunningCommand {
+            pid,
+            name,
+            status: None,
+            terminal,
+            asked: None,
+            terminated: Vec::new(),
+            unrelated,
+        })
     }
 
-    /// Starts a command and waits for its end. A signal that asks for that ends this program, too.
+    /// Starts a command and waits for it. A signal that stops the command also ends this process.
     pub(super) fn run(
         words: &[OsString],
         signals: &Signals,
@@ -98,8 +89,8 @@ impl RunningCommand {
     ) -> Result<RunningCommand, Failure> {
         signals.end_at_once(false);
         let mut command = RunningCommand::start(words, prepare)?;
-        command.wait(signals, || Some(END_PAUSE));
-        // What is typed at a terminal is the command's: it may have heeded Ctrl-C, and gone on.
+        command.wait(signals, || Some(IDLE_WAIT));
+        // The command may have handled Ctrl-C from the terminal and then succeeded.
         let is_typed = |signal| [Signal::INT, Signal::QUIT].contains(&signal) && command.is_in_foreground();
         if let Some(signal) = command.asked.filter(|signal| !(is_typed(*signal) && command.has_succeeded())) {
             end_by(signal);
@@ -108,48 +99,48 @@ impl RunningCommand {
         Ok(command)
     }
 
-    /// Waits for its end and passes signals on, as long as `watch` allows it to run: that says when it is to be asked
-    /// again. Says whether it has ended.
+    /// Waits for the command and forwards signals. `watch` returns the time until it must be called again, or `None` to
+    /// stop waiting. Returns whether the command has exited.
     pub(super) fn wait(&mut self, signals: &Signals, mut watch: impl FnMut() -> Option<Duration>) -> bool {
         loop {
             if let Some(signal) = signals.take() {
-                self.pass_on(signal);
+                self.forward(signal);
             }
             let has_more = self.has_more();
-            // What a signal has ended cannot see to what it has started.
+            // A command that was ended by a signal could not clean up its children, so that is done below.
             if self.status.is_some_and(|status| !has_more || self.asked.is_none() && !status.signaled()) {
                 return true;
             }
             let Some(time) = watch() else { return false };
             if self.status.is_some() {
-                self.end(signals, Moment::now() + time.min(LAST_WORK));
+                self.end(signals, BootTime::now() + time.min(CHILD_GRACE));
                 return true;
             }
             signals.pause(time);
         }
     }
 
-    /// Ends it and all that it has started: in a friendly way until the given moment, then at once. What was started
-    /// since, perhaps to put things in order, is not disturbed before. Says whether it could: what belongs to another
-    /// user works on, and is waited for.
-    pub(super) fn end(&mut self, signals: &Signals, kill_at: Moment) -> bool {
+    /// Stops the command and its descendants: SIGTERM now, SIGKILL at `kill_at`. Processes that start in between, perhaps
+    /// to clean up, get no SIGTERM. Returns `false` if a process of another user could not be killed and had to be waited
+    /// for.
+    pub(super) fn end(&mut self, signals: &Signals, kill_at: BootTime) -> bool {
         self.terminate();
         let mut is_refused = false;
         while self.has_more() {
-            // Nothing more can be asked of it.
+            // Further signals change nothing.
             signals.take();
             let left = kill_at.time_left();
             if !left.is_zero() {
                 signals.pause(left);
                 continue;
             }
-            for pid in self.family() {
+            for pid in self.process_tree() {
                 if kill_process(pid, Signal::KILL) == Err(Errno::PERM) && !is_refused {
                     is_refused = true;
-                    warn(&format!("process {pid} belongs to another user and cannot be ended: it works on"));
+                    warn(&format!("process {pid} belongs to another user and cannot be stopped; waiting"));
                 }
             }
-            signals.pause(LOOK_PAUSE);
+            signals.pause(POLL_INTERVAL);
         }
         !is_refused
     }
@@ -158,8 +149,8 @@ impl RunningCommand {
         self.status.is_some_and(|status| status.exit_status() == Some(0))
     }
 
-    /// What the command's end means for this program's, when nothing else is to be done.
-    pub(super) fn verdict(&self) -> Result<(), Failure> {
+    /// Turns the command's exit status into this process's result.
+    pub(super) fn exit_result(&self) -> Result<(), Failure> {
         let Some(status) = self.status else { return Ok(()) };
         let code = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
         match (status.exit_status(), status.terminating_signal()) {
@@ -169,7 +160,8 @@ impl RunningCommand {
                 let number = number.unwrap_or_default();
                 let signal = Signal::from_named_raw(number);
                 let is_typed = signal == Some(Signal::INT) && self.is_in_foreground();
-                // So a shell knows that Ctrl-C was meant for its script, too, and a service manager that it was obeyed.
+                // Die from the same signal. Then a shell stops its script after Ctrl-C, and a service manager sees a clean
+                // stop.
                 if let Some(signal) = signal.filter(|_| is_typed || signal == self.asked) {
                     end_by(signal);
                 }
@@ -180,84 +172,84 @@ impl RunningCommand {
         }
     }
 
-    /// Takes note of all that have ended, and says whether there are others.
+    /// Reaps exited children. Returns whether any of the command's processes remain.
     fn has_more(&mut self) -> bool {
         loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if pid == self.pid => self.status = Some(status),
-                // Its number may be given to another one.
-                Ok(Some((pid, _))) => self.strangers.retain(|stranger| *stranger != pid),
+                // Its process ID may be reused.
+                Ok(Some((pid, _))) => self.unrelated.retain(|other| *other != pid),
                 Err(Errno::INTR) => {}
-                Ok(None) => return self.strangers.is_empty() || !self.family().is_empty(),
+                Ok(None) => return self.unrelated.is_empty() || !self.process_tree().is_empty(),
                 Err(_) => return false,
             }
         }
     }
 
-    fn pass_on(&mut self, signal: Signal) {
-        self.asked = Some(signal).filter(|signal| ASKS.contains(signal)).or(self.asked);
+    fn forward(&mut self, signal: Signal) {
+        self.asked = Some(signal).filter(|signal| STOP_SIGNALS.contains(signal)).or(self.asked);
         let is_typed = [Signal::INT, Signal::QUIT].contains(&signal);
-        // Ctrl-C and Ctrl-\ have reached the command already.
+        // The terminal has sent Ctrl-C and Ctrl-\ to the command already.
         if is_typed && self.is_in_foreground() {
             return;
         }
         if signal == Signal::TERM {
-            self.told.clear();
+            self.terminated.clear();
             return self.terminate();
         }
-        // Others, as SIGHUP, may ask for something else, and would end those of its helpers that do not know them.
-        for pid in if is_typed { self.family() } else { vec![self.pid] } {
-            // It may have ended a moment ago.
+        // Signals such as SIGHUP may mean "reload", and would kill children that do not handle them.
+        for pid in if is_typed { self.process_tree() } else { vec![self.pid] } {
+            // The process may have just exited.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// Whether what is typed at a terminal goes to the command.
+    /// Whether the command is in the terminal's foreground job.
     fn is_in_foreground(&self) -> bool {
         self.terminal.as_ref().is_some_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()))
     }
 
-    /// Sends SIGTERM to all that have not got it yet.
+    /// Sends SIGTERM to each process that has not received it yet.
     fn terminate(&mut self) {
-        for pid in self.family() {
-            if !self.told.contains(&pid) {
-                // Who was stopped hears of it only when it goes on.
+        for pid in self.process_tree() {
+            if !self.terminated.contains(&pid) {
+                // A suspended process handles the signal only after SIGCONT.
                 let _ = kill_process(pid, Signal::TERM).and_then(|()| kill_process(pid, Signal::CONT));
-                self.told.push(pid);
+                self.terminated.push(pid);
             }
         }
     }
 
-    /// The command and all that it has started.
-    fn family(&self) -> Vec<Pid> {
-        let family = descendants(&self.strangers);
-        // Its child was not waited for: the number is still its own.
-        if family.is_empty() && self.status.is_none() { vec![self.pid] } else { family }
+    /// The command and its descendants.
+    fn process_tree(&self) -> Vec<Pid> {
+        let process_tree = descendants(&self.unrelated);
+        // The child has not been reaped, so its process ID is still valid.
+        if process_tree.is_empty() && self.status.is_none() { vec![self.pid] } else { process_tree }
     }
 }
 
-/// All processes that stand below this one, but not below strangers, whatever group or session they have put themselves
-/// into, parents first. Without `/proc` nobody can tell, and there are none.
-fn descendants(strangers: &[Pid]) -> Vec<Pid> {
+/// All descendants of this process, parents first, in any process group or session. Skips `unrelated` and their
+/// descendants. Empty if `/proc` is missing.
+fn descendants(unrelated: &[Pid]) -> Vec<Pid> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let pairs: Vec<(Pid, Pid)> = entries
         .filter_map(|entry| {
             let pid = entry.ok()?.file_name().to_str()?.parse().ok().and_then(Pid::from_raw)?;
-            // The system shortens names, also in the middle of a character.
+            // The kernel truncates process names, even in the middle of a UTF-8 character.
             let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
             Some((pid, parent(&String::from_utf8_lossy(&stat))?))
         })
-        .filter(|(pid, _)| !strangers.contains(pid))
+        .filter(|(pid, _)| !unrelated.contains(pid))
         .collect();
-    let (mut family, mut next) = (vec![getpid()], 0);
-    while let Some(parent) = family.get(next).copied() {
-        family.extend(pairs.iter().filter(|(_, its)| *its == parent).map(|(pid, _)| *pid));
+    let (mut process_tree, mut next) = (vec![getpid()], 0);
+    while let Some(parent) = process_tree.get(next).copied() {
+        process_tree.extend(pairs.iter().filter(|(_, its)| *its == parent).map(|(pid, _)| *pid));
         next += 1;
     }
-    family.split_off(1)
+    process_tree.split_off(1)
 }
 
-/// The parent that `/proc/.../stat` names. Before it stand the number, the name, which may have any characters, and the
+/// The parent process ID in `/proc/PID/stat`. It follows the process ID, the name (which may contain any character) and the
 /// state.
 fn parent(stat: &str) -> Option<Pid> {
     let (_, rest) = stat.rsplit_once(") ")?;
@@ -268,7 +260,7 @@ fn parent(stat: &str) -> Option<Pid> {
 mod tests {
     use super::*;
 
-    /// The system cuts this one in the middle of its last character.
+    /// The kernel truncates this name in the middle of its last character.
     #[test]
     fn names_do_not_hide_processes() {
         let directory = tempfile::tempdir().expect("a scratch directory");

@@ -1,27 +1,28 @@
-//! The file that `GET /v1/snapshot` gives, read line by line and checked on the way. What it looks like is explained in
-//! `api::backup`, which writes it.
+//! Reads and verifies the output of `GET /v1/snapshot` line by line. `api::backup` writes and documents the format.
 
 use std::io::{BufRead, Read as _};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-/// How each snapshot begins.
+/// The first bytes of every snapshot.
 const BEGINNING: &[u8] = b"{\"keva_snapshot\":";
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// The only version there is.
+/// The only format version.
 const VERSION: u32 = 1;
-/// JSON writes some bytes as six.
-const LINE_BYTES_MAX: usize = 6 * (VALUE_BYTES_MAX + KEY_BYTES_MAX) + 1024;
+/// Longest line of a snapshot or a watch, in bytes. JSON escapes a control character as six bytes.
+pub(super) const LINE_BYTES_MAX: usize = 6 * (VALUE_BYTES_MAX + KEY_BYTES_MAX) + 1024;
 
-/// What a line is.
+/// The kind of a line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Line {
     First,
-    /// An operation of a transaction that gives a key its value.
+    /// One key, in the form of a transaction's `put` operation.
     Key,
-    /// The checksum, which is right.
+    /// The checksum, which was verified.
     Last,
 }
 
@@ -32,19 +33,19 @@ struct FirstJson {
     keys: u64,
 }
 
-/// See the module's text.
+/// A reader for a snapshot.
 #[derive(Debug)]
 pub(super) struct SnapshotFile<R> {
     input: R,
-    /// How many keys there are. `None`: the first line was not read.
+    /// The number of keys. `None` until the first line is read.
     pub(super) keys: Option<u64>,
-    /// The last revision that its cluster had given. 0 before the first line was read.
+    /// The cluster's revision when the snapshot was taken. 0 until the first line is read.
     pub(super) revision: u64,
-    /// How many of them were read.
+    /// Keys read so far.
     read: u64,
-    /// Of all lines that were read.
+    /// Checksum of the lines read so far.
     checksum: u32,
-    /// How many lines were read.
+    /// Lines read so far.
     lines: u64,
 }
 
@@ -53,8 +54,8 @@ impl<R: BufRead> SnapshotFile<R> {
         SnapshotFile { input, keys: None, revision: 0, read: 0, checksum: 0, lines: 0 }
     }
 
-    /// Makes sure that nothing but empty lines stands behind the last line. In a file to which one snapshot after the other was
-    /// appended, the first is the oldest, and hardly what is meant.
+    /// Checks that only blank lines follow the last line. If several snapshots were appended to one file, the first is the
+    /// oldest and probably not the one that the user wants.
     pub(super) fn check_end(mut self) -> Result<(), String> {
         let (mut line, mut newest, mut surplus) = (Vec::new(), None, None);
         while self.next_line(&mut line)? {
@@ -67,19 +68,19 @@ impl<R: BufRead> SnapshotFile<R> {
         }
         match newest {
             Some(number) => Err(format!(
-                "it has several snapshots, one behind the other; put the newest into a file of its own, with tail -n +{number}"
+                "it has several snapshots; copy the newest to a separate file with tail -n +{number}"
             )),
-            None => surplus.map_or(Ok(()), |line| Err(format!("it goes on behind its end, in line {line}"))),
+            None => surplus.map_or(Ok(()), |line| Err(format!("it has data after its end, in line {line}"))),
         }
     }
 
-    /// Replaces `line` by the next one, as long as lines may be. Says whether there is one.
+    /// Reads the next line into `line`, up to the length limit. Returns `false` at the end of the input.
     fn next_line(&mut self, line: &mut Vec<u8>) -> Result<bool, String> {
         line.clear();
         let most = LINE_BYTES_MAX as u64;
         let read = (&mut self.input).take(most).read_until(b'\n', line).map_err(|error| error.to_string())?;
         self.lines += u64::from(read > 0);
-        // What editors and file transfers change in a text is no damage.
+        // Accept CRLF and a byte-order mark, which editors and file transfers may add.
         if line.ends_with(b"\r\n") {
             line.remove(line.len() - 2);
         }
@@ -89,24 +90,24 @@ impl<R: BufRead> SnapshotFile<R> {
         Ok(read > 0)
     }
 
-    /// Replaces `line` by the next one, with its end. An error says what is wrong with the file.
+    /// Reads and verifies the next line, including its newline. An error describes what is wrong with the file.
     pub(super) fn read_line(&mut self, line: &mut Vec<u8>) -> Result<Line, String> {
         self.next_line(line)?;
         let Some(keys) = self.keys else {
-            let first = serde_json::from_slice::<FirstJson>(line).map_err(|_| foreign(line))?;
+            let first = serde_json::from_slice::<FirstJson>(line).map_err(|_| describe_format(line))?;
             if first.keva_snapshot != VERSION {
-                return Err(String::from("a newer version of Keva has made it; use that one"));
+                return Err(String::from("a newer version of Keva created it; use that version"));
             }
             (self.keys, self.revision) = (Some(first.keys), first.revision);
             self.checksum = crc32c::crc32c(line);
             return Ok(Line::First);
         };
         if self.read == keys && !line.ends_with(b"\n") {
-            // Shells and editors remove the last line end.
+            // Shells and editors may remove the final newline.
             line.push(b'\n');
         }
         if !line.ends_with(b"\n") {
-            return Err(format!("it is not whole: it ends after {} of {keys} keys", self.read));
+            return Err(format!("it is incomplete: it ends after {} of {keys} keys", self.read));
         }
         if self.read < keys {
             self.read += 1;
@@ -114,21 +115,28 @@ impl<R: BufRead> SnapshotFile<R> {
             return Ok(Line::Key);
         }
         if *line != format!("{{\"crc32c\":\"{:08x}\"}}\n", self.checksum).into_bytes() {
-            return Err(String::from("it is damaged: its checksum is another one"));
+            return Err(String::from("it is damaged: its checksum does not match"));
         }
         Ok(Line::Last)
     }
 }
 
-/// What a file is that does not begin as a snapshot does.
-fn foreign(line: &[u8]) -> &'static str {
+/// Decodes the fields `value` and `value_base64` of a snapshot line or a watch event. `None` unless exactly one is set.
+pub(super) fn decode_value(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>>, String> {
+    match (text, base64) {
+        (Some(text), None) => Ok(Some(text.into_bytes())),
+        (None, Some(base64)) => BASE64.decode(base64).map(Some).map_err(|error| error.to_string()),
+        _ => Ok(None),
+    }
+}
+
+/// Describes a file that does not start like a snapshot.
+fn describe_format(line: &[u8]) -> &'static str {
     match line {
         [] => "it is empty",
         [0x1f, 0x8b, ..] => "it is compressed: unpack it first, with gunzip",
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-            "it was saved as UTF-16: change it back first, with iconv -f UTF-16 -t UTF-8"
-        }
-        _ => "it is no snapshot of Keva",
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "it is UTF-16: convert it with iconv -f UTF-16 -t UTF-8",
+        _ => "it is not a Keva backup",
     }
 }
 
@@ -155,10 +163,10 @@ mod tests {
         for len in 0..without_end.len() {
             assert!(read(&file[..len]).is_err(), "{len} bytes of it");
         }
-        for place in 0..file.len() {
+        for index in 0..file.len() {
             let mut damaged = file.clone();
-            damaged[place] ^= 1;
-            assert!(read(&damaged).is_err(), "byte {place}");
+            damaged[index] ^= 1;
+            assert!(read(&damaged).is_err(), "byte {index}");
         }
         let check_end = |file: &[u8]| {
             let mut snapshot = SnapshotFile::new(file);

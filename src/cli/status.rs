@@ -1,7 +1,7 @@
 //! `keva status`.
 //!
-//! Any node says who leads, but only the leader knows how far the others are. So the leader is asked, too, if it can be
-//! reached from here.
+//! Every node knows the leader, but only the leader knows how far each follower has replicated. So the command also asks
+//! the leader, if it is reachable.
 
 use std::time::Duration;
 
@@ -14,36 +14,36 @@ use crate::cli::output::print;
 use crate::cli::request::Request;
 use crate::config::host_and_port;
 
-/// How long the cluster has to show that it works.
-const PATIENCE_MAX: Duration = Duration::from_secs(3);
-/// How long a node has to say what it knows about the others.
-const VIEW_TIME: Duration = Duration::from_secs(1);
+/// Timeout of the readiness check.
+const READY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for fetching a node's view of the cluster.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What `keva status` is told.
+/// The arguments of `keva status`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
 Exit codes:
-  0  there is a leader, and reads and writes work
-  1  they do not, for 3 seconds or --timeout, whichever is less; with --strict also: something needs to be seen to")]
+  0  the cluster has a leader, and reads and writes work
+  1  they did not work within 3 seconds (or --timeout, if shorter); with --strict: any problem")]
 pub struct Status {
-    /// Fail also when all works, but a node is down, frozen or behind, or its disk is full or hangs
+    /// Also fail if a node is down, frozen or behind, or if its disk is full or hangs
     #[arg(long)]
     strict: bool,
 
-    /// Print what GET /v1/cluster gives
+    /// Print the JSON from GET /v1/cluster
     #[arg(long)]
     json: bool,
 }
 
 /// The cluster as one node sees it.
 #[derive(Deserialize, Debug)]
-struct ClusterJson {
-    /// Whether it works, and what the next failure does.
+pub(super) struct ClusterJson {
+    /// Whether the cluster works, and how many more failures it survives.
     summary: String,
     works: bool,
-    /// What needs to be seen to.
+    /// Problems that need the operator's attention.
     problems: Vec<String>,
-    /// What is good to know. Earlier versions say nothing of it.
+    /// Information that needs no action. Older versions omit it.
     #[serde(default)]
     notes: Vec<String>,
     node: String,
@@ -51,11 +51,12 @@ struct ClusterJson {
     term: u64,
     keys: u64,
     quorum: usize,
-    members: Vec<MemberJson>,
+    pub(super) members: Vec<MemberJson>,
 }
 
 impl ClusterJson {
-    /// What only the node that was asked knows. Both say for how long a node is away or how much it lacks, and not the same.
+    /// Adds the problems that only the first node reported. Durations and lags differ between nodes, so they are not
+    /// compared.
     fn add_problems(&mut self, others: Vec<String>) {
         let what = |problem: &str| {
             let details = [", or cut off", " the leader for ", " catch up on ", " hangs, "];
@@ -68,12 +69,14 @@ impl ClusterJson {
     }
 }
 
-/// A node. What is not known is `None`.
-#[derive(Deserialize, Debug)]
-struct MemberJson {
+/// One member. Unknown values are `None`.
+#[derive(Deserialize, Debug, Default)]
+pub(super) struct MemberJson {
     identity: String,
     role: Option<String>,
-    state: String,
+    #[serde(default)]
+    pub(super) votes: bool,
+    pub(super) state: String,
     address: String,
     keva_port: u16,
     user_port: u16,
@@ -84,59 +87,57 @@ struct MemberJson {
 }
 
 impl Status {
-    /// Prints how the cluster is, and fails when it does not work.
+    /// Prints the state of the cluster. Fails if the cluster does not work.
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        client.patience = PATIENCE_MAX.min(client.patience);
+        client.timeout = READY_TIMEOUT.min(client.timeout);
         let ready = client.fetch(&Request::get("/readyz").flag("verbose"));
-        client.patience = VIEW_TIME;
-        let own = ask(&mut client)?;
+        client.timeout = VIEW_TIMEOUT;
+        let own = fetch_cluster(&mut client)?;
         let (own_problems, own_notes) = (own.0.problems.clone(), own.0.notes.clone());
         let (mut cluster, json) = ask_leader(&client, &own.0).unwrap_or(own);
         cluster.notes = own_notes;
         cluster.add_problems(own_problems);
-        // Whether somebody reads it says nothing about the cluster.
+        // A closed output must not hide a failure of the cluster.
         let printed = print(&if self.json { json } else { describe(&cluster).into_bytes() });
         let is_good_enough = cluster.problems.is_empty() || !self.strict;
         let failure = match ready {
-            Ok(answer) if answer.is_success() && !cluster.works => {
-                return Err(Failure::failed(cluster.summary));
-            }
-            Ok(answer) if answer.is_success() && is_good_enough => return printed,
-            Ok(answer) if answer.is_success() => return Err(Failure::failed(cluster.problems.join("; "))),
-            Ok(answer) => answer.into_failure(),
+            Ok(reply) if !reply.is_success() => reply.into_failure(),
+            Ok(_) if !cluster.works => return Err(Failure::failed(cluster.summary)),
+            Ok(_) if is_good_enough => return printed,
+            Ok(_) => return Err(Failure::failed(cluster.problems.join("; "))),
             Err(failure) => failure,
         };
-        // The one that says so is among them.
+        // The count includes the node that replied.
         let connected = cluster.members.iter().filter(|member| member.connected).count();
         let needed = cluster.quorum;
         if connected >= needed {
             return Err(failure);
         }
         Err(Failure::failed(format!(
-            "{connected} of {} nodes are connected, and the cluster needs {needed} to work: start the others, or see why \
-             they do not reach one another",
+            "{connected} of {} nodes are connected, and the cluster needs {needed} to work: start the others, or check why \
+             they cannot reach each other",
             cluster.members.len()
         )))
     }
 }
 
-/// The cluster as the next node sees it, and the JSON that says so.
-fn ask(client: &mut Client) -> Result<(ClusterJson, Vec<u8>), Failure> {
-    let answer = client.carry_out(&Request::get("/v1/cluster"))?;
-    Ok((answer.parse()?, answer.body))
+/// Fetches one node's view of the cluster, parsed and as raw JSON.
+pub(super) fn fetch_cluster(client: &mut Client) -> Result<(ClusterJson, Vec<u8>), Failure> {
+    let reply = client.execute(&Request::get("/v1/cluster"))?;
+    Ok((reply.parse()?, reply.body))
 }
 
-/// What the leader says, if it is another node and there.
+/// The leader's view, if the leader is another node and reachable.
 fn ask_leader(client: &Client, cluster: &ClusterJson) -> Option<(ClusterJson, Vec<u8>)> {
     let leader = cluster.leader.as_ref().filter(|leader| **leader != cluster.node)?;
     let member = cluster.members.iter().find(|member| member.identity == *leader)?;
     let address = host_and_port(&member.address, member.user_port);
-    let (view, json) = ask(&mut client.beside(&address, VIEW_TIME).ok()?).ok()?;
-    // The address may mean another host here than it does there.
+    let (view, json) = fetch_cluster(&mut client.for_node(&address, VIEW_TIMEOUT).ok()?).ok()?;
+    // From this host, the address may lead to a different node.
     (view.node == *leader && view.leader.as_ref() == Some(leader)).then_some((view, json))
 }
 
-/// First how it is, then lines with a name and a value, and then a table.
+/// Formats the summary, the problems and notes, a few figures, and the member table.
 fn describe(cluster: &ClusterJson) -> String {
     let lines = [&cluster.summary].into_iter().chain(&cluster.problems).chain(&cluster.notes);
     let health: String = lines.map(|line| format!("{line}\n")).collect();
@@ -150,7 +151,7 @@ fn describe(cluster: &ClusterJson) -> String {
     )
 }
 
-/// One line for each node, in columns.
+/// Formats one row for each member.
 fn table(members: &[MemberJson]) -> String {
     let names = ["NODE", "ROLE", "STATE", "ADDRESS", "PEERS", "CLIENTS", "LINK", "LAG", "HEARD", "VERSION"];
     let mut rows = vec![names.map(String::from)];
@@ -186,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_down_twice() {
+    fn a_problem_is_listed_once() {
         let text = r#"{"summary": "", "works": true, "problems": ["a is down, or cut off, for 2 seconds",
             "d has to catch up on 7 entries"], "node": "b", "leader": "b", "term": 1, "keys": 0, "quorum": 2, "members": []}"#;
         let mut cluster: ClusterJson = serde_json::from_str(text).expect("JSON");

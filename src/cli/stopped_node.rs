@@ -1,24 +1,24 @@
-//! What `keva backup` and `keva restore` ask of the files of a stopped node. Commands know nothing of storage: the program
-//! brings the two together.
+//! The interface through which `keva backup` and `keva restore` access a stopped node's files. The program supplies the
+//! implementation, so that commands do not depend on storage.
 
 use std::io::Read;
 use std::path::Path;
 
 use crate::cli::failure::Failure;
 
-/// Reads and makes working directories.
+/// Reads and creates working directories.
 pub trait StoppedNodes {
-    /// What a stopped node has. `may_lack`: also when newer writes cannot be read.
+    /// Reads a stopped node's keys. With `may_lack`, succeeds even if recent writes are unreadable.
     ///
     /// # Errors
-    /// When there is nothing to be had, or a node runs there.
+    /// The data cannot be read, or a node is running in the directory.
     fn read(&self, directory: &Path, may_lack: bool) -> Result<StoredKeys, Failure>;
 
-    /// Makes an empty directory the only node of a new cluster with these keys. Its revisions go on after `revision`. Without
-    /// an identity the node is called as this host.
+    /// Creates a single-node cluster with these keys in an empty directory. Its revisions continue after `revision`. The
+    /// default identity is the host name.
     ///
     /// # Errors
-    /// When the directory is not empty, or a key is an error.
+    /// The directory is not empty, or `keys` yields an error.
     fn found(
         &self,
         directory: &Path,
@@ -30,30 +30,30 @@ pub trait StoppedNodes {
 
 /// All keys of a stopped node.
 pub struct StoredKeys {
-    /// As `GET /v1/snapshot` gives them.
+    /// The keys in the format of `GET /v1/snapshot`.
     pub snapshot: Box<dyn Read>,
-    /// What there is to say about them, one line each.
+    /// Messages for the user, one line each.
     pub notes: Vec<String>,
 }
 
 /// A key of a backup.
 #[derive(Debug)]
 pub struct SavedKey {
-    /// Its name.
+    /// The key.
     pub key: String,
-    /// Any bytes.
+    /// The value.
     pub value: Vec<u8>,
-    /// What the writer called them.
+    /// The content type, if the writer gave one.
     pub content_type: Option<String>,
-    /// How long it still lives, in milliseconds.
+    /// Remaining time to live, in milliseconds.
     pub ttl_ms: Option<u64>,
 }
 
-/// A new cluster of one node that was not started yet.
+/// A new single-node cluster that has not been started yet.
 #[derive(Debug)]
 pub struct Founded {
-    /// The node's name.
+    /// The node's identity.
     pub identity: String,
-    /// The last revision that was given.
+    /// The cluster's current revision.
     pub revision: u64,
 }

@@ -1,4 +1,4 @@
-//! `keva token`: lets a client in.
+//! `keva token`: creates a client's credentials.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -11,45 +11,46 @@ use crate::config::{Config, ROOT, TokenSettings, pattern_hint};
 use crate::secrets::{AccessFile, Token};
 use crate::util::text::decode;
 
-/// Where the cluster's secret is: what `keva ca` and `keva token` work with.
+/// The options with which `keva ca` and `keva token` find the cluster's secret.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[group(required = true, multiple = true)]
 pub struct ClusterFiles {
-    /// The cluster's configuration, which names the file with its secret
+    /// The cluster's configuration file, which names the secret file
     #[arg(long, value_name = "FILE", env = "KEVA_CONFIG_FILE", hide_env_values = true)]
     pub config_file: Option<PathBuf>,
 
-    /// The file with the secret itself, where the configuration does not name it, or there is none
+    /// The secret file, if there is no configuration file or it does not name one
     #[arg(long, value_name = "FILE", env = "KEVA_SECRET_FILE", hide_env_values = true)]
     pub secret_file: Option<PathBuf>,
 }
 
 impl ClusterFiles {
-    /// What is in them.
+    /// Reads the configuration and the secret.
     ///
     /// # Errors
-    /// One of them cannot be read or breaks a rule.
+    /// A file is unreadable or invalid.
     pub fn read(&self) -> Result<Config, Failure> {
         Config::from_files(self.config_file.as_deref(), self.secret_file.as_deref()).map_err(Failure::usage)
     }
 }
 
-/// What `keva token` is told.
+/// The arguments of `keva token`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct TokenArguments {
-    /// Whose token it is; root is there wherever there is a secret, and may do everything
+    /// The token's name; the token root has all rights and exists in every cluster that has a secret
     #[arg(value_name = "NAME")]
     name: String,
 
-    /// The file to be made, for curl -K and KEVA_ACCESS_FILE; one that has the token already is brought up to date
+    /// The credentials file to create, for curl -K and KEVA_ACCESS_FILE; if it has this token already, it is updated
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
-    /// Keys that begin with this may be read; '' is every key. Without any, the token is good for keva status and /metrics
+    /// Allow reading keys with this prefix ('' means all keys); a token without any prefix can only use keva status and
+    /// /metrics
     #[arg(long, value_name = "PREFIX")]
     read: Vec<String>,
 
-    /// Keys that begin with this may be read and written
+    /// Allow reading and writing keys with this prefix
     #[arg(long, value_name = "PREFIX")]
     write: Vec<String>,
 
@@ -58,21 +59,19 @@ pub struct TokenArguments {
 }
 
 impl TokenArguments {
-    /// Writes the file, and prints what keva.toml needs to know of it.
+    /// Writes the credentials file, and prints the table to add to keva.toml.
     ///
     /// # Errors
-    /// With what is wrong. No file was made then.
+    /// The arguments or the configuration are invalid, or the file cannot be written.
     pub fn run(&self) -> Result<(), Failure> {
         let config = self.cluster.read()?;
         let old = AccessFile::read(&self.file).ok();
         let has_rights = !self.read.is_empty() || !self.write.is_empty();
         if self.name == ROOT {
             if has_rights {
-                return Err(Failure::usage(
-                    "root may do everything; leave --read and --write out, or choose another name",
-                ));
+                return Err(Failure::usage("root has all rights; omit --read and --write"));
             }
-            let missing = "there is no secret_file in keva.toml, and without a secret there is no token root";
+            let missing = "there is no secret_file in keva.toml, and the root token needs a secret";
             let secret = config.secrets.iter().next().ok_or_else(|| Failure::usage(missing))?;
             let is_root = |old: &AccessFile| config.secrets.iter().any(|it| Token::root(it) == old.token);
             return self.write_file(&config, Token::root(secret), old.filter(is_root).as_ref());
@@ -81,27 +80,19 @@ impl TokenArguments {
         if let Some(old) = old.filter(|old| known.is_some_and(|known| known.sha256 == old.token.hash())) {
             let has_these = |it: &TokenSettings| it.rights.read == self.read && it.rights.write == self.write;
             if has_rights && !known.is_some_and(has_these) {
-                let advice = "change them there, or leave --read and --write out";
+                let advice = "change them there, or omit --read and --write";
                 return Err(Failure::usage(format!("keva.toml gives {} other rights; {advice}", self.name)));
             }
             return self.write_file(&config, old.token.clone(), Some(&old));
         }
-        self.read
-            .iter()
-            .chain(&self.write)
-            .filter_map(|prefix| pattern_hint(prefix))
-            .for_each(|hint| warn(&hint));
+        self.read.iter().chain(&self.write).filter_map(|it| pattern_hint(it)).for_each(|hint| warn(&hint));
         let token = Token::random();
         let list = |keys: &[String]| serde_json::to_string(keys).expect("strings are JSON");
-        // Strings and lists of JSON are such of TOML, too.
-        let table = format!(
-            "\n[[token]]\nname = '{}'\nsha256 = '{}'\nread = {}\nwrite = {}\n",
-            self.name,
-            token.hash(),
-            list(&self.read),
-            list(&self.write)
-        );
-        // Whatever is wrong with it is better said now than when the nodes start.
+        // JSON strings and arrays are valid TOML too.
+        let (name, hash, read, write) = (&self.name, token.hash(), list(&self.read), list(&self.write));
+        let table =
+            format!("\n[[token]]\nname = '{name}'\nsha256 = '{hash}'\nread = {read}\nwrite = {write}\n");
+        // Report an invalid table now, not when the nodes restart.
         let file = self.cluster.config_file.as_deref();
         let bytes = file.map_or(Ok(Vec::new()), std::fs::read).map_err(Failure::failed)?;
         let text = decode(&bytes).map_err(Failure::usage)?;
@@ -111,14 +102,14 @@ impl TokenArguments {
         std::io::stdout().write_all(table.as_bytes()).map_err(Failure::failed)
     }
 
-    /// `old`: what the file has, if it is to be replaced.
+    /// `old` is the current content of the file, if the file is to be replaced.
     fn write_file(&self, config: &Config, token: Token, old: Option<&AccessFile>) -> Result<(), Failure> {
-        // A certificate of the operator's own has another key.
+        // The operator's own certificate has a different key, so the pins would not match.
         let has_own = config.access.certificate_files.is_some();
         let pins = if has_own { Vec::new() } else { config.secrets.pins() };
         let loses_pins = pins.is_empty() && old.is_some_and(|old| !old.pins.is_empty());
         if loses_pins && !config.trusts_network && !has_own {
-            let missing = "there is no secret_file in keva.toml, by which the client knows the nodes; add --secret-file";
+            let missing = "there is no secret_file in keva.toml, which the client needs to verify the nodes; add --secret-file";
             return Err(Failure::usage(missing));
         }
         AccessFile { token, pins }.write(&self.file, old.is_some()).map_err(Failure::failed)

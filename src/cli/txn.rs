@@ -9,37 +9,37 @@ use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::input::read_input;
 use crate::cli::output::print;
-use crate::cli::request::Request;
+use crate::cli::request::{Request, TXN_PATH};
 
-/// What `keva txn` is told.
+/// The arguments of `keva txn`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
 Example:
   echo '{\"if\": [{\"key\": \"a\", \"absent\": true}], \"then\": [{\"put\": \"a\", \"value\": \"1\"}]}' | keva txn
 
 Exit codes:
-  0  all conditions held, \"then\" was done
-  1  a condition did not hold: nothing was done, or what \"else\" says, and its results are printed
+  0  all conditions were true, and \"then\" was run
+  1  a condition was false: \"else\" was run and its results are printed, or nothing was done
   2  the transaction is malformed")]
 pub struct Txn {
     /// A file with the transaction as JSON [default: standard input]
     file: Option<PathBuf>,
 }
 
-/// What matters of the answer here.
+/// The part of the reply that decides the exit code.
 #[derive(Deserialize)]
 struct OutcomeJson {
     succeeded: bool,
 }
 
 impl Txn {
-    /// Carries out a transaction and prints its results.
+    /// Runs a transaction and prints its results.
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let transaction = read_input(self.file.as_deref())?;
-        let answer = client.carry_out(&Request::write("POST", "/v1/storage/txn", transaction))?;
-        let OutcomeJson { succeeded } = answer.parse()?;
-        let printed = print(&answer.body);
-        // Also when nobody reads it.
+        let reply = client.execute(&Request::write("POST", TXN_PATH, transaction))?;
+        let OutcomeJson { succeeded } = reply.parse()?;
+        let printed = print(&reply.body);
+        // A closed output must not hide a failed condition.
         if succeeded { printed } else { Err(Failure::failed("a condition does not hold: \"else\" was done")) }
     }
 }

@@ -1,16 +1,16 @@
-//! Where a node can be reached: an IP address or a host name.
+//! Parses the address of a node: an IP address or a host name.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::limits::{HOST_LABEL_BYTES_MAX, HOST_NAME_BYTES_MAX};
 
-/// What follows an address that says "every interface", which nobody can connect to.
-const WILDCARD: &str = " is no address to reach a node; give the one that the other nodes connect to, and to choose where \
-                        this node listens, use bind_address";
+/// The error for a wildcard address, to which other nodes cannot connect.
+const WILDCARD: &str =
+    " is a wildcard; give the address that other nodes connect to (bind_address sets where to listen)";
 
-/// Reads an address as an operator writes it: an IP address, but no wildcard, broadcast or multicast one, or a name in
-/// lower case without a trailing dot. Two that are equal surely mean the same host; two that differ may still. An error
-/// goes on where the address ended.
+/// Parses and normalizes an address: an IP address (not wildcard, broadcast or multicast), or a host name, which is
+/// returned in lower case without a trailing dot. Equal results mean the same host, but different results may too. The
+/// error text is meant to follow the address.
 pub(super) fn parse_address(text: &str) -> Result<String, &'static str> {
     if text == "*" {
         return Err(WILDCARD);
@@ -27,31 +27,28 @@ pub(super) fn parse_address(text: &str) -> Result<String, &'static str> {
         return Ok(ip.to_string());
     }
     if text.contains("://") || has_port(text) {
-        return Err(
-            " must be an IP address or a host name alone, without brackets; ports go into keva_port and user_port",
-        );
+        return Err(" must have no scheme, port or brackets; ports go into keva_port and user_port");
     }
     let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
     if !is_host_name(&name) {
         return Err(" is neither an IP address nor a host name; correct it");
     }
-    // Not left to the resolver, which may answer with an address on which nobody listens.
+    // The resolver might return an address for `localhost` on which the node does not listen.
     Ok(if name == "localhost" { Ipv4Addr::LOCALHOST.to_string() } else { name })
 }
 
-/// Where a node with this address listens unless it says otherwise: a loopback address on itself only, every other on
-/// all interfaces.
-pub(super) fn usual_bind_addresses(address: &str) -> Vec<IpAddr> {
+/// The default bind addresses: a loopback address listens only on itself, and any other address on all interfaces.
+pub(super) fn default_bind_addresses(address: &str) -> Vec<IpAddr> {
     match address.parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() => vec![ip],
         Ok(IpAddr::V4(_)) => vec![Ipv4Addr::UNSPECIFIED.into()],
         Ok(IpAddr::V6(_)) => vec![Ipv6Addr::UNSPECIFIED.into()],
-        // Its name may stand for both kinds. Linux takes both on the IPv6 wildcard, where there is IPv6 at all.
+        // A name may resolve to IPv4 and IPv6. On Linux the IPv6 wildcard accepts both, if the host has IPv6.
         Err(_) => vec![Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()],
     }
 }
 
-/// `host:80`, `10.0.0.1:80` or `[::1]:80`. Brackets alone count too: they are only needed before a port.
+/// Matches `host:80`, `10.0.0.1:80` and `[::1]:80`. Brackets alone match too, because they are only needed before a port.
 fn has_port(text: &str) -> bool {
     let ends_in_port = text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.contains(':') && !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit())
@@ -59,8 +56,8 @@ fn has_port(text: &str) -> bool {
     ends_in_port || text.starts_with('[')
 }
 
-/// Letters, digits, dashes and (common, although not in RFC 1123) underscores, in labels between dots. The last label
-/// is never a number, so that a mistyped IPv4 address is not taken for a name.
+/// Dot-separated labels of letters, digits, dashes and underscores (common, although not in RFC 1123). The last label must
+/// not be a number, so that a mistyped IPv4 address is refused.
 fn is_host_name(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=HOST_LABEL_BYTES_MAX).contains(&label.len())

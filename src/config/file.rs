@@ -1,4 +1,4 @@
-//! keva.toml as it is written, before any rule is checked. Every value remembers its place in the file.
+//! The structure of keva.toml before validation. Values keep their position in the file, for error messages.
 
 use serde::de::{Deserialize, Deserializer, Error as _, Unexpected};
 use toml::{Spanned, Value};
@@ -6,23 +6,18 @@ use toml::{Spanned, Value};
 use super::access::Rights;
 
 /// The whole file.
-#[derive(serde::Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(serde::Deserialize, Default)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct File {
     pub(super) cluster: Option<Spanned<String>>,
     pub(super) secret_file: Option<Spanned<String>>,
     pub(super) trusted_network: Option<Spanned<bool>>,
-    #[serde(default)]
     pub(super) node: Vec<Spanned<Node>>,
-    #[serde(default)]
     pub(super) limits: Limits,
-    #[serde(default)]
     pub(super) storage: Storage,
-    #[serde(default)]
-    pub(super) access: Access,
+    pub(super) access: AccessTable,
     pub(super) anonymous: Option<Rights>,
-    #[serde(default)]
-    pub(super) token: Vec<Spanned<Token>>,
+    pub(super) token: Vec<Spanned<TokenTable>>,
 }
 
 /// One `[[node]]` table.
@@ -63,29 +58,25 @@ pub(super) struct Storage {
 
 /// The `[access]` table.
 #[derive(serde::Deserialize, Default)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Access {
-    #[serde(default)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct AccessTable {
     pub(super) host_names: Vec<Spanned<String>>,
     pub(super) certificate_file: Option<Spanned<String>>,
     pub(super) key_file: Option<Spanned<String>>,
-    #[serde(default)]
     pub(super) plain_http: bool,
 }
 
 /// One `[[token]]` table.
-#[derive(serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Token {
+#[derive(serde::Deserialize, Default)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct TokenTable {
     pub(super) name: Option<Spanned<String>>,
     pub(super) sha256: Option<Spanned<String>>,
-    #[serde(default)]
     pub(super) read: Vec<String>,
-    #[serde(default)]
     pub(super) write: Vec<String>,
 }
 
-/// A number, or a number in quotes. Kept as text, so that both go through the same checks.
+/// A number, with or without quotes. It is kept as text, so that both forms get the same checks.
 pub(super) struct Scalar(pub(super) String);
 
 impl<'de> Deserialize<'de> for Scalar {

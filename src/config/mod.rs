@@ -1,8 +1,8 @@
-//! What the operator of a node says: flags, their environment variables and keva.toml, checked before anything starts.
+//! A node's configuration: flags, environment variables and keva.toml, validated before anything starts.
 //!
-//! Text becomes settings in three steps. [`NodeArguments`] are what the command line says, a private module mirrors the
-//! file's tables for `serde`, and the checks turn those into a [`Config`], in which every rule holds: whoever gets one
-//! need not look again. The error for a broken rule is one line that says where it is and what to do.
+//! There are three steps. `clap` parses the command line into [`NodeArguments`]. `serde` parses the file into the tables of
+//! the module `file`. Validation turns both into a [`Config`], which its users need not check again. Each error is one line
+//! that says where the problem is and what to do.
 
 mod access;
 mod address;
@@ -11,7 +11,7 @@ mod file;
 mod node;
 mod path;
 mod settings;
-mod slips;
+mod suggestions;
 pub mod units;
 
 use std::path::{Path, PathBuf};
@@ -23,55 +23,46 @@ pub use self::check::check_identity;
 pub use self::node::{NodeConfig, host_and_port, parse_host_and_port};
 pub use self::path::ShellSyntax;
 pub use self::settings::{CertificateFiles, LimitSettings, StorageSettings};
-use self::slips::{nearest, shown};
+use self::suggestions::{nearest, quoted};
 use crate::limits::{CONFIG_FILE_BYTES_MAX, KEVA_PORT_DEFAULT, NODES_MAX, USER_PORT_DEFAULT};
 use crate::secrets::{Keyring, is_public};
+use crate::util::files::read_at_most;
 use crate::util::text::decode;
 
-/// The identity of the only node when there is no configuration file: the first of the sample file, whatever the host
-/// is called. It gets another one when it is started with a configuration or with others.
+/// The identity of a single node without a configuration file, whatever the host name. It matches the first node of the
+/// sample file. The node is renamed when it later starts with a configuration or with `--join`.
 pub const IDENTITY_DEFAULT: &str = "host1";
-/// Where a node keeps its data unless told otherwise.
+/// The default data directory.
 pub const WORKING_DIRECTORY_DEFAULT: &str = "./keva-data";
-/// The file that is looked for, but never read, when no configuration file is named.
+/// If this file exists but no configuration file is named, the node logs a hint. It never reads the file.
 const CONFIG_FILE_USUAL: &str = "keva.toml";
 
-/// What the command line and its environment variables say about a node.
+/// A node's command-line options and their environment variables.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct NodeArguments {
-    /// The cluster's configuration, the same on every node
+    /// The cluster's configuration file; every node can use the same one
     #[arg(long, value_name = "FILE", env = "KEVA_CONFIG_FILE", hide_env_values = true)]
     pub config_file: Option<PathBuf>,
 
-    /// This node's identity [default: the one in the working directory, else the name of this host; host1 for a node alone]
+    /// This node's identity [default: the one stored in the working directory, else the host name; host1 for a single node]
     #[arg(long, value_name = "IDENTITY", env = "KEVA_NODE_IDENTITY", hide_env_values = true)]
     pub node_identity: Option<String>,
 
-    /// Join the cluster that one of these nodes belongs to; this node may be among them
-    #[arg(
-        long,
-        value_name = "HOST[:KEVA_PORT],...",
-        env = "KEVA_JOIN",
-        hide_env_values = true,
-        value_delimiter = ','
-    )]
+    /// Join the cluster of these nodes; the list may include this node
+    #[arg(long, value_name = "HOST[:KEVA_PORT],...", value_delimiter = ',')]
+    #[arg(env = "KEVA_JOIN", hide_env_values = true)]
     pub join: Vec<String>,
 
-    /// The file with the secret that all nodes share [default: secret_file in the configuration]
+    /// The secret file that all nodes share [default: secret_file in the configuration file]
     #[arg(long, value_name = "FILE", env = "KEVA_SECRET_FILE", hide_env_values = true)]
     pub secret_file: Option<PathBuf>,
 
-    /// Where this node keeps its data: a directory of its own, created if missing
-    #[arg(
-        long,
-        value_name = "DIRECTORY",
-        env = "KEVA_WORKING_DIRECTORY",
-        hide_env_values = true,
-        default_value = WORKING_DIRECTORY_DEFAULT
-    )]
+    /// This node's data directory; it is created if missing, and nodes cannot share it
+    #[arg(long, value_name = "DIRECTORY", default_value = WORKING_DIRECTORY_DEFAULT)]
+    #[arg(env = "KEVA_WORKING_DIRECTORY", hide_env_values = true)]
     pub working_directory: PathBuf,
 
-    /// What to log to standard error: off, error, warn, info, debug, or for parts such as info,raft=debug
+    /// Log level: off, error, warn, info or debug; set it for one module as in info,raft=debug
     #[arg(long, value_name = "LEVEL", env = "KEVA_LOG", hide_env_values = true, default_value = "info")]
     pub log_level: String,
 }
@@ -79,46 +70,45 @@ pub struct NodeArguments {
 /// Everything that one node needs to start.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Settings {
-    /// Which of the cluster's nodes this process is.
+    /// This node.
     pub node: NodeConfig,
-    /// The cluster, with the limits that hold on this node.
+    /// The cluster's configuration, with this node's limits.
     pub config: Config,
-    /// Where the node keeps its data. Created by the storage when it is missing.
+    /// The data directory. Storage creates it if it is missing.
     pub working_directory: PathBuf,
-    /// What the operator should know although nothing is wrong, for the log.
+    /// Warnings about likely mistakes, for the log.
     pub hints: Vec<String>,
 }
 
-/// A checked configuration: what keva.toml says, or its defaults.
+/// A validated configuration: the content of keva.toml, or the defaults.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Config {
-    /// The cluster's name: nodes that have another one are not let in.
+    /// The cluster's name. Nodes with a different name are refused.
     pub cluster: Option<String>,
     /// The file with the cluster's secret.
     pub secret_file: Option<PathBuf>,
-    /// What is in it.
+    /// The secrets in that file.
     pub secrets: Keyring,
-    /// Nodes may start without a secret although other hosts can reach them.
+    /// Nodes may start without a secret even if other hosts can reach them.
     pub trusts_network: bool,
-    /// All nodes, in the order of the file: at most `NODES_MAX`, with distinct identities and ports. For a node that joins,
-    /// only itself.
+    /// All nodes in file order: at most `NODES_MAX`, with distinct identities and ports. With `--join`, only this node.
     pub nodes: Vec<NodeConfig>,
-    /// Where a node that joins looks for the cluster: hosts and their `keva_port`. It founds none itself.
+    /// The hosts and `keva_port`s from `--join`. A node with contacts never bootstraps a cluster.
     pub contacts: Vec<(String, u16)>,
-    /// Bounds for clients.
+    /// Limits for clients.
     pub limits: LimitSettings,
-    /// How the log is kept.
+    /// Settings of the log.
     pub storage: StorageSettings,
-    /// Who may do what.
+    /// Access control.
     pub access: AccessSettings,
 }
 
 impl Settings {
-    /// What the command line, its environment and the file that they name amount to. `owner` is the node whose data the
-    /// working directory has: a directory keeps its name, whatever its host is called by now.
+    /// Builds the settings from the command line, the environment and the configuration file. `owner` is the identity
+    /// stored in the working directory. It takes precedence over the host name, which may have changed.
     ///
     /// # Errors
-    /// When the file cannot be read, breaks a rule or has no node of that identity.
+    /// The file is unreadable or invalid, or has no node with this identity.
     pub fn from_arguments(arguments: &NodeArguments, owner: Option<String>) -> Result<Settings, String> {
         let identity = arguments.node_identity.clone().or_else(|| owner.clone());
         let (mut config, node) = match &arguments.config_file {
@@ -132,9 +122,9 @@ impl Settings {
             None => {
                 if let Some(identity) = &arguments.node_identity {
                     return Err(format!(
-                        "{} is a node of which cluster? Add --config-file (or KEVA_CONFIG_FILE), or --join (or KEVA_JOIN); \
-                         or leave --node-identity (or KEVA_NODE_IDENTITY) out, for a node alone",
-                        shown(identity)
+                        "the node {} needs a cluster: add --config-file (or KEVA_CONFIG_FILE), or --join (or KEVA_JOIN); \
+                         or omit --node-identity (or KEVA_NODE_IDENTITY) to run a single node",
+                        quoted(identity)
                     ));
                 }
                 let config = Config::one_node(owner.as_deref().unwrap_or(IDENTITY_DEFAULT))?;
@@ -146,8 +136,8 @@ impl Settings {
         if !arguments.join.is_empty() {
             if !config.nodes.is_empty() && !config.nodes.contains(&node) {
                 hints.push(format!(
-                    "the configuration file has no [[node]] table for {}: it listens on all addresses, on the usual ports",
-                    shown(&node.identity)
+                    "the configuration file has no [[node]] table for {}: it listens on all addresses, on the default ports",
+                    quoted(&node.identity)
                 ));
             }
             config.nodes = vec![node.clone()];
@@ -155,72 +145,67 @@ impl Settings {
         hints.extend(config.hints());
         let is_alone = arguments.config_file.is_none() && arguments.join.is_empty();
         if is_alone && Path::new(CONFIG_FILE_USUAL).exists() {
-            hints.push(format!(
-                "./{CONFIG_FILE_USUAL} is not used: give --config-file {CONFIG_FILE_USUAL} to run a node of that cluster"
-            ));
+            hints.push("./keva.toml is not used: give --config-file keva.toml to use it".into());
         }
         Ok(Settings { node, config, working_directory: arguments.working_directory.clone(), hints })
     }
 }
 
-/// The configuration of a node that finds its cluster by addresses. A file, if there is one, says everything else.
+/// The configuration of a node that is started with `--join`. An optional file supplies the other settings.
 fn to_join(arguments: &NodeArguments, identity: Option<String>) -> Result<(Config, NodeConfig), String> {
     let mut config = Config::from_files(arguments.config_file.as_deref(), arguments.secret_file.as_deref())?;
     let identity = identity.unwrap_or_else(host_name);
     check_identity(&identity).map_err(|problem| format!("{problem} (--node-identity)"))?;
     let node = config.nodes.iter().find(|node| node.identity == identity).cloned();
     let node = node.unwrap_or_else(|| NodeConfig::anywhere(&identity));
+    let advice = "is not a valid address; write host or host:port, with commas between them";
     let contact = |text: &String| {
-        parse_host_and_port(text.trim(), KEVA_PORT_DEFAULT).ok_or_else(|| {
-            let advice = "write host or host:port, with commas between them";
-            format!("--join: {} is no node; {advice}", shown(text))
-        })
+        parse_host_and_port(text.trim(), KEVA_PORT_DEFAULT)
+            .ok_or(format!("--join: {} {advice}", quoted(text)))
     };
     config.contacts = arguments.join.iter().map(contact).collect::<Result<_, String>>()?;
     let count = config.contacts.len();
     if count > NODES_MAX {
         return Err(format!("--join: {count} nodes; a cluster has at most {NODES_MAX}"));
     }
-    config.refuse_open(&node)?;
+    config.refuse_unsafe(&node)?;
     Ok((config, node))
 }
 
 impl Config {
-    /// The configuration in the file at `path`, without the secret.
+    /// Reads the configuration file, but not the secret.
     fn read(path: &Path) -> Result<Config, String> {
-        use std::io::Read as _;
-        let (place, mut bytes) = (path.display(), Vec::new());
-        let longest = CONFIG_FILE_BYTES_MAX as u64;
-        std::fs::File::open(path).and_then(|file| file.take(longest + 1).read_to_end(&mut bytes)).map_err(
-            |error| format!("{place}: cannot read the configuration file: {error}; check --config-file"),
-        )?;
+        let (file, longest) = (path.display(), CONFIG_FILE_BYTES_MAX as u64);
+        let bytes = read_at_most(path, longest + 1).map_err(|error| {
+            format!("{file}: cannot read the configuration file: {error}; check --config-file")
+        })?;
         if bytes.len() > CONFIG_FILE_BYTES_MAX {
-            return Err(format!("{place}: longer than {longest} bytes; is this a configuration file?"));
+            return Err(format!("{file}: longer than {longest} bytes; is this a configuration file?"));
         }
-        Config::parse(&decode(&bytes).map_err(|problem| format!("{place}{problem}"))?, path)
+        Config::parse(&decode(&bytes).map_err(|problem| format!("{file}{problem}"))?, path)
     }
 
-    /// What the command line names: a configuration or the defaults, and a secret that goes before the configuration's.
+    /// Reads the configuration (or uses the defaults) and the secret. `secret_file` overrides the file's setting.
     ///
     /// # Errors
-    /// When one of them cannot be read or breaks a rule.
+    /// A file is unreadable or invalid.
     pub fn from_files(config_file: Option<&Path>, secret_file: Option<&Path>) -> Result<Config, String> {
         let mut config = config_file.map_or_else(|| Config::parse("", Path::new("")), Config::read)?;
         if config.trusts_network && secret_file.is_some() {
-            return Err("trusted_network is for clusters without a secret; delete it in keva.toml, or leave --secret-file out".into());
+            return Err("trusted_network is for clusters without a secret; delete it in keva.toml, or omit --secret-file".into());
         }
         config.secret_file = secret_file.map(Path::to_owned).or(config.secret_file);
         config.secrets = config.secret_file.as_deref().map_or(Ok(Keyring::default()), Keyring::read)?;
         Ok(config)
     }
 
-    /// The node of this identity, or with the name of this host, if the cluster can begin with it.
+    /// Finds the node with this identity, or with the host name, and checks that it can bootstrap the cluster.
     fn founder(&self, identity: Option<&str>) -> Result<NodeConfig, String> {
         if self.nodes.is_empty() {
             let advice = "add a [[node]] table with identity, address, keva_port and user_port for each node";
             return Err(format!("no nodes; {advice}"));
         }
-        let (identity, whose) = match identity {
+        let (identity, owner) = match identity {
             Some(identity) => (identity.to_owned(), ""),
             None => (host_name(), " (the name of this host)"),
         };
@@ -228,22 +213,23 @@ impl Config {
             let known: Vec<&str> = self.nodes.iter().map(|node| node.identity.as_str()).collect();
             let nearest = nearest(&identity, &known).map(|nearest| format!(", did you mean {nearest}?"));
             return Err(format!(
-                "there is no node {}{whose}{}; choose one of {} with --node-identity (or KEVA_NODE_IDENTITY), or add a \
+                "there is no node {}{owner}{}; choose one of {} with --node-identity (or KEVA_NODE_IDENTITY), or add a \
                  [[node]] table for it",
-                shown(&identity),
+                quoted(&identity),
                 nearest.unwrap_or_default(),
                 known.join(", ")
             ));
         };
         if !self.nodes.iter().any(|node| node.votes) {
-            let advice = "delete votes = false, or add --join";
-            return Err(format!("no node votes, so there is nobody to found the cluster; {advice}"));
+            return Err(
+                "no node votes, so the cluster cannot start; delete votes = false, or add --join".into()
+            );
         }
-        self.refuse_open(node)?;
+        self.refuse_unsafe(node)?;
         Ok(node.clone())
     }
 
-    /// Whether clients of this node must say who they are.
+    /// Whether this node requires clients to authenticate.
     #[must_use]
     pub fn guards(&self, node: &NodeConfig) -> bool {
         let has_rules = !self.access.tokens.is_empty() || self.access.anonymous.is_some();
@@ -255,36 +241,28 @@ impl Config {
         cfg!(feature = "tls") && (!self.secrets.is_empty() || self.access.certificate_files.is_some())
     }
 
-    /// A node that other hosts can reach needs a secret, or the operator's word that nobody bad is among them. So does one that
-    /// asks for tokens.
-    fn refuse_open(&self, node: &NodeConfig) -> Result<(), String> {
-        let identity = &node.identity;
-        if let Some(address) = node.open_address()
-            && self.secrets.is_empty()
-            && !self.trusts_network
-        {
+    /// Refuses unsafe setups. A node that other hosts can reach, or that requires tokens, needs a secret or
+    /// `trusted_network`. Tokens from other hosts need TLS or `plain_http`.
+    fn refuse_unsafe(&self, node: &NodeConfig) -> Result<(), String> {
+        let (identity, is_unprotected) = (&node.identity, self.secrets.is_empty() && !self.trusts_network);
+        if let Some(address) = node.open_address().filter(|_| is_unprotected) {
             return Err(format!(
-                "node {identity} listens on {address}, where whoever reaches it could change everything; run keva secret \
-                 keva.secret, copy that file to every node, and write secret_file = 'keva.secret' at the top of the \
+                "node {identity} listens on {address} without a secret, so any host that reaches it could change all data; run \
+                 keva secret keva.secret, copy that file to every node, and write secret_file = 'keva.secret' at the top of the \
                  configuration file, or add --secret-file keva.secret; or write trusted_network = true in that file"
             ));
         }
-        if self.guards(node) && self.secrets.is_empty() && !self.trusts_network {
+        if self.guards(node) && is_unprotected {
             return Err(format!(
-                "node {identity} asks for tokens, but every user of this host could join the cluster at its keva_port and so \
-                 do everything; run keva secret keva.secret, and write secret_file = 'keva.secret' at the top of the \
-                 configuration file"
+                "node {identity} asks for tokens, but any user of this host could join the cluster at its keva_port and get all \
+                 rights; run keva secret keva.secret, and write secret_file = 'keva.secret' at the top of the configuration file"
             ));
         }
-        if self.guards(node)
-            && node.is_open_to_clients()
-            && !self.access.allows_plain_http
-            && !self.offers_tls()
-        {
-            let reason = if cfg!(feature = "tls") {
-                "there is neither a secret nor a certificate for TLS"
-            } else {
-                "this program was built without TLS"
+        let lacks_tls = !self.access.allows_plain_http && !self.offers_tls();
+        if self.guards(node) && node.is_open_to_clients() && lacks_tls {
+            let reason = match cfg!(feature = "tls") {
+                true => "there is neither a secret nor a certificate for TLS",
+                false => "this program was built without TLS",
             };
             return Err(format!(
                 "other hosts reach user_port of node {identity}, and {reason}; write plain_http = \
@@ -294,8 +272,7 @@ impl Config {
         Ok(())
     }
 
-    /// What the nodes are called by themselves: their identities and addresses, the name of this host, and what others are
-    /// told to call them, as one that joins is.
+    /// All known names of the nodes: identities, addresses, this host's name, and the hosts from `--join`.
     #[must_use]
     pub fn node_names(&self) -> Vec<String> {
         let names = self.nodes.iter().flat_map(|node| [node.identity.clone(), node.address.clone()]);
@@ -303,17 +280,17 @@ impl Config {
         names.chain([host_name()]).chain(contacts).collect()
     }
 
-    /// A cluster of one node that only this host can reach, for a first try.
+    /// A single-node cluster that only this host can reach.
     ///
     /// # Errors
-    /// When the identity breaks a rule.
+    /// The identity is invalid.
     pub fn one_node(identity: &str) -> Result<Config, String> {
         let ports = format!("keva_port = {KEVA_PORT_DEFAULT}\nuser_port = {USER_PORT_DEFAULT}");
         let text = format!("[[node]]\nidentity = '{identity}'\naddress = '127.0.0.1'\n{ports}");
         Config::parse(&text, Path::new("one node"))
     }
 
-    /// What looks like a slip, but may be meant.
+    /// Warnings about settings that are valid but probably mistakes.
     fn hints(&self) -> Vec<String> {
         let mut hints = Vec::new();
         if let Some(file) = self.secret_file.as_ref().filter(|file| is_public(file).unwrap_or(false)) {
@@ -322,16 +299,16 @@ impl Config {
         }
         let tokens = self.access.tokens.iter().map(|token| (format!("token {}", token.name), &token.rights));
         let anonymous = self.access.anonymous.iter().map(|rights| ("[anonymous]".to_owned(), rights));
-        for (whose, Rights { read, write }) in tokens.chain(anonymous) {
+        for (owner, Rights { read, write }) in tokens.chain(anonymous) {
             let patterns = read.iter().chain(write).filter_map(|prefix| pattern_hint(prefix));
-            hints.extend(patterns.map(|hint| format!("{whose}: {hint}")));
+            hints.extend(patterns.map(|hint| format!("{owner}: {hint}")));
         }
         let local = self.nodes.iter().filter(|node| node.is_loopback());
         let local: Vec<&str> = local.map(|node| node.identity.as_str()).collect();
         if (1..self.nodes.len()).contains(&local.len()) {
             hints.push(format!(
                 "{} has a loopback address, which other hosts cannot reach; give every node an address that all the \
-                 others can reach, unless a tunnel stands behind it",
+                 others can reach, unless you use a tunnel",
                 local.join(", ")
             ));
         }
@@ -339,7 +316,7 @@ impl Config {
     }
 }
 
-/// The name that the system has for this host.
+/// This host's name.
 #[must_use]
 pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()

@@ -7,17 +7,17 @@ use crate::raft::members::{ADDRESS_UNKNOWN, LEVEL, Member};
 use crate::raft::types::{NodeId, ProcessId};
 use crate::util::loopback::is_loopback;
 
-/// A member of the cluster: a checked `[[node]]` table.
+/// A validated `[[node]]` table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeConfig {
-    /// Its name: unique, 1 to `IDENTITY_BYTES_MAX` letters, digits, dots, dashes and underscores.
+    /// The unique name: 1 to `IDENTITY_BYTES_MAX` letters, digits, dots, dashes and underscores.
     pub identity: String,
-    /// Where the others and its clients reach it: an IP address or a host name. `localhost` is `127.0.0.1` here. Never a
-    /// wildcard, but for a node that hears from others where it is: see [`ADDRESS_UNKNOWN`].
+    /// The IP address or host name at which nodes and clients reach it. `localhost` is stored as `127.0.0.1`. It is a
+    /// wildcard only for a node that learns its address from its peers: see [`ADDRESS_UNKNOWN`].
     pub address: String,
-    /// Where it listens, to be tried in this order until one works. The second is for hosts without IPv6.
+    /// The addresses to listen on, tried in order until one works. The second one is for hosts without IPv6.
     pub bind_addresses: Vec<IpAddr>,
-    /// The same for clients.
+    /// Like `bind_addresses`, for the client port.
     pub user_bind_addresses: Vec<IpAddr>,
     /// The port for the other nodes.
     pub keva_port: u16,
@@ -26,12 +26,12 @@ pub struct NodeConfig {
     /// The base of its election timeout, in milliseconds, between `ELECTION_TIMEOUT_MS_MIN` and
     /// `ELECTION_TIMEOUT_MS_MAX`.
     pub wait_time_ms: u64,
-    /// Whether it counts when a leader is elected or a write acknowledged. Otherwise it only has a copy of the data.
+    /// Whether it is a voter. Otherwise it is a read-only node, which replicates the data but is not part of any quorum.
     pub votes: bool,
 }
 
 impl NodeConfig {
-    /// A node that no file describes: it listens everywhere, and others see where it is.
+    /// A node without a `[[node]]` table. It listens on all interfaces, and learns its address from its peers.
     #[must_use]
     pub fn anywhere(identity: &str) -> NodeConfig {
         let everywhere = vec![Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()];
@@ -53,7 +53,7 @@ impl NodeConfig {
         is_loopback(&self.address)
     }
 
-    /// The first address that it listens on and other hosts can reach.
+    /// The first bind address that other hosts can reach.
     #[must_use]
     pub fn open_address(&self) -> Option<IpAddr> {
         let addresses = self.bind_addresses.iter().chain(&self.user_bind_addresses);
@@ -66,7 +66,8 @@ impl NodeConfig {
         !self.user_bind_addresses.iter().all(IpAddr::is_loopback)
     }
 
-    /// The node under this number, and its process; the default for one that nobody has met.
+    /// The node as a member with this node ID and process ID. Pass the default process ID for a node that has not been
+    /// contacted yet.
     #[must_use]
     pub fn member(&self, id: NodeId, process_id: ProcessId) -> Member {
         Member {
@@ -91,7 +92,7 @@ impl NodeConfig {
     }
 }
 
-/// Reads `host`, `host:port`, `[::1]` or `[::1]:port`.
+/// Parses `host`, `host:port`, `[::1]` or `[::1]:port`.
 #[must_use]
 pub fn parse_host_and_port(text: &str, default_port: u16) -> Option<(String, u16)> {
     let (host, port) = match text.strip_prefix('[').map(|rest| rest.split_once(']')) {
@@ -105,7 +106,7 @@ pub fn parse_host_and_port(text: &str, default_port: u16) -> Option<(String, u16
     (!host.is_empty() && !host.contains(is_odd) && port != 0).then(|| (host.to_owned(), port))
 }
 
-/// Address and port as people write them. IPv6 addresses need brackets before a port (RFC 3986 section 3.2.2).
+/// Formats a host and a port. IPv6 addresses get brackets (RFC 3986 section 3.2.2).
 #[must_use]
 pub fn host_and_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }

@@ -11,31 +11,30 @@ use crate::limits::{
 /// A certificate for clients, as PEM.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CertificateFiles {
-    /// The certificate, and those that vouch for it behind it.
+    /// The certificate, followed by its chain.
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,
 }
 
-/// The `[limits]` table: what one client may take of this node.
+/// The `[limits]` table: the resources that clients may use on this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LimitSettings {
     /// `max_value_size`: the longest value that this node accepts from a client, in bytes.
     pub value_bytes_max: usize,
     /// `client_connections`: clients connected at the same time.
     pub client_connections_max: usize,
-    /// `request_timeout`: the time for a request that names none, in milliseconds.
+    /// `request_timeout`: the default timeout of a request, in milliseconds.
     pub request_timeout_ms: u64,
-    /// `idle_timeout`: the time until a connection without a request is closed, in milliseconds.
+    /// `idle_timeout`: an idle connection is closed after this many milliseconds.
     pub idle_timeout_ms: u64,
-    /// `head_timeout`: the time for the whole head of a request, in milliseconds.
+    /// `head_timeout`: the time allowed for sending a request head, in milliseconds.
     pub head_timeout_ms: u64,
-    /// `stall_timeout`: the longest pause within a body, or within the response being read, in
-    /// milliseconds.
+    /// `stall_timeout`: the longest pause while a client sends a body or reads a response, in milliseconds.
     pub stall_timeout_ms: u64,
-    /// `history_size`: past changes that are kept for clients who watch keys, in bytes.
+    /// `history_size`: bytes of past changes that are kept for watches.
     pub history_bytes: usize,
-    /// `memory_max`: the memory that the process may use, in bytes. `None`: nine tenths of what there is.
+    /// `memory_max`: the memory that the process may use, in bytes. `None`: 90 % of the host's or container's memory.
     pub memory_bytes_max: Option<u64>,
 }
 
@@ -44,7 +43,7 @@ pub struct LimitSettings {
 pub struct StorageSettings {
     /// `segment_size`: the size of one file of the log, in bytes; a multiple of `SEGMENT_BYTES_UNIT`.
     pub segment_bytes: usize,
-    /// `snapshot_log_size`: a snapshot is taken when the entries behind the newest one have at least this many bytes.
+    /// `snapshot_log_size`: bytes of entries after the latest snapshot that trigger the next one.
     pub snapshot_log_bytes: u64,
 }
 

@@ -1,6 +1,6 @@
-//! Durations and sizes as people write them: `5s`, `0.5`, `250ms`, `1MiB`.
+//! Parses and formats durations and sizes: `5s`, `0.5`, `250ms`, `1MiB`.
 
-/// Why a text is no duration or size.
+/// Why a text is not a valid duration or size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum UnitError {
     /// Not a number with a unit.
@@ -12,29 +12,29 @@ pub enum UnitError {
     /// More than fits in 64 bits.
     #[error("is too large")]
     TooLarge,
-    /// `KB`, `MB` or `GB`, which mean a thousand to some and 1,024 to others.
+    /// `KB`, `MB` or `GB`, which may mean powers of 1,000 or of 1,024.
     #[error("has an ambiguous unit: write KiB, MiB or GiB (each 1,024 of the one before)")]
     AmbiguousUnit,
 }
 
-/// Units of time in milliseconds, and of sizes in bytes, the largest first.
+/// Time units in milliseconds and size units in bytes, the largest first.
 const TIMES: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 const SIZES: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// Milliseconds in a duration: a number with `ms`, `s`, `m`, `h` or `d`, or alone for seconds. Fractions are exact.
+/// Parses a duration into milliseconds. Units are `ms`, `s` (the default), `m`, `h` and `d`. Fractions are exact.
 ///
 /// # Errors
-/// When the text is no such number, or it does not come to whole milliseconds.
+/// The text is malformed, or not a whole number of milliseconds.
 pub fn parse_duration_ms(text: &str) -> Result<u64, UnitError> {
     let (number, unit) = split(text, "s");
     let (_, factor) = TIMES.iter().find(|(name, _)| *name == unit).ok_or(UnitError::Malformed)?;
     scaled(number, *factor)
 }
 
-/// Bytes in a size: a number with `KiB`, `MiB` or `GiB`, or alone (or with `B`) for bytes.
+/// Parses a size into bytes. Units are `B` (the default), `KiB`, `MiB` and `GiB`.
 ///
 /// # Errors
-/// When the text is no such number, or it does not come to whole bytes.
+/// The text is malformed, or not a whole number of bytes.
 pub fn parse_bytes(text: &str) -> Result<u64, UnitError> {
     let (number, unit) = split(text, "B");
     match SIZES.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)) {
@@ -64,7 +64,7 @@ fn show(number: u64, units: &[(&str, u64)]) -> String {
     format!("{}{name}", number / factor)
 }
 
-/// The number and the unit behind it, or `usual` if there is none.
+/// Splits a text into number and unit. `usual` is the default unit.
 fn split<'a>(text: &'a str, usual: &'a str) -> (&'a str, &'a str) {
     let text = text.trim();
     match text.find(|c: char| !c.is_ascii_digit() && c != '.') {
@@ -82,14 +82,10 @@ fn scaled(number: &str, factor: u64) -> Result<u64, UnitError> {
     }
     let whole: u64 = whole.parse().map_err(|_| UnitError::TooLarge)?;
     let whole = whole.checked_mul(factor).ok_or(UnitError::TooLarge)?;
-    let fraction = scaled_fraction(fraction, factor)?;
-    whole.checked_add(fraction).ok_or(UnitError::TooLarge)
-}
-
-/// `0.digits * factor` without rounding: from the last digit to the first, each with what the ones behind it come to.
-fn scaled_fraction(digits: &str, factor: u64) -> Result<u64, UnitError> {
-    digits.bytes().rev().try_fold(0, |rest, digit| {
-        let tenfold = u64::from(digit - b'0') * factor + rest;
+    // Multiply the fraction from its last digit to its first, carrying the partial result.
+    let fraction = fraction.bytes().rev().try_fold(0, |carry, digit| {
+        let tenfold = u64::from(digit - b'0') * factor + carry;
         if tenfold.is_multiple_of(10) { Ok(tenfold / 10) } else { Err(UnitError::TooFine) }
-    })
+    })?;
+    whole.checked_add(fraction).ok_or(UnitError::TooLarge)
 }

@@ -1,7 +1,7 @@
-//! The file with which a client shows who it is, and knows the nodes: a configuration of curl, which the client commands
-//! read as well.
+//! A client's credentials file: its token and the nodes' pinned keys. It is a curl configuration file, which the client
+//! commands read too.
 //!
-//! So a token is in no command line, where all users of a host see it, and not in the environment of other programs.
+//! A file keeps the token out of command lines, which all users of a host can see, and out of other programs' environments.
 
 use std::fs;
 use std::path::Path;
@@ -13,28 +13,28 @@ use crate::util::text::decode;
 
 const BEARER: &str = "Authorization: Bearer ";
 
-/// What is in the file.
+/// The content of a credentials file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AccessFile {
-    /// Shown with each request.
+    /// Sent with each request.
     pub token: Token,
-    /// The public keys of the nodes. None: an authority vouches for them.
+    /// The nodes' public keys. If empty, their certificates must be signed by a trusted CA.
     pub pins: Vec<Pin>,
 }
 
 impl AccessFile {
-    /// Writes the file for this user only. Without `replace` it must not be there.
+    /// Writes the file, readable only by its owner. Without `replace`, the file must not exist.
     ///
     /// # Errors
-    /// In words for the user.
+    /// A message for the user.
     pub fn write(&self, path: &Path, replace: bool) -> Result<(), String> {
-        let (place, token) = (path.display(), self.token.as_str());
+        let (shown, token) = (path.display(), self.token.as_str());
         let mut text = format!(
-            "# For curl -K {place}, and for KEVA_ACCESS_FILE={place}\nheader = \"{BEARER}{token}\"\n"
+            "# For curl -K {shown}, and for KEVA_ACCESS_FILE={shown}\nheader = \"{BEARER}{token}\"\n"
         );
         if !self.pins.is_empty() {
             let pins: Vec<String> = self.pins.iter().map(Pin::to_string).collect();
-            // The key is checked all the same; names and dates need not be.
+            // `insecure` skips the checks of names and dates. curl still checks the pinned key.
             text += &format!("pinnedpubkey = \"{}\"\ninsecure\n", pins.join(";"));
         }
         write_private(path, &text, replace, "name another file, or remove it first")
@@ -43,21 +43,21 @@ impl AccessFile {
     /// Reads the file.
     ///
     /// # Errors
-    /// In words for the user.
+    /// A message for the user.
     pub fn read(path: &Path) -> Result<AccessFile, String> {
-        let place = path.display();
-        let bytes = fs::read(path);
-        let bytes = bytes.map_err(|error| format!("{place}: cannot read the access file: {error}"))?;
-        let text = decode(&bytes).map_err(|problem| format!("{place}{problem}"))?;
-        AccessFile::parse(&text).map_err(|problem| format!("{place}: {problem}"))
+        let shown = path.display();
+        let bytes =
+            fs::read(path).map_err(|error| format!("{shown}: cannot read the access file: {error}"))?;
+        let text = decode(&bytes).map_err(|problem| format!("{shown}{problem}"))?;
+        AccessFile::parse(&text).map_err(|problem| format!("{shown}: {problem}"))
     }
 
-    /// Reads what is in the file.
+    /// Parses the content of the file.
     ///
     /// # Errors
-    /// With what is to be put behind the file's name.
+    /// A message that is meant to follow the file name.
     pub fn parse(text: &str) -> Result<AccessFile, &'static str> {
-        let missing = "there is no token in it; keva token makes such files";
+        let missing = "there is no token in it; create the file with keva token";
         let token = options(text).find_map(|(name, value)| {
             let value = value.strip_prefix(BEARER).filter(|_| ["header", "H"].contains(&name))?;
             Token::parse(value.trim())
@@ -65,12 +65,12 @@ impl AccessFile {
         let token = token.ok_or(missing)?;
         let pins = options(text).find(|(name, _)| *name == "pinnedpubkey");
         let pins = pins.into_iter().flat_map(|(_, pins)| pins.split(';'));
-        let pins = pins.map(|pin| Pin::parse(pin).ok_or("its pinnedpubkey is no list of public keys"));
+        let pins = pins.map(|pin| Pin::parse(pin).ok_or("its pinnedpubkey is not a list of public keys"));
         Ok(AccessFile { token, pins: pins.collect::<Result<_, _>>()? })
     }
 }
 
-/// The options of a configuration of curl that have a value. Dashes, `=`, `:` and quotes need not be there.
+/// The options with a value in a curl configuration. Dashes, `=`, `:` and quotes are optional.
 fn options(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.lines().filter_map(|line| {
         let is_between = |character: char| character.is_whitespace() || matches!(character, '=' | ':');
@@ -94,7 +94,7 @@ mod tests {
             file.write(&path, replace).expect("there is space");
             assert_eq!(AccessFile::read(&path), Ok(file.clone()));
             assert!(!is_public(&path).expect("it is there"));
-            // Without a key to look for, curl must check the certificate.
+            // Without a pinned key, curl must verify the certificate.
             let text = fs::read_to_string(&path).expect("it is there");
             assert_eq!(text.contains("\ninsecure\n"), !file.pins.is_empty(), "{text}");
             let refused = file.write(&path, false).expect_err("it is there");

@@ -1,8 +1,8 @@
-//! The certificates that a node makes for itself.
+//! The certificates that a node generates for itself.
 //!
-//! Their keys come out of the cluster's secret: all nodes have the same, at every start. So a client that knows the
-//! authority, or the server's public key, knows every node for good. The certificates are made anew at every start, and
-//! need no clock.
+//! Their keys are derived from the cluster's secret, so they are the same on all nodes and after every restart. A client
+//! that knows the CA or the server's public key can therefore verify every node permanently. The certificates are generated
+//! at each start, and need no clock.
 
 use std::time::Duration;
 
@@ -19,22 +19,22 @@ use crate::secrets::pin::Pin;
 use crate::secrets::secret::Secret;
 use crate::util::entropy::entropy;
 
-/// What stands before the private and before the public half of a P-256 key in PKCS #8 (RFC 5958, RFC 5915).
+/// The bytes before the private part and before the public part of a P-256 key in PKCS #8 (RFC 5958, RFC 5915).
 const BEFORE_PRIVATE: &[u8] =
     b"\x30\x81\x87\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\
     \x3d\x03\x01\x07\x04\x6d\x30\x6b\x02\x01\x01\x04\x20";
 const BEFORE_PUBLIC: &[u8] = b"\xa1\x44\x03\x42\x00";
 
-/// The public key of every node with this secret.
+/// The pin of the public key that all nodes with this secret use.
 #[must_use]
 pub fn pin(secret: &Secret) -> Pin {
-    Pin::of(&server_key(secret).subject_public_key_info())
+    Pin::of(&key(secret, SERVER).subject_public_key_info())
 }
 
-/// The certificate of the authority that signs those of the nodes, as PEM (RFC 7468).
+/// The certificate of the CA that signs the nodes' certificates, as PEM (RFC 7468).
 #[must_use]
 pub fn authority_pem(secret: &Secret) -> String {
-    let certificate = authority(secret).self_signed(&authority_key(secret)).expect(CAN_SIGN);
+    let certificate = authority(secret).self_signed(&key(secret, AUTHORITY)).expect(CAN_SIGN);
     pem("CERTIFICATE", certificate.der())
 }
 
@@ -44,57 +44,48 @@ pub(super) fn pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{}-----END {label}-----\n", lines.collect::<String>())
 }
 
-/// A new certificate for a node that has these names and addresses, and its key, both as PEM.
+/// Generates a certificate for these names and addresses. Returns it and its key, both as PEM.
 #[must_use]
 pub fn server_certificate(secret: &Secret, names: Vec<String>) -> (String, String) {
-    let key = server_key(secret);
-    // What no certificate can say, nobody can ask for.
+    let (key, issuer) = (key(secret, SERVER), Issuer::new(authority(secret), key(secret, AUTHORITY)));
+    // A certificate cannot hold empty or non-ASCII names, and clients cannot request them.
     let names: Vec<String> = names.into_iter().filter(|name| !name.is_empty() && name.is_ascii()).collect();
     let mut certificate =
-        lasting(CertificateParams::new(names).expect("the names are ASCII"), "Keva node".into());
+        without_expiry(CertificateParams::new(names).expect("the names are ASCII"), "Keva node".into());
     certificate.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     certificate.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     certificate.use_authority_key_identifier_extension = true;
-    let certificate = certificate.signed_by(&key, &Issuer::new(authority(secret), authority_key(secret)));
+    let certificate = certificate.signed_by(&key, &issuer);
     (pem("CERTIFICATE", certificate.expect(CAN_SIGN).der()), pem("PRIVATE KEY", &key.serialize_der()))
 }
 
+/// The purposes for which the two keys are derived from the secret.
+const AUTHORITY: &str = "tls authority 1";
+const SERVER: &str = "tls server 1";
 const CAN_SIGN: &str = "a P-256 key can sign";
 
 fn authority(secret: &Secret) -> CertificateParams {
-    // The name tells the authorities of several clusters apart.
-    let mut authority = lasting(CertificateParams::default(), format!("Keva cluster {}", secret.id()));
+    // The secret's ID distinguishes the CAs of different clusters.
+    let mut authority = without_expiry(CertificateParams::default(), format!("Keva cluster {}", secret.id()));
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     authority
 }
 
-/// Valid from the time that hosts without a clock start in, and without an end (RFC 5280, section 4.1.2.5).
-fn lasting(mut certificate: CertificateParams, name: String) -> CertificateParams {
+/// Makes a certificate valid from 1970, where hosts without a clock start, with no expiry (RFC 5280, section 4.1.2.5).
+fn without_expiry(mut certificate: CertificateParams, name: String) -> CertificateParams {
     certificate.not_before = date_time_ymd(1970, 1, 1);
     certificate.not_after = date_time_ymd(9999, 12, 31) + Duration::from_secs(24 * 60 * 60 - 1);
     certificate.distinguished_name.push(DnType::CommonName, name);
-    // Browsers refuse two certificates with one number.
+    // Browsers refuse two certificates with the same serial number.
     certificate.serial_number = Some(SerialNumber::from_slice(&entropy().to_be_bytes()));
     certificate
 }
 
-fn authority_key(secret: &Secret) -> KeyPair {
-    key(secret, "tls authority 1")
-}
-
-fn server_key(secret: &Secret) -> KeyPair {
-    key(secret, "tls server 1")
-}
-
 fn key(secret: &Secret, purpose: &str) -> KeyPair {
-    let mut purpose = purpose.to_owned();
-    let key = loop {
-        // One number in 2^32 is no key.
-        match SecretKey::from_slice(&secret.derive::<32>(&purpose)) {
-            Ok(key) => break key,
-            Err(_) => purpose.push('\''),
-        }
+    let Ok(key) = SecretKey::from_slice(&secret.derive::<32>(purpose)) else {
+        // One value in 2^32 is not a valid key.
+        return key(secret, &format!("{purpose}'"));
     };
     let public = key.public_key().to_sec1_point(false);
     let document = [BEFORE_PRIVATE, key.to_bytes().as_slice(), BEFORE_PUBLIC, public.as_bytes()].concat();
@@ -109,17 +100,17 @@ mod tests {
         Secret::parse(&digits.repeat(4)).expect("64 digits")
     }
 
-    /// Other nodes, and later versions, must have the same keys. Computed with Python's `hmac` and `openssl ec`.
+    /// Other nodes and later versions must derive the same keys. Computed with Python's `hmac` and `openssl ec`.
     #[test]
     fn the_pins_are_what_every_node_has() {
         let one = secret("0123456789abcdef");
         assert_eq!(pin(&one).to_string(), "sha256//mTrmvLOw88ecjdk0RMJCkXLt9oVtN32QtD/TyG0vD8o=");
-        let authority = Pin::of(&authority_key(&one).subject_public_key_info());
+        let authority = Pin::of(&key(&one, AUTHORITY).subject_public_key_info());
         assert_eq!(authority.to_string(), "sha256//hkKhszbDMGaxpDYFPduoMDw6ddhaY7o5iU5veGICl1c=");
         assert_ne!(pin(&one), pin(&secret("0123456789abcdee")));
     }
 
-    /// Strict clients check what a certificate is for and which key signed it. Browsers refuse two with one number.
+    /// Strict clients check the key usage and the issuer's key. Browsers refuse duplicate serial numbers.
     #[test]
     fn certificates_say_what_they_are_for() {
         let secret = secret("0123456789abcdef");
@@ -129,7 +120,7 @@ mod tests {
         };
         let find = |der: &[u8], part: &[u8]| der.windows(part.len()).position(|window| window == part);
         let authority = der(&authority_pem(&secret));
-        // It signs certificates, of which none is an authority's (RFC 5280, sections 4.2.1.3 and 4.2.1.9).
+        // The CA may sign certificates, but not those of other CAs (RFC 5280, sections 4.2.1.3 and 4.2.1.9).
         for part in [&b"\x30\x06\x01\x01\xff\x02\x01\x00"[..], b"\x04\x04\x03\x02\x01\x06"] {
             assert!(find(&authority, part).is_some(), "{part:x?}");
         }
@@ -142,7 +133,7 @@ mod tests {
                 assert!(find(&node, part).is_some(), "{part:x?}");
             }
             assert_eq!(find(&node, b"\x30\x02\x82\x00"), None, "an empty name");
-            // The number follows the version, which is 3.
+            // The serial number follows the version, which is 3.
             let number = find(&node, b"\xa0\x03\x02\x01\x02\x02").expect("it has a version") + 6;
             node[number..=number + usize::from(node[number])].to_vec()
         });

@@ -2,21 +2,21 @@
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
 use crate::limits::{SECRET_FILE_BYTES_MAX, SECRETS_MAX};
 use crate::secrets::pin::Pin;
 use crate::secrets::secret::{Secret, SecretId};
-use crate::util::files::{rename, sync_name};
+use crate::util::files::{read_at_most, rename, sync_name, with_suffix};
 use crate::util::text::decode;
 
-/// The secrets of a cluster, one for each line of the file: one, and more only while it is being replaced. None: other
-/// hosts cannot reach its nodes.
+/// The cluster's secrets, one for each line of the file. There is more than one only during a rotation. A cluster without a
+/// secret has an empty keyring.
 ///
-/// Nodes speak with the first one and understand all. So the cluster goes on while its nodes are restarted one after
-/// the other, some with the new file and some with the old one.
+/// Nodes send with the first secret and accept all of them. So the cluster keeps working during a rolling restart, while
+/// some nodes have the new file and some the old one.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Keyring(Vec<Secret>);
 
@@ -24,84 +24,77 @@ impl Keyring {
     /// Reads the file.
     ///
     /// # Errors
-    /// With one line that says where and what to do. Nothing that the file holds is in it.
+    /// One line that says where the problem is and what to do. It never quotes the file's content.
     pub fn read(path: &Path) -> Result<Keyring, String> {
-        let (place, mut bytes) = (path.display(), Vec::new());
-        let read = File::open(path).and_then(|file| file.take(SECRET_FILE_BYTES_MAX).read_to_end(&mut bytes));
-        read.map_err(|error| {
+        let shown = path.display();
+        let bytes = read_at_most(path, SECRET_FILE_BYTES_MAX).map_err(|error| {
             let advice = match error.kind() {
-                io::ErrorKind::PermissionDenied => "give it to the user that runs the node".to_owned(),
-                _ => format!("copy the file from another node, or make one with keva secret {place}"),
+                io::ErrorKind::PermissionDenied => "let the node's user read it".to_owned(),
+                _ => format!("copy the file from another node, or create one with keva secret {shown}"),
             };
-            format!("{place}: cannot read the secret: {error}; {advice}")
+            format!("{shown}: cannot read the secret: {error}; {advice}")
         })?;
-        let text = decode(&bytes).map_err(|problem| format!("{place}{problem}"))?;
-        Keyring::parse(&text).map_err(|problem| format!("{place}{problem}"))
+        let text = decode(&bytes).map_err(|problem| format!("{shown}{problem}"))?;
+        Keyring::parse(&text).map_err(|problem| format!("{shown}{problem}"))
     }
 
-    /// Reads what is in the file.
+    /// Parses the content of the file.
     ///
     /// # Errors
-    /// With what is to be put behind the file's name.
+    /// A message that is meant to follow the file name.
     pub fn parse(text: &str) -> Result<Keyring, String> {
         let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-        let secret = |(number, line): (usize, &str)| {
-            Secret::parse(line.trim().trim_matches(['"', '\''])).ok_or_else(|| {
-                format!(
-                    ":{}: a secret is 64 random hexadecimal digits; copy the file from another node, or remove it and make one with keva \
-                     secret",
-                    number + 1
-                )
-            })
+        let advice = "copy the file from another node, or remove it and create one with keva secret";
+        let secret = |(index, line): (usize, &str)| {
+            let problem = format!(":{}: a secret is 64 random hexadecimal digits; {advice}", index + 1);
+            Secret::parse(line.trim().trim_matches(['"', '\''])).ok_or(problem)
         };
         let secrets: Vec<Secret> = lines.map(secret).collect::<Result<_, _>>()?;
         match secrets.len() {
-            0 => Err(": there is no secret in it; remove the file and make one with keva secret".into()),
+            0 => Err(": there is no secret in it; remove the file and create one with keva secret".into()),
             1..=SECRETS_MAX => Ok(Keyring(secrets)),
-            count => Err(format!(": {count} secrets, and {SECRETS_MAX} are the most; delete the last lines")),
+            count => Err(format!(": {count} secrets, the limit is {SECRETS_MAX}; delete the last lines")),
         }
     }
 
-    /// Makes a file with a new secret, for this user only. With `rotate` the file is there, and the new secret comes
-    /// above those that it has.
+    /// Creates a file with a new secret, readable only by its owner. With `rotate`, adds the new secret to the top of an
+    /// existing file.
     ///
     /// # Errors
-    /// When the file cannot be written, or is there and was not to be. Nothing was changed then.
+    /// The file cannot be written, or it exists and `rotate` is not set. Nothing was changed.
     pub fn write_new(path: &Path, rotate: bool) -> Result<(), String> {
         let mut secrets = vec![Secret::random()];
         if rotate {
             secrets.extend(Keyring::read(path)?.0);
         }
         if secrets.len() > SECRETS_MAX {
-            let problem =
-                "has secrets enough; first copy it to every node and restart them, then delete its last line";
-            return Err(format!("{} {problem}", path.display()));
+            let advice = "copy it to every node and restart them, then delete its last line";
+            return Err(format!("{} has too many secrets; {advice}", path.display()));
         }
         let text: String = secrets.iter().map(|secret| secret.to_text() + "\n").collect();
         let advice = format!("keva secret --rotate {} replaces a secret", path.display());
         write_private(path, &text, rotate, &advice)
     }
 
-    /// Whether there is none.
+    /// Whether there is no secret.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The one that clients know the nodes by. It is the last: so it stays until all nodes understand the new one, and
-    /// all clients know that.
+    /// The secret behind the nodes' TLS key. It is the oldest one, so it stays in use until all nodes and clients have the
+    /// new one.
     #[must_use]
     pub fn for_clients(&self) -> Option<&Secret> {
         self.0.last()
     }
 
-    /// All of them, the newest first.
+    /// All secrets, the newest first.
     pub fn iter(&self) -> std::slice::Iter<'_, Secret> {
         self.0.iter()
     }
 
-    /// The public keys by which clients know the nodes, now and when the secret is replaced. None in a program without
-    /// TLS.
+    /// The pins for all secrets, so that clients keep working after a rotation. Empty in a build without TLS.
     #[must_use]
     pub fn pins(&self) -> Vec<Pin> {
         #[cfg(feature = "tls")]
@@ -110,14 +103,14 @@ impl Keyring {
         Vec::new()
     }
 
-    /// The one with this name.
+    /// The secret with this ID.
     #[must_use]
     pub fn find(&self, id: SecretId) -> Option<&Secret> {
         self.0.iter().find(|secret| secret.id() == id)
     }
 }
 
-/// Their names, as a node says which secret it has.
+/// The IDs of the secrets, for messages.
 impl fmt::Display for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ids: Vec<String> = self.0.iter().map(|secret| secret.id().to_string()).collect();
@@ -125,23 +118,22 @@ impl fmt::Display for Keyring {
     }
 }
 
-/// Whether other users of this host can read a file that they should not.
+/// Whether all users of this host can read the file.
 ///
 /// # Errors
-/// When the system does not say.
+/// The file's metadata cannot be read.
 pub fn is_public(path: &Path) -> io::Result<bool> {
     Ok(fs::metadata(path)?.mode() & 0o004 != 0)
 }
 
-/// Writes a file that only this user can read. Without `replace` it must not be there, or `advice` says what to do; with
-/// it, the new one belongs to whom the old one did.
+/// Writes a file that only its owner can read. Without `replace`, an existing file is an error that ends with `advice`.
+/// With `replace`, the new file keeps the owner and permissions of the old one.
 pub(super) fn write_private(path: &Path, text: &str, replace: bool, advice: &str) -> Result<(), String> {
     let written = if replace { replace_private(path, text) } else { create_private(path, text).map(drop) };
+    let shown = path.display();
     written.map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => {
-            format!("{} is there already and stays as it is; {advice}", path.display())
-        }
-        _ => format!("cannot write {}: {error}", path.display()),
+        io::ErrorKind::AlreadyExists => format!("{shown} exists already and stays as it is; {advice}"),
+        _ => format!("cannot write {shown}: {error}"),
     })
 }
 
@@ -149,22 +141,21 @@ fn create_private(path: &Path, text: &str) -> io::Result<File> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     let written =
         file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).and_then(|()| sync_name(path));
-    // Half a secret helps nobody. The first error is the one that counts.
+    // Remove a partial file, and report the first error.
     written.inspect_err(|_| drop(fs::remove_file(path))).map(|()| file)
 }
 
 fn replace_private(path: &Path, text: &str) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
-    let mut temporary = path.clone().into_os_string();
-    temporary.push(".tmp");
-    // Left by somebody who was interrupted.
+    let temporary = with_suffix(&path, ".tmp");
+    // An interrupted run may have left it.
     let _ = fs::remove_file(&temporary);
     let old = fs::metadata(&path)?;
-    let file = create_private(Path::new(&temporary), text)?;
+    let file = create_private(&temporary, text)?;
     fchown(&file, Some(old.uid()), Some(old.gid()))
         .and_then(|()| file.set_permissions(old.permissions()))
-        .and_then(|()| rename(Path::new(&temporary), &path))
-        // The secrets lie nowhere but in their file.
+        .and_then(|()| rename(&temporary, &path))
+        // Leave no second copy of the secrets.
         .inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
@@ -185,7 +176,7 @@ mod tests {
         refused(" \n", "there is no secret");
         refused(&format!("\n{secret}\n{}\n", &secret[1..]), ":3: a secret is 64 random");
         refused("hunter2", ":1: a secret is 64 random");
-        refused(&format!("{secret}\n").repeat(SECRETS_MAX + 1), "4 secrets, and 3 are the most");
+        refused(&format!("{secret}\n").repeat(SECRETS_MAX + 1), "4 secrets, the limit is 3");
         assert_eq!(Keyring::parse(&format!(" {secret}\r\n\n")).map(|secrets| secrets.0.len()), Ok(1));
         assert_eq!(Keyring::parse(&format!("'{secret}'\n\"{secret}\"\n")).map(|it| it.0.len()), Ok(2));
     }
@@ -218,7 +209,7 @@ mod tests {
 
     /// The file may belong to the user that runs the node, and it may be a symbolic link.
     #[test]
-    fn a_file_stays_whose_and_where_it_was() {
+    fn a_replaced_file_keeps_its_owner_and_location() {
         let scratch = tempfile::tempdir().expect("there is space");
         let [path, link, left] = ["kept", "keva.secret", "kept.tmp"].map(|name| scratch.path().join(name));
         fs::write(&path, "old").and_then(|()| fs::write(&left, "half")).expect("there is space");
@@ -237,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_put_in_place_is_not_left_beside_it() {
+    fn a_failed_replacement_leaves_no_temporary_file() {
         let scratch = tempfile::tempdir().expect("there is space");
         let directory = scratch.path().join("keva.secret");
         fs::create_dir(&directory).expect("there is space");

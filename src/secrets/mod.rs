@@ -1,9 +1,9 @@
-//! What only members of the cluster know, and what is derived from it.
+//! The cluster's secret, and the keys, certificates and tokens that are derived from it.
 //!
-//! An operator handles one file with one [`Secret`], the same on every node. All keys come out of it, one for each use,
-//! so that what is given away for one use opens nothing else. Nothing expires, and no clock is needed.
+//! The operator manages one file with one [`Secret`], the same on every node. A separate key is derived for each purpose,
+//! so a leaked key exposes nothing else. Nothing expires, and no clock is needed.
 //!
-//! Clients have a [`Token`] each. Nodes know them by their hashes, so that a configuration gives none away.
+//! Each client has a [`Token`]. Nodes store only token hashes, so the configuration reveals no token.
 
 mod access_file;
 #[cfg(feature = "tls")]

@@ -1,16 +1,16 @@
-//! Files with certificates and keys, which exist in more forms than a node can use.
+//! Reads certificates and keys in PEM, and explains how to convert other formats.
 
 use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::util::text::decode;
 
-/// What a file must have.
+/// The kind of item that a file must contain.
 pub(super) struct Wanted {
     name: &'static str,
-    /// A part of the line in front of it.
+    /// Part of its PEM header line.
     label: &'static str,
-    /// What makes PEM out of DER.
+    /// The command that converts it from DER to PEM.
     from_der: &'static str,
 }
 
@@ -19,34 +19,34 @@ pub(super) const CERTIFICATE: Wanted =
 pub(super) const KEY: Wanted =
     Wanted { name: "private key", label: "PRIVATE KEY-----", from_der: "openssl pkey -inform der" };
 
-/// DER begins with a sequence, and PKCS #12 has its version there (RFC 7292, section 4).
+/// DER starts with a sequence tag. In PKCS #12 the version follows (RFC 7292, section 4).
 const DER_SEQUENCE: u8 = 0x30;
 const PKCS12_VERSION: &[u8] = &[2, 1, 3];
 
-/// Reads a file that has at least one of what is wanted, as PEM.
+/// Reads a PEM file that contains at least one item of the wanted kind.
 ///
 /// # Errors
-/// With the file's name, what it is instead, and what to do.
+/// The file name, what the file contains instead, and what to do.
 pub(super) fn read_pem(path: &Path, wanted: &Wanted) -> Result<Vec<u8>, String> {
-    let (place, name) = (path.display(), wanted.name);
+    let (shown, name) = (path.display(), wanted.name);
     let bytes = std::fs::read(path).map_err(|error| {
         let is_closed = error.kind() == ErrorKind::PermissionDenied;
-        let advice = if is_closed { "; give the file to the user that runs the node" } else { "" };
-        format!("{place}: cannot read the {name}: {error}{advice}")
+        let advice = if is_closed { "; let the node's user read it" } else { "" };
+        format!("{shown}: cannot read the {name}: {error}{advice}")
     })?;
-    // Comments between the parts may have any encoding.
+    // Comments between PEM blocks may have any encoding.
     let text = decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
     match problem(&bytes, &text, wanted) {
-        // What was copied out of a YAML file or a web page is indented.
+        // Remove the indentation of text copied from YAML or a web page.
         None => Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect::<String>().into_bytes()),
-        Some((problem, "")) => Err(format!("{place}: {problem}")),
+        Some((problem, "")) => Err(format!("{shown}: {problem}")),
         Some((problem, command)) => {
-            Err(format!("{place}: {problem}; run {command} -in {place} -out {place}.pem, and use that file"))
+            Err(format!("{shown}: {problem}; run {command} -in {shown} -out {shown}.pem, and use that file"))
         }
     }
 }
 
-/// What is wrong with a file, and the command that makes another one of it, if there is one.
+/// What is wrong with a file, and the command that converts it (empty if there is none).
 fn problem(bytes: &[u8], text: &str, wanted: &Wanted) -> Option<(String, &'static str)> {
     let name = wanted.name;
     let has = |part: &str| text.contains(part);
@@ -70,15 +70,15 @@ fn problem(bytes: &[u8], text: &str, wanted: &Wanted) -> Option<(String, &'stati
     } else if has("BEGIN PKCS7") {
         return Some((format!("the {name} is in a PKCS #7 file"), "openssl pkcs7 -print_certs"));
     } else if has("BEGIN CERTIFICATE REQUEST") || has("BEGIN NEW CERTIFICATE REQUEST") {
-        "it is the request for a certificate: use the file that the authority has made of it"
+        "it is a certificate request: use the certificate that the CA issued for it"
     } else if is_for_ssh {
         "it is a key for SSH: use the one that the certificate was made with"
     } else if has("PRIVATE KEY-----") {
-        "it has a private key: are certificate_file and key_file the wrong way round?"
+        "it has a private key: are certificate_file and key_file swapped?"
     } else if has("BEGIN CERTIFICATE") {
-        "it has a certificate: are certificate_file and key_file the wrong way round?"
+        "it has a certificate: are certificate_file and key_file swapped?"
     } else if has("BEGIN PUBLIC KEY") {
-        "it has the public key: use the private one that was made with it"
+        "it has the public key: use the matching private key"
     } else {
         "name a file in PEM, with lines that begin with -----BEGIN"
     };

@@ -1,4 +1,4 @@
-//! By what a client knows a server, whatever its certificate says.
+//! Public key pinning: a client identifies a server by its key, whatever its certificate says.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest as _, Sha256};
 
-/// The SHA-256 of something public, as text. Pages name their scripts and styles by it.
+/// The SHA-256 of public data in base64. Web pages use it to allow their inline scripts and styles.
 #[must_use]
 pub fn sha256_base64(bytes: &[u8]) -> String {
     STANDARD.encode(Sha256::digest(bytes))
@@ -17,13 +17,13 @@ pub fn sha256_base64(bytes: &[u8]) -> String {
 pub struct Pin([u8; 32]);
 
 impl Pin {
-    /// Of a public key, as a certificate has it (SubjectPublicKeyInfo).
+    /// The pin of a public key in the form that certificates use (SubjectPublicKeyInfo).
     #[must_use]
     pub fn of(public_key_info: &[u8]) -> Pin {
         Pin(Sha256::digest(public_key_info).into())
     }
 
-    /// Reads what curl's `pinnedpubkey` has.
+    /// Parses one pin in the format of curl's `pinnedpubkey`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Pin> {
         let bytes = STANDARD.decode(text.strip_prefix("sha256//")?).ok()?;
@@ -31,7 +31,7 @@ impl Pin {
     }
 }
 
-/// As curl's `pinnedpubkey` has it.
+/// The format of curl's `pinnedpubkey`.
 impl fmt::Display for Pin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "sha256//{}", STANDARD.encode(self.0))

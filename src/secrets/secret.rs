@@ -7,21 +7,21 @@ use sha2::Sha256;
 
 use crate::util::entropy::entropy;
 
-/// A secret in bytes.
+/// Length of a secret in bytes.
 const SECRET_BYTES: usize = 32;
-/// People who make a secret up use few digits. A random one has fewer than this only once in 10^18 times.
+/// Fewest distinct digits in a secret. Invented secrets use few digits. A random secret has fewer only once in 10^18 times.
 const DIGITS_MIN: usize = 8;
 
-/// 256 random bits that every node of a cluster knows, and nobody else.
+/// 256 random bits that only the nodes of one cluster know.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub(super) [u8; SECRET_BYTES]);
 
-/// Names a secret without giving it away.
+/// Identifies a secret without revealing it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SecretId(pub [u8; 8]);
 
 impl Secret {
-    /// A new one.
+    /// Generates a secret.
     #[must_use]
     pub fn random() -> Secret {
         let mut bytes = [0; SECRET_BYTES];
@@ -29,7 +29,7 @@ impl Secret {
         Secret(bytes)
     }
 
-    /// Reads 64 hexadecimal digits. `None` for anything else, and for what people make up.
+    /// Parses 64 hexadecimal digits. `None` for any other text, and for digits that do not look random.
     #[must_use]
     pub fn parse(text: &str) -> Option<Secret> {
         let text = text.to_ascii_lowercase();
@@ -37,25 +37,25 @@ impl Secret {
         digits(&text).filter(|_| different >= DIGITS_MIN).map(Secret)
     }
 
-    /// As [`Secret::parse`] reads it.
+    /// The text that [`Secret::parse`] accepts.
     #[must_use]
     pub fn to_text(&self) -> String {
         hexadecimal(&self.0)
     }
 
-    /// Names it on the wire and in the log.
+    /// The secret's ID in peer handshakes and in the log.
     #[must_use]
     pub fn id(&self) -> SecretId {
         SecretId(self.derive("id 1"))
     }
 
-    /// The key that two nodes must share to speak with one another.
+    /// The pre-shared key for connections between nodes.
     #[must_use]
     pub fn peer_key(&self) -> [u8; 32] {
         self.derive("peers 1")
     }
 
-    /// A key for one use: whoever learns it learns neither the secret nor another key (RFC 5869).
+    /// Derives the key for one purpose. A derived key reveals neither the secret nor any other key (RFC 5869).
     pub(super) fn derive<const BYTES: usize>(&self, purpose: &str) -> [u8; BYTES] {
         let mut key = [0; BYTES];
         let derived = Hkdf::<Sha256>::new(Some(b"keva"), &self.0).expand(purpose.as_bytes(), &mut key);
@@ -70,7 +70,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Enough of it to tell two secrets apart.
+/// The first four bytes, which are enough to tell secrets apart.
 impl fmt::Display for SecretId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&hexadecimal(&self.0[..4]))
@@ -81,24 +81,17 @@ pub(super) fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// What 64 hexadecimal digits say.
+/// Decodes 64 hexadecimal digits.
 pub(super) fn digits(text: &str) -> Option<[u8; 32]> {
-    let mut bytes = [0; 32];
-    if text.len() != 2 * bytes.len() {
-        return None;
-    }
-    for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks(2)) {
-        let digit = |digit: u8| char::from(digit).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-        *byte = (digit(pair[0])? << 4) | digit(pair[1])?;
-    }
-    Some(bytes)
+    let digits: Vec<u8> = text.chars().map(|c| c.to_digit(16).map(|it| it as u8)).collect::<Option<_>>()?;
+    (digits.len() == 64).then(|| std::array::from_fn(|index| digits[2 * index] << 4 | digits[2 * index + 1]))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Other nodes, and later versions, must derive the same. Computed with Python's `hmac`.
+    /// Other nodes and later versions must derive the same keys. Computed with Python's `hmac`.
     #[test]
     fn keys_are_what_every_node_derives() {
         let secret = Secret::parse("000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f")

@@ -1,6 +1,6 @@
-//! TLS between clients and nodes: what a node offers, and whom a client trusts.
+//! TLS between clients and nodes: the server configuration, and how clients verify nodes.
 //!
-//! No session is resumed: a handshake costs a node 0.2 ms, and there is nothing to keep.
+//! Sessions are never resumed. A full handshake costs a node only 0.2 ms, and this avoids keeping session state.
 
 use std::io;
 use std::net::TcpStream;
@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::CertificateError::{ExpiredContext, NotValidForNameContext, NotValidYetContext};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
@@ -24,28 +25,27 @@ use crate::secrets::pem_file::{CERTIFICATE, KEY, read_pem};
 use crate::secrets::pin::Pin;
 use crate::secrets::validity::Validity;
 
-/// A connection to a node, for code that may block.
+/// A blocking TLS connection to a node.
 pub type ClientStream = StreamOwned<ClientConnection, TcpStream>;
 
-const MISMATCH: &str = "the key does not belong to the first certificate in the file; put the node's own certificate first, and \
-                        name the key that it was made with";
-/// What a node can use.
+const MISMATCH: &str = "the key does not belong to the first certificate in the file; put the node's own certificate first, and use its key";
+/// Advice that lists the supported certificates and keys.
 const USABLE: &str = "use a certificate of X.509 version 3 with an RSA key of 2048 to 4096 bits, a P-256, P-384 or Ed25519 key";
-/// Later than any date that a certificate can name, which is in the year 9999 at most.
+/// Later than any date in a certificate, in seconds since 1970. Certificates end in the year 9999 at the latest.
 const END_OF_TIME_S: u64 = 1 << 40;
-/// What stands in front of these parts of a certificate (RFC 5280, appendix A).
+/// The DER object identifiers of these certificate fields (RFC 5280, appendix A).
 const COMMON_NAME: &[u8] = b"\x06\x03\x55\x04\x03";
 const ALTERNATIVE_NAMES: &[u8] = b"\x06\x03\x55\x1d\x11";
-/// What to do when nobody vouches for a node.
-const NAME_AUTHORITY: &str = "give --access-file, or write what keva ca prints to a file and name that in SSL_CERT_FILE; if the node has a \
-     certificate_file, name that certificate or its authority there";
-/// Where the authorities are that a system trusts, unless `SSL_CERT_FILE` says another place.
+/// Advice for a node whose certificate is not signed by a trusted CA.
+const NAME_AUTHORITY: &str = "give --access-file, or save the output of keva ca and set SSL_CERT_FILE to that file; if the node has a \
+     certificate_file, use that certificate or its CA instead";
+/// The system's CA certificates. `SSL_CERT_FILE` overrides this path.
 const AUTHORITIES_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
-/// The same with the operator's own certificate and key, and when the certificate is valid.
+/// Like [`server`], with the operator's certificate and key files. Also returns the certificate's validity period.
 ///
 /// # Errors
-/// With the name of the file that cannot be used, and what to do.
+/// The name of the unusable file, and what to do.
 pub fn server_from_files(certificate: &Path, key: &Path) -> Result<(Arc<ServerConfig>, Validity), String> {
     let texts = (read_pem(certificate, &CERTIFICATE)?, read_pem(key, &KEY)?);
     let server = server(&texts.0, &texts.1).map_err(|problem| {
@@ -54,39 +54,34 @@ pub fn server_from_files(certificate: &Path, key: &Path) -> Result<(Arc<ServerCo
     Ok((server, validity(&texts.0)))
 }
 
-/// When these certificates are valid, the node's own and those that vouch for it. The dates come out of the reasons for which
-/// a client refuses them at the beginning and at the end of time.
+/// The period in which all certificates of the chain are valid. rustls does not expose the dates, so they are taken from
+/// the errors of verifying at the earliest and the latest time.
 fn validity(certificates: &[u8]) -> Validity {
     let (roots, algorithms) = (RootCertStore::empty(), provider().signature_verification_algorithms);
-    let mut validity = Validity { begins: 0, ends: u64::MAX };
+    let (mut begins, mut ends) = (0, u64::MAX);
     for certificate in CertificateDer::pem_slice_iter(certificates).filter_map(Result::ok) {
         let Ok(certificate) = ParsedCertificate::try_from(&certificate) else { continue };
         for second in [0, END_OF_TIME_S] {
             let time = UnixTime::since_unix_epoch(Duration::from_secs(second));
             let result =
                 verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], time, algorithms.all);
-            match result {
-                Err(Error::InvalidCertificate(CertificateError::NotValidYetContext {
-                    not_before, ..
-                })) => {
-                    validity.begins = validity.begins.max(not_before.as_secs());
-                }
-                Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-                    validity.ends = validity.ends.min(not_after.as_secs());
-                }
-                // It ends before it begins.
-                Err(Error::InvalidCertificate(CertificateError::Expired)) => validity.ends = 0,
+            let Err(Error::InvalidCertificate(reason)) = result else { continue };
+            match reason {
+                NotValidYetContext { not_before, .. } => begins = begins.max(not_before.as_secs()),
+                ExpiredContext { not_after, .. } => ends = ends.min(not_after.as_secs()),
+                // The certificate ends before it begins.
+                CertificateError::Expired => ends = 0,
                 _ => {}
             }
         }
     }
-    validity
+    Validity { begins, ends }
 }
 
-/// What a node offers with this certificate, those that vouch for it behind it, and its key, both as PEM.
+/// The server configuration for a certificate chain and its key, both as PEM.
 ///
 /// # Errors
-/// With what is wrong, when one cannot be read or the two do not fit.
+/// One of them cannot be parsed, or they do not match.
 pub fn server(certificate: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, String> {
     let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<_, _>>();
     let chain: Vec<_> = chain.map_err(|error| format!("the certificate cannot be read: {error}"))?;
@@ -104,15 +99,15 @@ pub fn server(certificate: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, Strin
     Ok(Arc::new(config))
 }
 
-/// Speaks TLS with the node `host` over a new connection. Its public key must be one of `pins`, whatever its
-/// certificate says; without any, an authority that the system trusts must vouch for it.
+/// Runs the TLS handshake with the node `host`. With `pins`, the node's public key must be one of them, and the rest of its
+/// certificate is ignored. Without pins, a trusted CA must have signed the certificate.
 ///
 /// # Errors
-/// When the node is not to be trusted, or the connection ends.
+/// The node is not trusted, or the connection closes.
 pub fn connect(mut stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<ClientStream> {
     let verifier = match pins {
         [] => Verifier::of_certificates(trusted_certificates()?).map_err(io::Error::other)?,
-        pins => Verifier::of_pins(pins),
+        pins => Verifier::Pins(pins.to_vec()),
     };
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.map_err(io::Error::other)?.dangerous();
@@ -126,31 +121,25 @@ pub fn connect(mut stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<Cl
     Ok(StreamOwned::new(connection, stream))
 }
 
-/// Says what to do about a node that is not to be trusted.
+/// Adds advice to a handshake error.
 fn explain(error: io::Error, pins: &[Pin]) -> io::Error {
     let reason = error.get_ref().and_then(|reason| reason.downcast_ref());
     let advice = match reason {
-        Some(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }))
-            if pins.is_empty() =>
-        {
-            "name the node in --endpoint as its certificate does"
-        }
-        Some(Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) if pins.is_empty() => {
-            "give the node a new certificate, or set this host's clock if it is wrong"
-        }
-        Some(Error::InvalidCertificate(_)) if pins.is_empty() => NAME_AUTHORITY,
-        Some(Error::InvalidCertificate(_)) => {
-            "it has another key than the access file says, which keva token brings up to date"
-        }
+        Some(Error::InvalidCertificate(reason)) => match reason {
+            _ if !pins.is_empty() => "its key differs from the access file; update that with keva token",
+            NotValidForNameContext { .. } => "name the node in --endpoint as its certificate does",
+            ExpiredContext { .. } => "give the node a new certificate, or correct this host's clock",
+            _ => NAME_AUTHORITY,
+        },
         Some(Error::InvalidMessage(_)) => {
-            "it may speak http:// only, or this is its keva_port and not its user_port"
+            "it may speak http:// only, or this is its keva_port, not user_port"
         }
         _ => return error,
     };
     io::Error::new(error.kind(), format!("{error}; {advice}"))
 }
 
-/// The certificates that the system trusts, or the user.
+/// The CA certificates from `SSL_CERT_FILE`, or those of the system.
 fn trusted_certificates() -> io::Result<Vec<CertificateDer<'static>>> {
     let file = std::env::var_os("SSL_CERT_FILE").unwrap_or_else(|| AUTHORITIES_FILE.into());
     let text = read_pem(Path::new(&file), &CERTIFICATE);
@@ -158,11 +147,9 @@ fn trusted_certificates() -> io::Result<Vec<CertificateDer<'static>>> {
     Ok(CertificateDer::pem_slice_iter(&text).filter_map(Result::ok).collect())
 }
 
-/// What both sides can do. rustls' own list of key exchanges begins with P-384, which takes eight times as long.
-#[allow(
-    deprecated,
-    reason = "the provider with key exchanges against quantum computers is three times as large"
-)]
+/// The algorithms for clients and servers. rustls's own list of key exchanges starts with P-384, which is eight times
+/// slower.
+#[allow(deprecated, reason = "the provider with post-quantum key exchanges is three times as large")]
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
     provider.kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
@@ -193,31 +180,20 @@ fn has_aes() -> bool {
 
 /// Which nodes a client trusts.
 #[derive(Debug)]
-enum Trust {
-    /// Those with one of these keys: names and dates do not matter then.
+enum Verifier {
+    /// Nodes with one of these keys. Names and dates are not checked.
     Pins(Vec<Pin>),
-    /// Those whose certificate an authority has signed, or is itself among the known ones. `openssl req -x509` makes such a
-    /// certificate: it says that it is an authority, and serves as a server's all the same. Names and dates count.
+    /// Nodes whose certificate is signed by a CA, or is itself in `known`. The second case is for `openssl req -x509`,
+    /// whose certificates claim to be a CA but are used by servers. Names and dates are checked.
     Certificates { authorities: Arc<WebPkiServerVerifier>, known: Vec<CertificateDer<'static>> },
 }
 
-#[derive(Debug)]
-struct Verifier {
-    trust: Trust,
-    provider: Arc<CryptoProvider>,
-}
-
 impl Verifier {
-    fn of_pins(pins: &[Pin]) -> Verifier {
-        Verifier { trust: Trust::Pins(pins.to_vec()), provider: provider() }
-    }
-
     fn of_certificates(known: Vec<CertificateDer<'static>>) -> Result<Verifier, String> {
-        let (mut store, provider) = (RootCertStore::empty(), provider());
+        let mut store = RootCertStore::empty();
         store.add_parsable_certificates(known.iter().cloned());
-        let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(store), Arc::clone(&provider));
-        let authorities = authorities.build().map_err(|error| error.to_string())?;
-        Ok(Verifier { trust: Trust::Certificates { authorities, known }, provider })
+        let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider()).build();
+        Ok(Verifier::Certificates { authorities: authorities.map_err(|error| error.to_string())?, known })
     }
 }
 
@@ -230,9 +206,9 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (authorities, known) = match &self.trust {
-            Trust::Certificates { authorities, known } => (authorities, known),
-            Trust::Pins(pins) => {
+        let (authorities, known) = match self {
+            Verifier::Certificates { authorities, known } => (authorities, known),
+            Verifier::Pins(pins) => {
                 let key = ParsedCertificate::try_from(certificate)?.subject_public_key_info();
                 let is_pinned = pins.contains(&Pin::of(&key));
                 let refusal = CertificateError::ApplicationVerificationFailure;
@@ -241,10 +217,10 @@ impl ServerCertVerifier for Verifier {
         };
         let result = authorities.verify_server_cert(certificate, intermediates, name, ocsp_response, now);
         let Err(Error::InvalidCertificate(reason)) = &result else { return result };
-        // Dates are looked at before these, and have errors of their own.
+        // Dates are checked before these conditions, and fail with other errors.
         let is_harmless = match reason {
             CertificateError::Other(reason) => reason.to_string().contains("CaUsedAsEndEntity"),
-            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => true,
+            CertificateError::NotValidForName | NotValidForNameContext { .. } => true,
             _ => false,
         };
         if !is_harmless || !known.contains(certificate) {
@@ -262,7 +238,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
+        let algorithms = &provider().signature_verification_algorithms;
         verify_tls12_signature(message, certificate, signature, algorithms)
     }
 
@@ -272,25 +248,21 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
+        let algorithms = &provider().signature_verification_algorithms;
         verify_tls13_signature(message, certificate, signature, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        provider().signature_verification_algorithms.supported_schemes()
     }
 }
 
-/// Whether a certificate that lists no names is made out to this one in its subject, as `openssl req -subj /CN=host1` does it.
+/// Whether a certificate without alternative names has `name` as its common name, as after `openssl req -subj /CN=host1`.
 fn has_common_name(certificate: &[u8], name: &str) -> bool {
     let find = |identifier: &[u8]| certificate.windows(identifier.len()).rposition(|part| part == identifier);
     let Some(start) = find(COMMON_NAME).filter(|_| find(ALTERNATIVE_NAMES).is_none()) else { return false };
-    match &certificate[start + COMMON_NAME.len()..] {
-        [_, length, rest @ ..] => {
-            rest.get(..usize::from(*length)).is_some_and(|text| text.eq_ignore_ascii_case(name.as_bytes()))
-        }
-        _ => false,
-    }
+    let [_, length, rest @ ..] = &certificate[start + COMMON_NAME.len()..] else { return false };
+    rest.get(..usize::from(*length)).is_some_and(|text| text.eq_ignore_ascii_case(name.as_bytes()))
 }
 
 #[cfg(test)]
@@ -305,9 +277,9 @@ mod tests {
         assert_eq!(groups, [rustls::NamedGroup::X25519, rustls::NamedGroup::secp256r1]);
     }
 
-    /// What `openssl req -x509` makes serves a client that was given it, as with curl.
+    /// As with curl, a client that was given a certificate from `openssl req -x509` accepts it.
     #[test]
-    fn a_self_signed_certificate_is_trusted_by_who_knows_it() {
+    fn a_self_signed_certificate_is_trusted_if_known() {
         let key = rcgen::KeyPair::generate().unwrap();
         let make = |last_year, names: &[&str]| {
             let names: Vec<String> = names.iter().map(ToString::to_string).collect();
@@ -347,11 +319,11 @@ mod tests {
         assert_eq!(validity(chain.as_bytes()), Validity { begins, ends });
     }
 
-    /// Otherwise anybody could pass for a node: a pinned certificate is not looked at any further.
+    /// The key is the only thing checked in a pinned certificate, so without this check any server could pose as a node.
     #[test]
-    fn only_who_has_the_pinned_key_is_trusted() {
+    fn only_the_pinned_key_is_trusted() {
         let [cluster, stranger] = [Secret::random(), Secret::random()];
-        let pinned = Verifier::of_pins(&[pin(&cluster)]);
+        let pinned = Verifier::Pins(vec![pin(&cluster)]);
         let is_trusted = |secret| {
             let (certificate, _) = server_certificate(secret, vec!["host1".into()]);
             let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap();
@@ -361,9 +333,9 @@ mod tests {
         assert!(is_trusted(&cluster) && !is_trusted(&stranger));
     }
 
-    /// A client that trusts the authority accepts each name of a node, whatever the time is.
+    /// A client that trusts the CA accepts each name of a node, at any time.
     #[test]
-    fn an_authority_vouches_for_the_nodes_of_its_cluster() {
+    fn the_ca_covers_only_its_own_cluster() {
         let [cluster, stranger] = [Secret::random(), Secret::random()];
         let mut authorities = RootCertStore::empty();
         let authority = CertificateDer::from_pem_slice(authority_pem(&cluster).as_bytes()).unwrap();
@@ -397,7 +369,7 @@ mod tests {
         for (error, pins, advice) in [
             (Error::InvalidCertificate(wrong_name), &[][..], "name the node in --endpoint"),
             (Error::InvalidCertificate(CertificateError::UnknownIssuer), &[], "give --access-file"),
-            (CertificateError::ApplicationVerificationFailure.into(), &pins, "than the access file says"),
+            (CertificateError::ApplicationVerificationFailure.into(), &pins, "differs from the access file"),
             (Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType), &[], "speak http:// only"),
         ] {
             let said = explain(io::Error::other(error), pins).to_string();
@@ -405,7 +377,7 @@ mod tests {
         }
     }
 
-    /// A node keeps nothing of a connection that has ended.
+    /// A node keeps no state for a closed connection.
     #[test]
     fn no_session_is_resumed() {
         let (certificate, key) = server_certificate(&Secret::random(), vec!["host1".into()]);

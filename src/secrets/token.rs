@@ -1,4 +1,4 @@
-//! What a client shows to be let in, and how a node knows it again.
+//! Bearer tokens for clients, and the hashes by which nodes recognize them.
 
 use std::fmt;
 
@@ -8,25 +8,25 @@ use sha2::{Digest as _, Sha256};
 
 use crate::secrets::secret::{Secret, digits, hexadecimal};
 
-/// In front of every token, so that people and programs that search for secrets know one when they see it.
+/// Starts every token, so that people and secret scanners can recognize one.
 const TOKEN_PREFIX: &str = "keva_";
 
-/// 256 random bits for one client, as text. Nobody can guess it, so a node need not make guessing slow.
+/// 256 random bits for one client, as text. They cannot be guessed, so nodes need no rate limit or slow hash.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token(String);
 
-/// The SHA-256 of a token. It is no secret: nobody can compute the token from it.
+/// The SHA-256 of a token. It is not secret, because the token cannot be computed from it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TokenHash([u8; 32]);
 
 impl Token {
-    /// A new one.
+    /// Generates a token.
     #[must_use]
     pub fn random() -> Token {
         Token::new(Secret::random().0)
     }
 
-    /// The one that may do everything, wherever a node knows this secret.
+    /// The token with all rights on every node that has this secret.
     #[must_use]
     pub fn root(secret: &Secret) -> Token {
         Token::new(secret.derive("root token 1"))
@@ -36,19 +36,19 @@ impl Token {
         Token(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(bits)))
     }
 
-    /// One that was given to a client. `None`: it cannot stand in a header.
+    /// Parses a client's token. `None` if it cannot be sent in a header.
     pub(super) fn parse(text: &str) -> Option<Token> {
         let is_sound = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         is_sound.then(|| Token(text.to_owned()))
     }
 
-    /// As clients send it.
+    /// The text that clients send.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// How nodes know it.
+    /// The hash that nodes store.
     #[must_use]
     pub fn hash(&self) -> TokenHash {
         TokenHash::of(self.0.as_bytes())
@@ -56,20 +56,20 @@ impl Token {
 }
 
 impl TokenHash {
-    /// The hash of what a client has sent.
+    /// Hashes the token that a client sent.
     #[must_use]
     pub fn of(token: &[u8]) -> TokenHash {
         TokenHash(Sha256::digest(token).into())
     }
 
-    /// Reads 64 hexadecimal digits.
+    /// Parses 64 hexadecimal digits.
     #[must_use]
     pub fn parse(text: &str) -> Option<TokenHash> {
         digits(text).map(TokenHash)
     }
 }
 
-/// Nothing of it in any message.
+/// Never prints the token.
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Token")
@@ -92,7 +92,7 @@ impl fmt::Debug for TokenHash {
 mod tests {
     use super::*;
 
-    /// Files that clients have must serve with every later version. Computed with Python's `hmac`.
+    /// Existing credentials files must work with every later version. Computed with Python's `hmac`.
     #[test]
     fn the_root_token_is_what_every_node_knows() {
         let secret = Secret::parse(&"0123456789abcdef".repeat(4)).expect("64 digits");

@@ -1,18 +1,18 @@
-//! When a certificate is valid.
+//! The validity period of a certificate.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The first and the last second, counted from 1970.
+/// A period in seconds since 1970. Both ends are included.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Validity {
-    /// The first one.
+    /// The first valid second.
     pub begins: u64,
-    /// The last one.
+    /// The last valid second.
     pub ends: u64,
 }
 
 impl Validity {
-    /// The same, by this host's clock.
+    /// [`Validity::problem`] at the current time of this host.
     #[must_use]
     pub fn problem_now(self) -> Option<&'static str> {
         self.problem(SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs()))
@@ -22,9 +22,7 @@ impl Validity {
     #[must_use]
     pub fn problem(self, second: u64) -> Option<&'static str> {
         if second < self.begins {
-            return Some(
-                "is not valid yet, so clients refuse it: see whether the clock of this host is right",
-            );
+            return Some("is not valid yet, so clients refuse it: check the clock of this host");
         }
         (second > self.ends)
             .then_some("has expired, so clients refuse it: put a new one into certificate_file")

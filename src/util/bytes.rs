@@ -1,4 +1,4 @@
-//! Little-endian numbers inside bytes. Each reader panics when the bytes end before the number does.
+//! Reads little-endian integers from byte slices. Each function panics if the slice is too short.
 
 /// The number in the two bytes at `at`.
 #[must_use]

@@ -1,12 +1,12 @@
-//! Randomness of the operating system.
+//! Randomness from the operating system.
 
 use rustix::rand::{GetRandomFlags, getrandom};
 
-/// 128 bits that nobody can foresee, and nobody else has.
+/// 128 unpredictable bits, enough to be unique.
 #[must_use]
 pub fn entropy() -> u128 {
     let mut bytes = [0; 16];
     let filled = getrandom(&mut bytes, GetRandomFlags::empty());
-    assert_eq!(filled, Ok(bytes.len()), "the system gives small amounts of randomness whole");
+    assert_eq!(filled, Ok(bytes.len()), "getrandom fills small buffers completely");
     u128::from_ne_bytes(bytes)
 }

@@ -1,8 +1,8 @@
-//! How often something took how long.
+//! A histogram of durations.
 
 use std::time::Duration;
 
-/// Where the buckets end. A duration belongs into the first one that ends at it or later, or behind all of them.
+/// The inclusive upper bounds of the buckets. A last bucket without a bound holds all longer durations.
 pub const BUCKETS: [Duration; 13] = [
     Duration::from_micros(100),
     Duration::from_micros(250),
@@ -19,7 +19,7 @@ pub const BUCKETS: [Duration; 13] = [
     Duration::from_secs(5),
 ];
 
-/// Durations, counted by size.
+/// Counts of durations by bucket, and their sum.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Histogram {
     counts: [u64; BUCKETS.len() + 1],
@@ -34,8 +34,7 @@ impl Histogram {
         self.sum += duration;
     }
 
-    /// How many durations were not longer than the end of each bucket, with that end; `None` is no end, and all of
-    /// them.
+    /// Each upper bound with the number of durations up to it. The last bound is `None`, and counts all durations.
     pub fn cumulative(&self) -> impl Iterator<Item = (Option<Duration>, u64)> {
         let ends = BUCKETS.into_iter().map(Some).chain([None]);
         ends.zip(self.counts).scan(0, |total, (end, count)| {
@@ -44,13 +43,13 @@ impl Histogram {
         })
     }
 
-    /// How many there were.
+    /// The number of durations.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// All of them together.
+    /// The sum of all durations.
     #[must_use]
     pub fn sum(&self) -> Duration {
         self.sum

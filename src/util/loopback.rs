@@ -1,8 +1,8 @@
-//! Addresses that only mean something on their own host.
+//! Loopback addresses.
 
 use std::net::IpAddr;
 
-/// Whether an address leads back to the host that uses it. A host name does not count: it may change its meaning.
+/// Whether `address` is a loopback IP address. Host names never count, because their address may change.
 #[must_use]
 pub fn is_loopback(address: &str) -> bool {
     address.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

@@ -1,17 +1,17 @@
-//! MessagePack that lies in memory as a whole.
+//! Decodes MessagePack from a byte slice.
 
 use rmp_serde::decode::Error;
 use serde::Deserialize;
 
-/// Reads the object that `bytes` hold. `None`: more bytes follow it. Strings are copied once, where a decoder over a reader
-/// would let them grow step by step.
+/// Decodes one object. Returns `None` if more bytes follow it. Strings are copied once, whereas a decoder over a reader
+/// would grow them step by step.
 ///
 /// # Errors
-/// When they do not begin with such an object.
+/// The bytes do not start with an object of this type.
 pub fn unpack<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
     let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
     let value = T::deserialize(&mut decoder)?;
-    // This decoder does not tell its position. Reading `()` fails in this way only if there is no next byte.
+    // This decoder does not expose its position. Reading `()` fails with this error only at the end of the input.
     let is_whole = matches!(<()>::deserialize(&mut decoder), Err(Error::InvalidMarkerRead(_)));
     Ok(is_whole.then_some(value))
 }
@@ -20,7 +20,7 @@ pub fn unpack<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Erro
 mod tests {
     use super::*;
 
-    /// Also the beginning of a list whose elements are missing.
+    /// This includes the start of a list whose elements are missing.
     #[test]
     fn any_byte_after_the_object_is_noticed() {
         assert_eq!(unpack::<u8>(&[7]).unwrap(), Some(7));

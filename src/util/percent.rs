@@ -1,11 +1,10 @@
 //! Percent-encoding of keys (RFC 3986, section 2.1).
 
-/// Appends `text` with everything but unreserved characters and slashes as `%XX`: one line of ASCII that a
-/// request's target can have as a part of its path or query.
+/// Appends `text` with all bytes except unreserved characters and slashes encoded as `%XX`. The result is safe in the path
+/// or query of a URL.
 ///
-/// Clients take `.` and `..` between slashes for steps in a path (RFC 3986, section 5.2.4), and many a proxy takes
-/// several slashes for one. So a text with such a segment has no plain slash, and one that is nothing else has no plain
-/// dot.
+/// Clients resolve the path segments `.` and `..` (RFC 3986, section 5.2.4), and many proxies merge repeated slashes. So if
+/// the text has such a segment, its slashes are encoded too. If it is only `.` or `..`, its dots are encoded.
 pub fn percent_encode(text: &str, out: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     let plain: &[u8; 5] = match text {
@@ -17,7 +16,7 @@ pub fn percent_encode(text: &str, out: &mut Vec<u8>) {
     let mut rest = text.as_bytes();
     while let Some((first, others)) = rest.split_first() {
         if is_plain(first) {
-            // Most keys are plain from one end to the other: what is plain is copied in one piece.
+            // Most keys need no encoding, so copy each plain run in one piece.
             let len = rest.iter().position(|byte| !is_plain(byte)).unwrap_or(rest.len());
             out.extend_from_slice(&rest[..len]);
             rest = &rest[len..];
@@ -28,7 +27,7 @@ pub fn percent_encode(text: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// The same as a text of its own.
+/// Like [`percent_encode`], but returns a new string.
 #[must_use]
 pub fn percent_encoded(text: &str) -> String {
     let mut out = Vec::with_capacity(text.len());
@@ -36,9 +35,9 @@ pub fn percent_encoded(text: &str) -> String {
     String::from_utf8(out).expect("percent-encoded text is ASCII")
 }
 
-/// Whether a segment is empty, `.` or `..`. The empty one at the end harms nobody.
+/// Whether a segment is empty, `.` or `..`. An empty last segment is harmless.
 fn has_odd_segment(text: &str) -> bool {
-    // Almost no key has one, and listings print many keys: most are known by pairs of bytes, without a branch.
+    // Such keys are rare, and listings encode many keys. A branch-free scan of byte pairs rules out most of them.
     let begins = |byte: u8| (byte == b'.') | (byte == b'/');
     let pairs = text.bytes().zip(text.bytes().skip(1));
     let has_pair = pairs.fold(false, |found, (before, byte)| found | ((before == b'/') & begins(byte)));

@@ -1,6 +1,6 @@
 //! Seeded randomness. The seed comes from the operating system in production and from the test in tests.
 
-/// A generator whose whole sequence follows from its seed. Good for time-outs and back-off, never for secrets.
+/// A deterministic generator. Use it for timeouts and backoff, never for secrets.
 #[derive(Clone, Debug)]
 pub struct Rng(fastrand::Rng);
 
@@ -11,7 +11,7 @@ impl Rng {
         Rng(fastrand::Rng::with_seed(seed))
     }
 
-    /// A number in `low..high`, evenly distributed.
+    /// A uniformly distributed number in `low..high`.
     ///
     /// # Panics
     /// When the range is empty.

@@ -1,9 +1,9 @@
-//! The signals that end a program which does nothing about them.
+//! The signals whose default action ends the process.
 
 use rustix::process::Signal;
 
-/// All that somebody or the system sends to a program that is sound. Those that tell of its own faults are missing, and
-/// SIGPIPE, which is ignored from the start.
+/// The terminating signals that a healthy process can receive. Fault signals such as SIGSEGV are excluded, and so is
+/// SIGPIPE, which Rust ignores from the start.
 pub const ENDING: [Signal; 14] = [
     Signal::TERM,
     Signal::INT,
@@ -28,7 +28,7 @@ pub fn is_ignored(signal: Signal) -> bool {
     ignored_signals(&status) >> (signal.as_raw() - 1) & 1 != 0
 }
 
-/// The signals that a process ignores, as bits: what Linux says about it.
+/// Parses the mask of ignored signals from `/proc/self/status`.
 fn ignored_signals(status: &str) -> u64 {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)

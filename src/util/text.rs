@@ -1,8 +1,8 @@
-//! Text files as editors save them.
+//! Decodes text files in the encodings that editors use.
 
 use std::borrow::Cow;
 
-/// Text in an encoding that is not known.
+/// The text has an unsupported encoding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     ":{line}: cannot read this line: it is not UTF-8; save the file as UTF-8, for example with iconv -f LATIN1 -t UTF-8"
@@ -12,11 +12,11 @@ pub struct EncodingError {
     pub line: usize,
 }
 
-/// The text of a file in UTF-8 or UTF-16, without its byte-order mark. Where lines end with a carriage return alone, they
-/// end with a line feed instead.
+/// Decodes UTF-8 or UTF-16 and removes the byte-order mark. If all lines end with a lone carriage return, converts them to
+/// line feeds.
 ///
 /// # Errors
-/// The text has another encoding. The message follows the name of the file.
+/// The text has another encoding. The message is meant to follow the file name.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
     let text = decode_characters(bytes)?;
     let has_foreign_ends = text.contains('\r') && !text.contains('\n');
@@ -27,7 +27,7 @@ fn decode_characters(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
     let (bytes, unit): (_, fn([u8; 2]) -> u16) = match bytes {
         [0xff, 0xfe, rest @ ..] if !rest.is_empty() => (rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] if !rest.is_empty() => (rest, u16::from_be_bytes),
-        // No text file has the character 0. This is half of an ASCII character.
+        // Text files contain no NUL, so a zero byte is half of an ASCII character in UTF-16.
         [1..=u8::MAX, 0, ..] => (bytes, u16::from_le_bytes),
         [0, 1..=u8::MAX, ..] => (bytes, u16::from_be_bytes),
         _ => return decode_utf8(bytes),

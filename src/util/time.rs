@@ -4,8 +4,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Sub;
 
-/// A point in time: milliseconds since an arbitrary start, from a clock that never goes back. The event loop reads
-/// its clock before and after a turn's input and hands the result down; nothing below it reads a clock.
+/// A point in time: milliseconds on a monotonic clock with an arbitrary start. The event loop reads the clock before and
+/// after a turn's input and passes the value down. Lower layers never read a clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Millis(pub u64);
 
@@ -13,7 +13,7 @@ impl Millis {
     /// Later than every deadline that will ever be set.
     pub const NEVER: Millis = Millis(u64::MAX);
 
-    /// This point plus `millis`, or [`Millis::NEVER`] past the end of time.
+    /// This point plus `millis`, saturating at [`Millis::NEVER`].
     #[must_use]
     pub fn after(self, millis: u64) -> Millis {
         Millis(self.0.saturating_add(millis))
@@ -30,8 +30,8 @@ impl Sub for Millis {
 }
 
 impl Hash for Millis {
-    /// Nothing: a model checker takes two states for the same that differ only in when something happens. Safety may
-    /// not depend on time, so that is the right question for it.
+    /// Hashes nothing, so that the model checker merges states that differ only in timing. That is sound because safety
+    /// must not depend on time.
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -41,9 +41,8 @@ impl fmt::Display for Millis {
     }
 }
 
-/// The time that the whole cluster agrees on, in milliseconds: it starts with the cluster, goes on while a majority
-/// runs, and is written into the log by the leader. It never goes back, and never runs faster than real time. 0: not
-/// known.
+/// The cluster's agreed time, in milliseconds. It starts with the cluster and advances while a majority runs. The leader
+/// writes it into the log. It never goes back and never runs faster than real time. 0 means unknown.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, serde::Serialize, serde::Deserialize,
 )]

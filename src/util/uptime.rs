@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// How long ago the host was started.
+/// The time since the host booted.
 #[must_use]
 pub fn uptime() -> Duration {
-    clock_gettime(ClockId::Boottime).try_into().expect("the clock begins with 0")
+    clock_gettime(ClockId::Boottime).try_into().expect("uptime is not negative")
 }

@@ -1,14 +1,15 @@
-//! What a file's author probably meant where the parser only says what it expected.
+//! Turns TOML parse errors into suggestions: what the author probably meant to write.
 
 use std::path::Path;
 
 use super::check::Source;
 use super::file::File;
+use super::path::QUOTES;
 
-/// Most characters of a wrong value that a message repeats, and that are compared.
+/// Most characters of an invalid value that are shown or compared.
 const SHOWN_CHARACTERS_MAX: usize = 40;
-/// The tables, and what says that something belongs there. Nothing begins the file's own settings.
-const PLACES: [(&str, &str); 6] = [
+/// Each table header, and the words for its position in a message. The empty header is the top level.
+const TABLES: [(&str, &str); 6] = [
     ("", "at the top of the file, before the first table"),
     ("[[node]]", "below [[node]]"),
     ("[limits]", "below [limits]"),
@@ -17,21 +18,16 @@ const PLACES: [(&str, &str); 6] = [
     ("[[token]]", "below [[token]]"),
 ];
 const NODE_TABLE: &str = "a node's table begins with [[node]], with two brackets on each side";
-/// What people and word processors put around a value, or behind it.
-const QUOTES: &[char] = &[
-    '\'', '"', '`', '\u{b4}', '\u{2018}', '\u{2019}', '\u{201a}', '\u{201c}', '\u{201d}', '\u{201e}', ',',
-    ';',
-];
-/// What comes along unseen when text is copied from a web page or a chat.
+/// Invisible characters that come with text copied from a web page or a chat.
 const INVISIBLE: &[char] =
     &['\u{a0}', '\u{ad}', '\u{200b}', '\u{200c}', '\u{200d}', '\u{200e}', '\u{2060}', '\u{feff}'];
-/// What stands around a file in a web page's source.
+/// A Markdown code fence.
 const FENCE: &str = "```";
-/// What begins a comment in other languages.
+/// Comment markers of other languages.
 const COMMENTS: [&str; 8] = ["//", ";", "--", "/*", "<!--", "%", "(", "REM "];
 
 impl Source<'_> {
-    /// What the parser says, on one line, or what helps more.
+    /// A one-line message for a parse error, with a suggestion if there is one.
     pub(super) fn parse_error(&self, error: &toml::de::Error) -> String {
         let plain = error.message().replace('\n', ", ");
         let Some(span) = error.span() else { return format!("{}: {plain}", self.path.display()) };
@@ -40,19 +36,16 @@ impl Source<'_> {
         let problem = if error.message().starts_with("unknown field") {
             unknown_setting(error.message())
         } else {
-            table_slip(line, error).or_else(|| self.better_line(number, line)).unwrap_or(plain)
+            table_mistake(line, error).or_else(|| self.suggest_line(number, line)).unwrap_or(plain)
         };
         self.error(span, problem)
     }
 
-    /// What to write in this line, if it is one of the frequent slips, or what is still wrong with it then.
-    fn better_line(&self, number: usize, line: &str) -> Option<String> {
+    /// Suggests a corrected line for a common mistake, or reports the error that remains after the correction.
+    fn suggest_line(&self, number: usize, line: &str) -> Option<String> {
         if let Some(hidden) = line.chars().find(|sign| INVISIBLE.contains(sign)) {
-            let plain = line.replace('\u{a0}', " ").replace(INVISIBLE, "");
-            return Some(format!(
-                "this line has the invisible character U+{:04X}; write {plain}",
-                u32::from(hidden)
-            ));
+            let (code, plain) = (u32::from(hidden), line.replace('\u{a0}', " ").replace(INVISIBLE, ""));
+            return Some(format!("this line has the invisible character U+{code:04X}; write {plain}"));
         }
         if line.starts_with(FENCE) {
             return Some(format!("{line} is not a part of the file; delete this line"));
@@ -65,10 +58,10 @@ impl Source<'_> {
             return Some(format!("{} has no value; write one, or delete this line", name.trim_end()));
         }
         let mut problem = None;
-        for better in better_lines(line) {
+        for better in corrections(line) {
             match self.problem_with(number, &better) {
                 None => return Some(format!("write {better}")),
-                // Without quotes, the parser has not seen what the value is.
+                // With quotes added, the value itself could be checked, so this error is more useful.
                 Some(left) if better.ends_with('\'') => problem = problem.or(Some(left)),
                 Some(_) => {}
             }
@@ -76,16 +69,14 @@ impl Source<'_> {
         problem
     }
 
-    /// What is wrong with this line if it is written in this way.
+    /// The error in line `number` if that line is replaced with `better`.
     fn problem_with(&self, number: usize, better: &str) -> Option<String> {
         let lines = self.text.lines().enumerate();
         let lines = lines.map(|(before, line)| if before + 1 == number { better } else { line });
         let text = lines.collect::<Vec<_>>().join("\n");
         let source = Source { text: &text, path: Path::new(""), node: String::new() };
         match toml::from_str::<File>(&text) {
-            Ok(file) => {
-                source.config(file).err()?.strip_prefix(&format!(":{number}: ")).map(ToOwned::to_owned)
-            }
+            Ok(file) => source.config(file).err()?.strip_prefix(&format!(":{number}: ")).map(String::from),
             Err(error) => {
                 let is_here = error.span().is_none_or(|span| source.line(span) == number);
                 is_here.then(|| error.message().replace('\n', ", "))
@@ -94,7 +85,7 @@ impl Source<'_> {
     }
 }
 
-/// The parser lists the settings that it knows in the table. The one that it does not know may belong into another.
+/// Explains an unknown setting. It may belong in another table, or be a typo for one of the names in the parser's message.
 fn unknown_setting(message: &str) -> String {
     let mut names = message.split('`').skip(1).step_by(2);
     let name = names.next().unwrap_or_default();
@@ -102,19 +93,19 @@ fn unknown_setting(message: &str) -> String {
         let error = toml::from_str::<File>(&format!("{table}\n{name} = 1")).err();
         error.is_none_or(|error| !error.message().starts_with("unknown field"))
     };
-    if let Some((_, place)) = PLACES.iter().find(|(table, _)| is_known(table)) {
-        return format!("{name} belongs {place}; move it there");
+    if let Some((_, position)) = TABLES.iter().find(|(table, _)| is_known(table)) {
+        return format!("{name} belongs {position}; move it there");
     }
     let known: Vec<&str> = names.collect();
     let advice = match nearest(name, &known) {
         Some(nearest) => format!("did you mean {nearest}?"),
         None => format!("there are {}", known.join(", ")),
     };
-    format!("unknown setting {}; {advice}", shown(name))
+    format!("unknown setting {}; {advice}", quoted(name))
 }
 
-/// What is wrong with the line that begins a table.
-fn table_slip(line: &str, error: &toml::de::Error) -> Option<String> {
+/// Explains a mistake in a table header.
+fn table_mistake(line: &str, error: &toml::de::Error) -> Option<String> {
     let Some(name) = line.strip_prefix('[') else {
         let is_table =
             error.message() == "invalid type: map, expected a sequence" && line.starts_with("node");
@@ -134,49 +125,53 @@ fn table_slip(line: &str, error: &toml::de::Error) -> Option<String> {
     }
 }
 
-/// What a line may have been meant to be, the most likely first.
-fn better_lines(line: &str) -> Vec<String> {
+/// Removes the quotes, backticks, accents and separators that people put around a name or a value.
+fn unquote(text: &str) -> &str {
+    text.trim_matches(|c| QUOTES.contains(&c) || "`\u{b4},;".contains(c))
+}
+
+/// Candidate corrections of a line, the most likely first.
+fn corrections(line: &str) -> Vec<String> {
     if let Some((table, _)) = line.split_once(']').filter(|_| line.starts_with('[')) {
         return vec![format!("{table}]"), format!("{table}]]")];
     }
     let (name, value) = line.split_once(['=', ':']).or_else(|| line.split_once(' ')).unwrap_or((line, ""));
-    // Before the name, shells and lists have a word or a dash.
-    let name = name.split_whitespace().last().unwrap_or_default().trim_matches(QUOTES);
+    // Skip a leading word such as `export`, or a list dash.
+    let name = unquote(name.split_whitespace().last().unwrap_or_default());
     let comments = COMMENTS.iter().filter_map(|mark| value.find(&format!(" {mark}"))).chain(value.find('#'));
     let value = value[..comments.min().unwrap_or(value.len())].trim_start_matches(['=', '>']).trim();
-    let value = value.trim_matches(QUOTES);
+    let value = unquote(value);
     if value.is_empty() {
         let table = name.trim_matches(|sign: char| !sign.is_alphanumeric());
         return vec![format!("[{table}]"), format!("[[{table}]]")];
     }
     let mut values = vec![value.to_owned()];
-    // A number or a word in quotes is not what was meant where it is right without them.
+    // Suggest quotes only if the line is not valid TOML without them.
     if line.parse::<toml::Table>().is_err() {
         values.push(format!("'{value}'"));
     }
     match value.to_ascii_lowercase().as_str() {
-        // Lists of prefixes: everything, and nothing.
+        // As lists of prefixes, "yes" means all keys and "no" means none.
         "yes" | "on" | "true" | "1" | "all" | "*" => values.extend(["true".to_owned(), "['']".to_owned()]),
         "no" | "off" | "false" | "0" | "none" => values.extend(["false".to_owned(), "[]".to_owned()]),
         _ if value.contains(['{', '\n']) || value.contains("true") => {}
         _ => {
             let parts = value.trim_matches(['[', ']']).split(',');
-            let parts =
-                parts.map(|part| format!("'{}'", part.trim().trim_matches(QUOTES).trim_end_matches('*')));
+            let parts = parts.map(|part| format!("'{}'", unquote(part.trim()).trim_end_matches('*')));
             values.push(format!("[{}]", parts.collect::<Vec<_>>().join(", ")));
         }
     }
     values.iter().map(|value| format!("{name} = {value}")).collect()
 }
 
-/// A value from outside in quotes, on one line and not too long.
-pub(super) fn shown(text: &str) -> String {
+/// Quotes a user's value for a message: escaped, on one line, and shortened.
+pub(super) fn quoted(text: &str) -> String {
     let start = start(text);
     let more = if start.len() < text.len() { "..." } else { "" };
     format!("'{}{more}'", start.escape_debug().to_string().replace("\\'", "'"))
 }
 
-/// The known name that was probably meant: at most a third of its characters differ. Upper and lower case are the same.
+/// The closest known name, if at most a third of its characters differ. Case is ignored.
 pub(super) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let plain = |text| start(text).to_ascii_lowercase();
     known

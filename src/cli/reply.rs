@@ -1,40 +1,39 @@
-//! A whole answer of a node, and what it means for whoever goes on trying.
+//! A complete reply from a node, and whether the request should be retried.
 
 use serde::Deserialize;
 
-use crate::cli::connection::Head;
+use crate::cli::connection::ReplyHead;
 use crate::cli::failure::Failure;
 
-/// Longest text of another program that is shown.
+/// Longest plain-text error body that is shown to the user, in bytes.
 const TEXT_BYTES_MAX: usize = 500;
 
-/// What a node says that does not know a path or a parameter. These commands ask for none that a node of their version does
-/// not know.
+/// Error codes for an unknown path or parameter. A node of the same version knows all that these commands send.
 const UNKNOWN: [&str; 2] = ["no-such-path", "unknown-parameter"];
 const OTHER_VERSION: &str =
     "the node runs another version of Keva: update the nodes, or use the keva command of their version";
 
-/// See the module's text.
+/// An HTTP response with its whole body.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Answer {
-    pub(super) head: Head,
+pub(super) struct Reply {
+    pub(super) head: ReplyHead,
     pub(super) body: Vec<u8>,
 }
 
-/// What an error's body says (RFC 9457).
+/// The body of an error (RFC 9457).
 #[derive(Deserialize)]
 struct ProblemJson {
     detail: Option<String>,
     code: Option<String>,
 }
 
-impl Answer {
-    /// Whether it was done. Everything else is a failure that says why.
+impl Reply {
+    /// Whether the request succeeded.
     pub(super) fn is_success(&self) -> bool {
         self.head.status < 300
     }
 
-    /// Whether the condition of a write held.
+    /// Whether a conditional write was applied. Errors other than 412 are failures.
     pub(super) fn condition_held(self) -> Result<bool, Failure> {
         match self.head.status {
             412 => Ok(false),
@@ -43,21 +42,20 @@ impl Answer {
         }
     }
 
-    /// The body, which is JSON.
+    /// Parses the body as JSON.
     pub(super) fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Failure> {
-        serde_json::from_slice(&self.body).map_err(|error| {
-            Failure::failed(format!("the answer is not understood ({error}); {OTHER_VERSION}"))
-        })
+        serde_json::from_slice(&self.body)
+            .map_err(|error| Failure::failed(format!("cannot parse the reply ({error}); {OTHER_VERSION}")))
     }
 
-    /// The answer is an error, or one for the command that asked.
+    /// Turns an error reply into a failure with the right exit code.
     pub(super) fn into_failure(self) -> Failure {
         let reason = self.reason();
-        // 414: a key that is even longer than an address may be.
+        // 414: the key is too long even for a URL.
         if matches!(self.head.status, 400 | 414) { Failure::usage(reason) } else { Failure::failed(reason) }
     }
 
-    /// What the node says about it.
+    /// The error message for the user.
     pub(super) fn reason(&self) -> String {
         self.detail().unwrap_or_else(|| {
             let text = self.plain_text().map_or(String::new(), |text| format!(": {text}"));
@@ -65,16 +63,16 @@ impl Answer {
         })
     }
 
-    /// What every error of Keva's has.
+    /// The `detail` field, which every error from Keva has.
     fn detail(&self) -> Option<String> {
         let problem: ProblemJson = serde_json::from_slice(&self.body).ok()?;
-        // It is printed, and whoever has answered may be no node.
+        // The server may not be a Keva node, so it must not send control characters to the terminal.
         let detail = problem.detail?.replace(char::is_control, " ");
         let is_other = problem.code.is_some_and(|code| UNKNOWN.contains(&code.as_str()));
         Some(if is_other { format!("{detail}; {OTHER_VERSION}") } else { detail })
     }
 
-    /// What another program says, or a node at its keva_port, if it is a line that can be shown.
+    /// The body, if it is one printable line. Other programs send such errors, and so does a node on its `keva_port`.
     fn plain_text(&self) -> Option<&str> {
         let is_plain = self.head.header("content-type").is_some_and(|kind| kind.starts_with("text/plain"));
         let text = std::str::from_utf8(&self.body).ok().filter(|_| is_plain)?.trim();
@@ -82,27 +80,27 @@ impl Answer {
         is_line.then_some(text)
     }
 
-    /// What it means for the next try.
-    pub(super) fn meaning(&self) -> Meaning {
+    /// Classifies the reply for the retry loop.
+    pub(super) fn retry_class(&self) -> RetryClass {
         match self.head.status {
-            400 if self.detail().is_none() => Meaning::NotHere,
-            408 | 429 | 503 => Meaning::NotDone,
-            500 | 502 | 504 => Meaning::Unknown,
-            // A full disk, a smaller limit, another program or version on that port, or a proxy in front of it.
-            401 | 403 | 404 | 405 | 413 | 421 | 501 | 505 | 507 => Meaning::NotHere,
-            _ => Meaning::Final,
+            400 if self.detail().is_none() => RetryClass::NotHere,
+            408 | 429 | 503 => RetryClass::NotDone,
+            500 | 502 | 504 => RetryClass::Unknown,
+            // A full disk, a lower limit, a proxy, or another program or version on that port.
+            401 | 403 | 404 | 405 | 413 | 421 | 501 | 505 | 507 => RetryClass::NotHere,
+            _ => RetryClass::Final,
         }
     }
 }
 
-/// What an answer means for the next try.
-pub(super) enum Meaning {
-    /// It is the same everywhere.
+/// What a reply means for the retry loop.
+pub(super) enum RetryClass {
+    /// Every node would give this reply.
     Final,
-    /// This node has not done it, and will not do it in a moment either. Others may.
+    /// This node refused the request and will refuse it again. Another node may accept it.
     NotHere,
-    /// It was not done, and may be in a moment.
+    /// The request had no effect. A retry may succeed.
     NotDone,
-    /// It may have been done, or still be done.
+    /// The request may have taken effect, or may still do so.
     Unknown,
 }

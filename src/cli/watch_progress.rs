@@ -1,62 +1,62 @@
-//! How far a stream of changes was printed, so that another node can go on with it.
+//! Tracks how much of a watch was printed, so that it can resume on another node.
 //!
-//! A stream can only be resumed behind a whole revision. When it breaks within one, the next stream repeats its
-//! beginning, which is not printed again: changes of one revision have the same order on every node. Within a showing
-//! of all keys (`reset` to `sync`) there is no such order, so the next stream shows them all again.
+//! A watch can resume only after a complete revision. If the stream breaks inside a revision, the next stream repeats that
+//! revision, and the lines that were already printed are skipped. This works because the changes of one revision have the
+//! same order on every node. A full listing (`reset` to `sync`) has no such order, so it starts again.
 
 use serde::Deserialize;
 
-/// What matters of a line of JSON here.
+/// The fields of an event that decide the position.
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct EventJson<'a> {
     event: &'a str,
     revision: u64,
-    /// Others of the same revision follow.
+    /// More events of the same revision follow.
     #[serde(default)]
     more: bool,
 }
 
-/// See the module's text.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Progress {
-    /// Everything up to here was printed, and the next stream has to begin behind it. `None`: it begins with the next
-    /// change.
+/// The position of a watch.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct WatchProgress {
+    /// The next stream must start after this revision. `None`: it starts with the next change.
     pub(super) since: Option<u64>,
-    /// All keys are being shown.
-    is_showing: bool,
-    /// The last revision of which something was printed, and how many lines.
+    /// A full listing is in progress.
+    is_listing: bool,
+    /// The last revision that had lines printed, and the number of those lines.
     revision: u64,
     printed: usize,
-    /// How many lines of it the present stream has had.
+    /// Lines of that revision that the current stream has delivered.
     seen: usize,
 }
 
-impl Progress {
+impl WatchProgress {
     /// Nothing was printed yet.
-    pub(super) fn new(since: Option<u64>) -> Progress {
-        Progress { since, is_showing: false, revision: 0, printed: 0, seen: 0 }
+    pub(super) fn new(since: Option<u64>) -> WatchProgress {
+        WatchProgress { since, ..WatchProgress::default() }
     }
 
-    /// A stream has begun at this revision.
+    /// Records that a stream started at this revision.
     pub(super) fn begin(&mut self, revision: u64) {
         self.since.get_or_insert(revision);
         self.seen = 0;
     }
 
-    /// Takes the next line, and says whether it is to be printed.
+    /// Records the next event. Returns whether to print it.
     pub(super) fn take(&mut self, event: &EventJson<'_>) -> bool {
         match event.event {
             "bookmark" => self.since = Some(event.revision),
             "reset" => {
-                // Another node may know the changes since the old place, and would not show the keys that are missing.
+                // If this stream breaks, force a new listing. Another node might resume from the old revision and skip the
+                // remaining keys.
                 self.since = Some(0);
-                self.is_showing = true;
+                self.is_listing = true;
             }
             "sync" => {
                 self.since = Some(event.revision);
-                self.is_showing = false;
+                self.is_listing = false;
             }
-            _ if self.is_showing => {}
+            _ if self.is_listing => {}
             _ => return self.take_change(event),
         }
         event.event != "bookmark"
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     /// Takes lines like `put 7 more` and gives those that are printed.
-    fn take<'a>(progress: &mut Progress, lines: &[&'a str]) -> Vec<&'a str> {
+    fn take<'a>(progress: &mut WatchProgress, lines: &[&'a str]) -> Vec<&'a str> {
         let is_printed = |line: &&&str| {
             let words: Vec<&str> = line.split(' ').collect();
             let revision = words[1].parse().expect("a number");
@@ -91,8 +91,8 @@ mod tests {
     }
 
     #[test]
-    fn the_place_is_the_last_whole_revision() {
-        let mut progress = Progress::new(None);
+    fn the_position_is_the_last_complete_revision() {
+        let mut progress = WatchProgress::new(None);
         assert_eq!(progress.since, None);
         progress.begin(5);
         assert_eq!(progress.since, Some(5), "a stream that breaks at once has missed nothing");
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_revision_that_was_cut_is_not_printed_twice() {
-        let mut progress = Progress::new(Some(3));
+        let mut progress = WatchProgress::new(Some(3));
         progress.begin(9);
         let whole = ["put 5", "put 7 more", "delete 7 more", "delete 7", "put 8"];
         assert_eq!(take(&mut progress, &whole[..3]), whole[..3]);
@@ -120,8 +120,8 @@ mod tests {
     }
 
     #[test]
-    fn a_showing_that_was_cut_begins_anew() {
-        let mut progress = Progress::new(Some(3));
+    fn an_interrupted_listing_starts_again() {
+        let mut progress = WatchProgress::new(Some(3));
         progress.begin(50);
         let lines = ["reset 50 more", "put 12 more", "put 51 more"];
         assert_eq!(take(&mut progress, &lines), lines);
