@@ -1,30 +1,30 @@
-//! A snapshot in the making: the state as it was at one entry, written piece by piece while later entries are applied.
+//! Writes a snapshot of the state at one index incrementally, while later entries are applied.
 //!
-//! Records of idempotency keys come first, in the order of the log. They are few and never change: the snapshot shares
-//! them with the state. The items come from a [`Past`].
+//! Idempotency records come first, in log order. They are few and immutable, so the snapshot shares them with the
+//! state. The items come from a [`FrozenView`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::kv::frozen_view::FrozenView;
 use crate::kv::idempotency::Record;
 use crate::kv::items::Items;
-use crate::kv::past::Past;
 use crate::kv::session::Sessions;
 use crate::kv::snapshot::{Header, encode_item, encode_record, hash_item, hash_record};
 use crate::kv::state_hash::StateHash;
 
-/// See the module's text.
+/// A snapshot in progress.
 #[derive(Clone, Debug)]
 pub(super) struct Capture {
-    /// How long the whole will be.
+    /// The final length of the snapshot, in bytes.
     bytes: u64,
     written: u64,
-    /// The header and the sessions, until they are written.
+    /// The encoded header and sessions. Empty once they are written.
     frame: Vec<u8>,
-    /// Those that are not written yet.
+    /// The records that are not written yet.
     records: VecDeque<Arc<Record>>,
-    pub(super) past: Past,
-    /// Of what is written.
+    pub(super) view: FrozenView,
+    /// The hash of everything written so far.
     pub(super) hash: StateHash,
 }
 
@@ -35,15 +35,15 @@ impl Capture {
             written: 0,
             frame: header.encode(sessions),
             records,
-            past: Past::new(header.applied_index),
+            view: FrozenView::new(header.applied_index),
             hash: header.hash(sessions),
         }
     }
 
-    /// Goes on writing, about `budget` bytes: at most that and one item or record. `items` are the present ones. Says
-    /// whether everything is written.
+    /// Appends about `budget` bytes to `out`, and at most one item or record more. `items` is the current state.
+    /// Returns whether the snapshot is complete.
     pub(super) fn write(&mut self, items: &Items, out: &mut Vec<u8>, budget: usize) -> bool {
-        let Capture { records, past, hash, .. } = self;
+        let Capture { records, view, hash, .. } = self;
         let start = out.len();
         let full = start.saturating_add(budget.max(1));
         out.append(&mut self.frame);
@@ -53,17 +53,17 @@ impl Capture {
             encode_record(&record, out);
             hash_record(hash, &record);
         }
-        let is_whole = past.hand_out(items, full.saturating_sub(out.len()), |key, item| {
+        let is_complete = view.scan(items, full.saturating_sub(out.len()), |key, item| {
             let start = out.len();
             encode_item(key, item, out);
             hash_item(hash, key, item);
             out.len() - start
         });
-        if is_whole {
+        if is_complete {
             out.extend_from_slice(&hash.get().to_le_bytes());
         }
         self.written += (out.len() - start) as u64;
-        assert!(!is_whole || self.written == self.bytes, "a snapshot is as long as it said");
-        is_whole
+        assert!(!is_complete || self.written == self.bytes, "the snapshot must have the announced length");
+        is_complete
     }
 }

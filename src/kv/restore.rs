@@ -1,7 +1,7 @@
-//! Reads a state machine back from the bytes of a snapshot, piece by piece as they come from the disk.
+//! Loads the state machine from a snapshot incrementally, as the bytes are read from disk.
 //!
-//! Everything is checked: what this accepts is a state that a state machine can have. Memory is used only for what the
-//! bytes really hold, whatever they say of themselves.
+//! Everything is validated, so the result is always a valid state. Memory is allocated only for data that is present,
+//! never on the basis of a length field alone.
 
 use std::sync::Arc;
 
@@ -24,65 +24,65 @@ use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::util::bytes::{u16_at, u32_at, u64_at};
 use crate::util::time::LogicalTime;
 
-/// Why bytes are no snapshot that this version can read.
+/// Why a snapshot cannot be loaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum RestoreError {
-    /// They do not begin like a snapshot.
-    #[error("it does not begin like one")]
+    /// The magic bytes are missing.
+    #[error("it does not start with a snapshot header")]
     NoSnapshot,
     /// Written by a newer Keva.
-    #[error("it has version {0}, this Keva knows version {VERSION}")]
+    #[error("it has version {0}, but this Keva supports version {VERSION}")]
     Version(u32),
-    /// The numbers in the header contradict one another, or how many bytes there are.
+    /// The numbers in the header contradict each other or the length of the snapshot.
     #[error("the numbers in its header contradict one another")]
     Header,
-    /// They end too early, or go on behind the end.
+    /// The snapshot is too short or too long.
     #[error("it should have {expected} bytes and has {found}")]
     Length {
-        /// How many were expected.
+        /// The expected length, in bytes.
         expected: u64,
-        /// How many there are.
+        /// The actual length, in bytes.
         found: u64,
     },
-    /// A session breaks a rule.
-    #[error("its session number {0} breaks a rule")]
+    /// The session at this position, from 1, is invalid.
+    #[error("its session number {0} is invalid")]
     Session(u32),
-    /// The record of an idempotency key breaks a rule: its number, from 1, and the rule.
+    /// An idempotency record is invalid: its position, from 1, and the reason.
     #[error("its idempotency record number {0} {1}")]
     Record(u64, &'static str),
-    /// An item breaks a rule: its number, from 1, and the rule.
+    /// An item is invalid: its position, from 1, and the reason.
     #[error("its item number {0} {1}")]
     Item(u64, &'static str),
-    /// What was read is not what was written.
-    #[error("what was read is not what was written")]
+    /// The content does not match the hash in the trailer.
+    #[error("its content does not match its hash")]
     Hash,
 }
 
-/// A state machine on its way out of a snapshot.
+/// A snapshot that is being loaded.
 #[derive(Debug, Default)]
 pub struct Restore {
-    /// How many bytes there are to be.
+    /// The expected length of the snapshot, in bytes.
     bytes: u64,
-    /// What came and was not read yet begins at `at`.
+    /// Received bytes. Those from `at` onwards are not parsed yet.
     buffer: Vec<u8>,
     at: usize,
-    /// So many were read.
+    /// The number of bytes parsed so far.
     read: u64,
-    /// What was to be read last has not come yet, or not all of it.
-    is_short: bool,
-    /// Once it was read, and the hash of everything since.
+    /// The last read failed because its bytes have not all arrived yet.
+    needs_more: bool,
+    /// Once it is parsed: the header, and the hash of everything parsed so far.
     header: Option<(Header, StateHash)>,
     store: Store,
-    /// What was read, and is not in `store` yet.
+    /// Parsed items that are not in `store` yet.
     items: Vec<(Box<str>, Item)>,
-    is_whole: bool,
+    is_complete: bool,
 }
 
 impl Store {
-    /// Reads a snapshot.
+    /// Loads a complete snapshot.
     ///
     /// # Errors
-    /// With what is wrong. Never panics, whatever the bytes.
+    /// When the snapshot is invalid. Never panics, whatever the input.
     pub fn restore(bytes: &[u8]) -> Result<Store, RestoreError> {
         let mut restore = Restore::new(bytes.len() as u64);
         restore.push(bytes);
@@ -92,31 +92,31 @@ impl Store {
 }
 
 impl Restore {
-    /// Begins to read a snapshot of so many bytes.
+    /// Starts to load a snapshot that is `bytes` long.
     #[must_use]
     pub fn new(bytes: u64) -> Restore {
         Restore { bytes, ..Restore::default() }
     }
 
-    /// Takes the next bytes.
+    /// Adds the next bytes of the snapshot.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.drain(..self.at);
         self.buffer.extend_from_slice(bytes);
         self.at = 0;
     }
 
-    /// Reads on, at most `parts_max` records and items of those that have come; says how many there were. Values that
-    /// `before`, an earlier state, has as well are shared with it: so two states that differ little need not much more
+    /// Parses at most `parts_max` records and items from the bytes received, and returns how many it parsed. Values
+    /// that are unchanged from the earlier state `before` are shared with it, so two similar states need little more
     /// memory than one.
     ///
     /// # Errors
-    /// With what is wrong. Never panics, whatever the bytes.
+    /// When the snapshot is invalid. Never panics, whatever the input.
     pub fn advance(&mut self, before: &Store, parts_max: usize) -> Result<usize, RestoreError> {
         for parts in 0..parts_max {
             let read = self.read;
-            let result = if self.is_whole { return Ok(parts) } else { self.read_next(before) };
-            if result.is_err() && self.is_short {
-                self.at -= usize::try_from(self.read - read).expect("it is in memory");
+            let result = if self.is_complete { return Ok(parts) } else { self.read_next(before) };
+            if result.is_err() && self.needs_more {
+                self.at -= usize::try_from(self.read - read).expect("the bytes are in memory");
                 self.read = read;
                 return Ok(parts);
             }
@@ -125,18 +125,19 @@ impl Restore {
         Ok(parts_max)
     }
 
-    /// Builds the state of what was read so far. Otherwise [`Restore::finish`] does all of that at once, which is faster.
+    /// Inserts the items parsed so far into the state. Without this, [`Restore::finish`] inserts them all at once,
+    /// which is faster overall.
     pub fn build(&mut self) {
         self.store.items.append(std::mem::take(&mut self.items));
     }
 
-    /// The state, after the last bytes.
+    /// Returns the state, after all bytes were parsed.
     ///
     /// # Errors
-    /// When there should be more.
+    /// When the snapshot is incomplete.
     pub fn finish(mut self) -> Result<Store, RestoreError> {
-        ensure(self.is_whole, self.missing())?;
-        let (header, _) = self.header.take().expect("the whole has a header");
+        ensure(self.is_complete, self.missing())?;
+        let (header, _) = self.header.take().expect("a complete snapshot has a header");
         let Header { applied_index, logical_time, .. } = header;
         self.build();
         Ok(Store { applied_index, logical_time, ..self.store })
@@ -147,7 +148,7 @@ impl Restore {
         RestoreError::Length { expected: self.bytes, found }
     }
 
-    /// Reads the header, a record, an item or the end.
+    /// Parses the next part: the header, a record, an item or the trailer.
     fn read_next(&mut self, before: &Store) -> Result<(), RestoreError> {
         let Some((header, mut hash)) = self.header.clone() else {
             let header = self.read_header()?;
@@ -161,8 +162,8 @@ impl Restore {
             let broken = |rule| RestoreError::Record(records + 1, rule);
             let record = self.read_record(&header, broken)?;
             hash_record(&mut hash, &record);
-            ensure(self.store.idempotency.push(record), broken("has the key of another one"))?;
-            ensure(!self.store.idempotency.is_too_much(), broken("is more than is remembered"))?;
+            ensure(self.store.idempotency.push(record), broken("has a duplicate key"))?;
+            ensure(!self.store.idempotency.is_over_limit(), broken("exceeds the limit on stored outcomes"))?;
         } else if items < header.items {
             let broken = |rule| RestoreError::Item(items + 1, rule);
             let (key, mut item) = self.read_item(&header, broken)?;
@@ -177,16 +178,16 @@ impl Restore {
         } else {
             ensure(u64_at(self.take(TRAILER_BYTES)?, 0) == hash.get(), RestoreError::Hash)?;
             ensure(self.read == header.bytes, RestoreError::Header)?;
-            self.is_whole = true;
+            self.is_complete = true;
         }
         self.header = Some((header, hash));
         Ok(())
     }
 
-    /// The next `len` bytes.
+    /// Consumes the next `len` bytes.
     fn take(&mut self, len: usize) -> Result<&[u8], RestoreError> {
-        self.is_short = self.buffer.len() - self.at < len;
-        ensure(!self.is_short, self.missing())?;
+        self.needs_more = self.buffer.len() - self.at < len;
+        ensure(!self.needs_more, self.missing())?;
         self.at += len;
         self.read += len as u64;
         Ok(&self.buffer[self.at - len..self.at])
@@ -204,7 +205,8 @@ impl Restore {
             logical_time: LogicalTime(u64_at(numbers, 32)),
             records: u64_at(numbers, 40),
         };
-        // The first version differs in its number alone. Nodes give and keep none; keva backup reads it from old files.
+        // Version 1 differs only in its version number. Nodes neither send nor keep it, but `keva backup` reads it from
+        // old files.
         ensure([1, VERSION].contains(&version), RestoreError::Version(version))?;
         let other_length = RestoreError::Length { expected: header.bytes, found: self.bytes };
         ensure(header.bytes == self.bytes, other_length)?;
@@ -224,8 +226,8 @@ impl Restore {
             let numbers = self.take(SESSION_BYTES)?;
             let (origin, incarnation) = (NodeId(u64_at(numbers, 0)), Incarnation(u64_at(numbers, 8)));
             let id = WriteId { origin, incarnation, seq: u64_at(numbers, 16) };
-            let is_possible = (1..=COUNTER_MAX).contains(&incarnation.0) && id.seq > 0;
-            ensure(origin > last && is_possible, RestoreError::Session(number))?;
+            let is_valid = (1..=COUNTER_MAX).contains(&incarnation.0) && id.seq > 0;
+            ensure(origin > last && is_valid, RestoreError::Session(number))?;
             sessions.advance(id);
             last = origin;
         }
@@ -242,19 +244,19 @@ impl Restore {
         let (revision, time) = (Index(u64_at(numbers, 0)), LogicalTime(u64_at(numbers, 8)));
         let fingerprint = u64_at(numbers, 16);
         let (key_len, outcome_len) = (usize::from(numbers[24]), u32_at(numbers, 25) as usize);
-        let is_possible =
+        let is_valid =
             (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key_len) && outcome_len <= IDEMPOTENT_OUTCOME_BYTES_MAX;
-        ensure(is_possible, broken("has an impossible length"))?;
+        ensure(is_valid, broken("has an invalid length"))?;
         let (key, outcome) = self.take(key_len + outcome_len)?.split_at(key_len);
-        let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is no text"))?;
+        let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
         let (last_revision, last_time) =
             last.map_or_else(Default::default, |last| (last.revision, last.time));
-        let is_possible = revision > last_revision && revision <= header.applied_index;
-        ensure(is_possible, broken("has an impossible revision"))?;
+        let is_valid = revision > last_revision && revision <= header.applied_index;
+        ensure(is_valid, broken("has an invalid revision"))?;
         let is_too_old = header.logical_time - time > IDEMPOTENCY_MS_MIN;
-        let is_possible = time >= last_time && time <= header.logical_time && !is_too_old;
-        ensure(is_possible, broken("has an impossible time"))?;
-        ensure(decode_outcome(outcome).is_some(), broken("has no outcome that is remembered"))?;
+        let is_valid = time >= last_time && time <= header.logical_time && !is_too_old;
+        ensure(is_valid, broken("has an invalid time"))?;
+        ensure(decode_outcome(outcome).is_some(), broken("has an invalid outcome"))?;
         Ok(Record { key: key.into(), fingerprint, time, revision, outcome: outcome.into() })
     }
 
@@ -269,20 +271,20 @@ impl Restore {
         let value_len = u32_at(numbers, 20) as usize;
         let has_type = type_len != NO_TYPE;
         let type_len = if has_type { usize::from(type_len) } else { 0 };
-        let is_possible = revision > Index(0) && revision <= header.applied_index;
-        ensure(is_possible, broken("has an impossible revision"))?;
-        // It was given at a time that is over.
-        let is_possible = end <= header.logical_time.0 + TTL_MS_MAX;
-        ensure(is_possible, broken("has an impossible end of its life"))?;
-        let is_possible = (1..=KEY_BYTES_MAX).contains(&key_len)
+        let is_valid = revision > Index(0) && revision <= header.applied_index;
+        ensure(is_valid, broken("has an invalid revision"))?;
+        // The TTL was set no later than the snapshot's time.
+        let is_valid = end <= header.logical_time.0 + TTL_MS_MAX;
+        ensure(is_valid, broken("has an invalid expiry time"))?;
+        let is_valid = (1..=KEY_BYTES_MAX).contains(&key_len)
             && type_len <= CONTENT_TYPE_BYTES_MAX
             && value_len <= VALUE_BYTES_MAX;
-        ensure(is_possible, broken("has an impossible length"))?;
+        ensure(is_valid, broken("has an invalid length"))?;
         let (key, rest) = self.take(key_len + type_len + value_len)?.split_at(key_len);
         let (content_type, value) = rest.split_at(type_len);
-        let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is no text"))?;
+        let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
         let content_type =
-            std::str::from_utf8(content_type).map_err(|_| broken("has a type that is no text"))?;
+            std::str::from_utf8(content_type).map_err(|_| broken("has a type that is not UTF-8"))?;
         let content_type = has_type.then(|| Arc::from(content_type));
         let expires_at = (end > 0).then_some(LogicalTime(end));
         Ok((key.into(), Item { value: value.into(), content_type, revision, expires_at }))

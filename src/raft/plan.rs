@@ -1,49 +1,50 @@
-//! What the list of members should be next, as pure functions of the present one and of what the leader sees: one step at a
-//! time, so that no two neighbouring lists differ by more than one voter.
+//! Pure functions that choose the next configuration from the current one and the health of the members. Each step adds
+//! or removes at most one voter.
 //!
-//! The first of these that applies is the next step:
+//! The first rule that applies gives the next step:
 //!
-//! 1. A copy has the name of a voter: its directory was lost, or its host replaced. Is that voter heard again, the copy
-//!    goes. Is it silent, and has the copy everything, the voter goes.
-//! 2. A copy that has everything gets a vote, unless its operator does not want that, or it is to be a spare (see below).
-//! 3. A new node becomes a copy.
+//! 1. A learner has the same name as a voter, because the voter's directory was lost or its host was replaced. If the
+//!    voter responds again, the learner is removed. If the voter is silent and the learner has caught up, the voter is
+//!    removed.
+//! 2. A learner that has caught up is promoted to voter, unless it is a read-only node or has to remain a spare.
+//! 3. A node that asks to join is added as a learner.
+//!
+//! A member is never removed only because it is silent: small hosts are often switched off for days.
 //!
 //! # Spares
 //!
-//! Four voters survive the loss of one, as three do, and need three of them instead of two. So a fourth vote would only do
-//! harm: after one failure, the loss of the newcomer would stop a cluster that the others could carry on. That is why the
-//! number of voters becomes odd, and stays so:
+//! Four voters survive one failure, as three do, but need three nodes for a majority instead of two. So a fourth voter
+//! only does harm: after one failure, losing the new node would stop a cluster that the other two could have kept
+//! running. The plan therefore keeps the number of voters odd:
 //!
-//! - Where it is even, the next copy that has everything gets a vote. That takes no more nodes for a majority than before.
-//! - Where it is odd, two copies get theirs, one after the other, and only while every voter has everything itself: then
-//!   the voters from before are a majority of the new list without them. Until then they are spares.
+//! - If the number is even, the next learner that has caught up is promoted. The size of a majority stays the same.
+//! - If the number is odd, two learners are promoted one after the other, and only while all voters are caught up. The
+//!   old voters then form a majority of the new configuration on their own. Until then, the learners are spares.
 //!
-//! An even number remains where a voter is removed and no spare is there, or where an earlier version made it.
-//!
-//! Nobody goes for being silent alone: small hosts are switched off for days.
+//! The number stays even if a voter is removed and there is no spare, or if an earlier version of Keva made it even.
 
 use crate::limits::{ADDRESS_SILENCE_MS, NODES_MAX};
 use crate::raft::members::{Configuration, Member};
 use crate::raft::message::JoinError;
 use crate::raft::types::NodeId;
 
-/// What a leader knows of a member at the moment.
+/// The current health of a member, as the leader sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeerHealth {
-    /// Milliseconds since it was heard last, or since the leader began to listen.
+    /// Milliseconds since the member last responded, or since the leader began to track it.
     pub silent_ms: u64,
-    /// That is an election timeout or more.
+    /// Whether `silent_ms` is an election timeout or more.
     pub is_silent: bool,
-    /// It was heard within an election timeout, and by this leader.
+    /// Whether the member has responded to this leader within an election timeout.
     pub is_heard: bool,
-    /// It is heard, and has everything, but for what was written a moment ago.
+    /// Whether the member responds, and has all but the most recent entries.
     pub keeps_up: bool,
 }
 
-/// Why a new node cannot join `current`, if it cannot.
+/// Checks whether a new node may join `current`.
 ///
 /// # Errors
-/// With the reason.
+/// With the reason why it may not.
 pub fn check_applicant(
     current: &Configuration,
     peer_health: impl Fn(NodeId) -> PeerHealth,
@@ -55,13 +56,14 @@ pub fn check_applicant(
     let mut names: Vec<&str> = current.members().iter().map(|member| member.name.as_str()).collect();
     let is_in_use = |member: &Member| {
         let PeerHealth { silent_ms, is_silent, .. } = peer_health(member.id);
-        // A voter keeps its place until its successor has everything, a copy loses it at once: it may just be starting again.
+        // A voter stays until its replacement has caught up. A learner would be removed at once, so wait longer: it may
+        // only be restarting.
         let is_gone = member.votes || silent_ms >= ADDRESS_SILENCE_MS || applicant.has_address_of(member);
         !is_silent || !is_gone
     };
-    let mut namesakes =
+    let mut same_name =
         current.members().iter().filter(|member| member.id != applicant.id && member.name == applicant.name);
-    if namesakes.any(is_in_use) {
+    if same_name.any(is_in_use) {
         return Err(JoinError::NameInUse);
     }
     names.sort_unstable();
@@ -70,40 +72,41 @@ pub fn check_applicant(
     if is_new_name && names.len() >= NODES_MAX { Err(JoinError::Full) } else { Ok(()) }
 }
 
-/// The next list, if the present one is not as it should be.
+/// The next configuration, or `None` if no change is due.
 #[must_use]
 pub fn next_configuration(
     current: &Configuration,
     peer_health: impl Fn(NodeId) -> PeerHealth,
     applicants: impl IntoIterator<Item = Member>,
 ) -> Option<Configuration> {
-    let copies = || current.members().iter().filter(|member| !member.votes);
+    let learners = || current.members().iter().filter(|member| !member.votes);
     let voter_named = |name: &str| current.members().iter().find(|it| it.votes && it.name == name);
-    for copy in copies() {
-        let Some(voter) = voter_named(&copy.name) else { continue };
+    for learner in learners() {
+        let Some(voter) = voter_named(&learner.name) else { continue };
         let PeerHealth { silent_ms, is_silent, is_heard, .. } = peer_health(voter.id);
         if is_heard {
-            return Some(current.without(copy.id));
+            return Some(current.without(learner.id));
         }
-        let is_due = is_silent && (silent_ms >= ADDRESS_SILENCE_MS || copy.has_address_of(voter));
-        if is_due && peer_health(copy.id).keeps_up {
+        let is_due = is_silent && (silent_ms >= ADDRESS_SILENCE_MS || learner.has_address_of(voter));
+        if is_due && peer_health(learner.id).keeps_up {
             return Some(current.without(voter.id));
         }
     }
-    let is_ready =
-        |copy: &&Member| copy.may_vote && peer_health(copy.id).keeps_up && voter_named(&copy.name).is_none();
+    let is_ready = |learner: &&Member| {
+        learner.may_vote && peer_health(learner.id).keeps_up && voter_named(&learner.name).is_none()
+    };
     let is_even = current.voters().count().is_multiple_of(2);
     let may_grow =
-        || copies().filter(is_ready).count() >= 2 && current.voters().all(|it| peer_health(it).keeps_up);
-    let promoted = copies().find(is_ready).filter(|_| is_even || may_grow());
-    if let Some(copy) = promoted {
-        return Some(current.with(Member { votes: true, ..copy.clone() }));
+        || learners().filter(is_ready).count() >= 2 && current.voters().all(|it| peer_health(it).keeps_up);
+    let promoted = learners().find(is_ready).filter(|_| is_even || may_grow());
+    if let Some(learner) = promoted {
+        return Some(current.with(Member { votes: true, ..learner.clone() }));
     }
-    let is_welcome =
+    let may_join =
         |it: &Member| current.get(it.id).is_none() && check_applicant(current, &peer_health, it).is_ok();
-    let applicant = applicants.into_iter().find(is_welcome)?;
-    // An earlier directory of the same name that never got a vote.
-    let earlier = copies().find(|copy| copy.name == applicant.name).map(|copy| copy.id);
+    let applicant = applicants.into_iter().find(may_join)?;
+    // The applicant replaces a learner of the same name.
+    let earlier = learners().find(|learner| learner.name == applicant.name).map(|learner| learner.id);
     let rest = earlier.map_or_else(|| current.clone(), |id| current.without(id));
     Some(rest.with(Member { votes: false, ..applicant }))
 }
@@ -119,14 +122,14 @@ mod tests {
     const STARTED_ONCE: ProcessId = ProcessId { incarnation: Incarnation(1), process: 1 };
     const READY: PeerHealth = PeerHealth { silent_ms: 0, is_silent: false, is_heard: true, keeps_up: true };
     const BUSY: PeerHealth = PeerHealth { keeps_up: false, ..READY };
-    const NEW_OFFICE: PeerHealth =
+    const NEW_LEADER: PeerHealth =
         PeerHealth { silent_ms: 9, is_silent: false, is_heard: false, keeps_up: false };
-    const SILENT: PeerHealth = PeerHealth { silent_ms: 2_000, is_silent: true, ..NEW_OFFICE };
+    const SILENT: PeerHealth = PeerHealth { silent_ms: 2_000, is_silent: true, ..NEW_LEADER };
     const GONE: PeerHealth = PeerHealth { silent_ms: ADDRESS_SILENCE_MS, ..SILENT };
-    const PRESENCES: [PeerHealth; 5] = [READY, BUSY, NEW_OFFICE, SILENT, GONE];
+    const HEALTH_STATES: [PeerHealth; 5] = [READY, BUSY, NEW_LEADER, SILENT, GONE];
 
-    /// `a` is a voter called a, `+b` a copy called b, `+b!` one for good. One with an apostrophe has the same name, and is
-    /// elsewhere.
+    /// `a` is a voter called a, `+b` a learner called b, and `+b!` a read-only node. An apostrophe gives the same name
+    /// a different address.
     fn member(id: u64, text: &str) -> Member {
         let name = text.trim_matches(['+', '\'', '!']);
         Member {
@@ -156,14 +159,14 @@ mod tests {
         configuration.members().iter().map(text).collect::<Vec<String>>().join(" ")
     }
 
-    /// Each line of the plan, and what it waits for. Node 1 leads.
+    /// Each rule of the plan, with its preconditions. Node 1 is the leader.
     #[test]
     fn steps() {
         let rows: [(&str, &[PeerHealth], &str, &str); 27] = [
             ("a b c", &[READY, GONE, GONE], "", "nothing"),
             ("a b c", &[READY, READY, READY], "d", "a1 b2 c3 +d9"),
             ("a b c +d", &[READY, READY, READY, BUSY], "", "nothing"),
-            // A spare, alone or as long as a voter is missing.
+            // A spare waits for a second spare, and for all voters to keep up.
             ("a b c +d", &[READY, READY, READY, READY], "", "nothing"),
             ("a b c +d +e", &[READY, READY, READY, READY, BUSY], "", "nothing"),
             ("a b c +d +e", &[READY, READY, GONE, READY, READY], "", "nothing"),
@@ -173,96 +176,98 @@ mod tests {
             ("a b c +d", &[READY, READY, READY, BUSY], "e", "a1 b2 c3 +d4 +e9"),
             ("a b c +d!", &[READY, READY, READY, READY], "", "nothing"),
             ("a +b! +c", &[READY, READY, READY], "", "nothing"),
-            // Two voters would need both.
+            // With two voters, the failure of either would stop the cluster.
             ("a +b", &[READY, READY], "", "nothing"),
             ("a +b +c", &[READY, READY, BUSY], "", "nothing"),
             ("a +b +c", &[READY, READY, READY], "", "a1 b2 +c3"),
             ("a b +c", &[READY, READY, READY], "", "a1 b2 c3"),
-            // A successor at the same place, and one that is elsewhere.
+            // A replacement at the same address, and at a different one.
             ("a b c +c", &[READY, READY, SILENT, READY], "", "a1 b2 +c4"),
             ("a b c +c", &[READY, READY, GONE, BUSY], "", "nothing"),
             ("a b c +c'", &[READY, READY, SILENT, READY], "", "nothing"),
             ("a b c +c'", &[READY, READY, GONE, READY], "", "a1 b2 +c4"),
             ("a b c +c'", &[READY, READY, BUSY, READY], "", "a1 b2 c3"),
-            // A new leader has not listened for long enough.
-            ("a b c +c", &[READY, READY, NEW_OFFICE, READY], "", "nothing"),
+            // A new leader has not waited long enough to call the voter silent.
+            ("a b c +c", &[READY, READY, NEW_LEADER, READY], "", "nothing"),
             ("a b c", &[READY, READY, GONE], "c", "a1 b2 c3 +c9"),
             ("a b c +c", &[READY, READY, GONE, SILENT], "c", "a1 b2 c3 +c9"),
-            // A copy that is started again keeps its place, unless another one is there.
+            // A restarting learner stays a member, unless the applicant has its address.
             ("a b c +d!", &[READY, READY, READY, SILENT], "d!", "a1 b2 c3 +d9"),
             ("a b c +d'", &[READY, READY, READY, SILENT], "d", "nothing"),
             ("a b c +d'", &[READY, READY, READY, GONE], "d", "a1 b2 c3 +d9"),
         ];
-        for (members, presences, applicant, expected) in rows {
-            let peer_health = |id: NodeId| presences[usize::try_from(id.0 - 1).expect("a few nodes")];
+        for (members, health, applicant, expected) in rows {
+            let peer_health = |id: NodeId| health[usize::try_from(id.0 - 1).expect("a few nodes")];
             let applicant = Some(applicant).filter(|name| !name.is_empty()).map(|name| member(9, name));
             let next = next_configuration(&list(members), peer_health, applicant);
             let next = next.map_or("nothing".into(), |next| text(&next));
-            assert_eq!(next, expected, "{members}: {presences:?}");
+            assert_eq!(next, expected, "{members}: {health:?}");
         }
     }
 
-    /// What has changed is written once, and nobody's vote with it.
+    /// An update is applied once, and changes neither name nor vote.
     #[test]
-    fn news() {
+    fn updates() {
         let process_id = ProcessId { incarnation: Incarnation(2), process: 2 };
-        let said = Member { address: "elsewhere".into(), votes: true, process_id, ..member(3, "+c") };
-        let renamed = BTreeMap::from([(NodeId(3), Member { name: "a".into(), ..said.clone() })]);
-        assert_eq!(list("a b +c").with_news(&renamed), list("a b +c"));
-        let news = BTreeMap::from([(NodeId(3), said)]);
-        let next = list("a b +c").with_news(&news);
+        let update = Member { address: "elsewhere".into(), votes: true, process_id, ..member(3, "+c") };
+        let renamed = BTreeMap::from([(NodeId(3), Member { name: "a".into(), ..update.clone() })]);
+        assert_eq!(list("a b +c").with_updates(&renamed), list("a b +c"));
+        let updates = BTreeMap::from([(NodeId(3), update)]);
+        let next = list("a b +c").with_updates(&updates);
         let moved = next.get(NodeId(3)).expect("it stays");
         assert_eq!((moved.address.as_str(), moved.votes, moved.process_id), ("elsewhere", false, process_id));
-        assert_eq!(next.with_news(&news), next);
+        assert_eq!(next.with_updates(&updates), next);
     }
 
-    /// Newer formats are used once everybody knows them, and for good.
+    /// The level rises once all members support it, and never falls.
     #[test]
     fn levels() {
         let unmet = Member { process_id: ProcessId::default(), level_max: 9, ..member(3, "+c") };
         let mut current = list("a b").with(unmet);
         for (id, level_max, expected) in [(1, 3, 1), (2, 4, 1), (3, 2, 2), (3, 3, 3), (1, 2, 3)] {
             let known = current.get(NodeId(id)).expect("it stays").clone();
-            let said = Member { level_max, process_id: STARTED_ONCE, ..known };
-            let news = BTreeMap::from([(said.id, said)]);
-            current = current.with_news(&news);
+            let update = Member { level_max, process_id: STARTED_ONCE, ..known };
+            let updates = BTreeMap::from([(update.id, update)]);
+            current = current.with_updates(&updates);
             assert_eq!(current.level, expected, "{current:?}");
         }
     }
 
     #[test]
-    fn backoff() {
+    fn applicants_are_checked() {
         let check =
             |members, peer_health, name| check_applicant(&list(members), |_| peer_health, &member(99, name));
         assert_eq!(check("a b c", READY, "c"), Err(JoinError::NameInUse));
-        assert_eq!(check("a b c", NEW_OFFICE, "c"), Err(JoinError::NameInUse), "it may be alive");
+        assert_eq!(check("a b c", NEW_LEADER, "c"), Err(JoinError::NameInUse), "it may be alive");
         assert_eq!(check("a b c", SILENT, "c"), Ok(()));
         let old = Member { level_max: 0, ..member(99, "d") };
         assert_eq!(check_applicant(&list("a"), |_| READY, &old), Err(JoinError::TooOld));
         assert_eq!(check("a b c d e f g h i", READY, "j"), Err(JoinError::Full));
-        assert_eq!(check("a b c d e f g h i", SILENT, "c"), Ok(()), "a place becomes free");
+        assert_eq!(check("a b c d e f g h i", SILENT, "c"), Ok(()), "a replacement adds no name");
     }
 
-    /// No step is longer than one voter, the leader stays, and there is an end to it. The voters that carried the cluster can
-    /// go on without any newcomer; a sole voter alone needs one of two.
+    /// Each step changes at most one voter, the leader remains a voter, and the plan terminates. The original live
+    /// voters remain a majority without the new ones, except that a sole voter needs one of its two new peers.
     #[test]
     fn steps_are_small() {
         for members in ["a", "a +b +c", "a b c +c", "a b c +c +b'", "a b +c +d +b", "a b c +d +e"] {
             let first = list(members);
             let count = first.members().len() - 1;
-            for choice in 0..PRESENCES.len().pow(count as u32) {
+            for choice in 0..HEALTH_STATES.len().pow(count as u32) {
                 let peer_health = |id: NodeId| match id.0 {
                     1 => READY,
-                    id => PRESENCES[choice / PRESENCES.len().pow(id as u32 - 2) % PRESENCES.len()],
+                    id => {
+                        HEALTH_STATES[choice / HEALTH_STATES.len().pow(id as u32 - 2) % HEALTH_STATES.len()]
+                    }
                 };
                 let (mut current, mut steps) = (first.clone(), 0);
-                let carriers = first.voters().filter(|voter| peer_health(*voter).is_heard).count();
-                let can_carry = |list: &Configuration| carriers >= majority(list.voters().count());
+                let live_voters = first.voters().filter(|voter| peer_health(*voter).is_heard).count();
+                let has_quorum = |list: &Configuration| live_voters >= majority(list.voters().count());
                 while let Some(next) = next_configuration(&current, peer_health, None) {
                     assert!(next.voters_apart(&current) <= 1 && next.is_voter(NodeId(1)), "{next:?}");
-                    assert!(can_carry(&next) || !can_carry(&first) || carriers == 1, "{next:?}");
+                    assert!(has_quorum(&next) || !has_quorum(&first) || live_voters == 1, "{next:?}");
                     (current, steps) = (next, steps + 1);
-                    assert!(steps < 10, "{members} changes for ever");
+                    assert!(steps < 10, "{members} never stops changing");
                 }
             }
         }

@@ -1,69 +1,82 @@
-//! InstallSnapshot, on both sides (paper, section 7): for a peer that lacks entries which the leader's log has no more.
+//! Both sides of InstallSnapshot (paper, section 7), for a peer that needs entries that the leader has compacted.
 //!
-//! The follower writes the parts into a draft beside its log and changes nothing else until the draft is whole, read
-//! back and found right. Then the snapshot becomes durable in one step, and only after that the leader hears of it.
+//! The follower writes the chunks to a draft and changes nothing else until the draft is complete, read back and
+//! verified. Then it makes the snapshot durable atomically, and only then acknowledges it.
 
 use crate::raft::message::{Message, SnapshotOutcome};
 use crate::raft::out_of_space::OutOfSpace;
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
-use crate::raft::storage::{SnapshotMeta, SnapshotProgress, Storage, StorageError};
+use crate::raft::storage::{Result, SnapshotMeta, SnapshotProgress, Storage};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
+
+/// A follower's state for receiving a snapshot. The content is in the storage's draft. Only this file changes the state.
+#[derive(Clone, Debug, Default)]
+pub(super) struct IncomingSnapshot {
+    /// The leader's snapshot for which a draft was started. A local snapshot may have replaced that draft since, which
+    /// [`Raft::receiving`] checks.
+    meta: Option<SnapshotMeta>,
+    /// The sender of the last chunk, while the response to it waits for the disk.
+    respond_to: Option<NodeId>,
+}
+
+impl IncomingSnapshot {
+    pub(super) fn meta(&self) -> Option<SnapshotMeta> {
+        self.meta
+    }
+}
 
 impl<S: Storage> Raft<S> {
     // ---- follower -------------------------------------------------------------------------------
 
-    /// Takes a part of the leader's snapshot. Without a part it only says how far it is, and whether there is space.
+    /// Handles a chunk of the leader's snapshot. An empty chunk is a probe: the response gives the next offset, or says
+    /// that there is no space.
     pub(super) fn handle_install_snapshot(
         &mut self,
         from: NodeId,
         snapshot: SnapshotMeta,
         offset: u64,
         chunk: &[u8],
-    ) -> Result<(), StorageError> {
+    ) -> Result<()> {
         let end = offset.checked_add(chunk.len() as u64);
-        let is_possible = snapshot.last.index > Index(0)
+        let is_valid = snapshot.last.index > Index(0)
             && snapshot.last.term <= self.term()
             && snapshot.bytes > 0
             && end.is_some_and(|end| end <= snapshot.bytes);
-        if !is_possible {
-            log::warn!("{from} sent an impossible part of a snapshot up to {}: ignored", snapshot.last);
+        if !is_valid {
+            log::warn!("ignoring an invalid chunk from {from} of the snapshot up to {}", snapshot.last);
             return Ok(());
         }
         let outcome = match self.match_without_snapshot(snapshot) {
             Some(match_index) => Some(SnapshotOutcome::Installed { match_index }),
-            None => self.take_chunk(from, snapshot, offset, chunk)?,
+            None => self.store_chunk(from, snapshot, offset, chunk)?,
         };
         self.drop_overtaken_installation()?;
-        self.answer_installation(from, snapshot, outcome);
+        self.respond_to_chunk(from, snapshot, outcome);
         Ok(())
     }
 
-    /// Without an outcome, the disk is still at it: the sender hears of it later.
-    fn answer_installation(
-        &mut self,
-        from: NodeId,
-        snapshot: SnapshotMeta,
-        outcome: Option<SnapshotOutcome>,
-    ) {
-        self.owes_snapshot_answer = outcome.is_none().then_some(from);
+    /// Sends `outcome` to the leader. `None` means that the disk is still busy, and defers the response.
+    fn respond_to_chunk(&mut self, from: NodeId, snapshot: SnapshotMeta, outcome: Option<SnapshotOutcome>) {
+        self.incoming.respond_to = outcome.is_none().then_some(from);
         if let Some(outcome) = outcome {
             self.send(from, Message::InstallSnapshotResponse { snapshot, outcome });
         }
     }
 
-    /// Goes on with the leader's snapshot when the disk has done its part.
-    pub(super) fn advance_installation(&mut self) -> Result<(), StorageError> {
-        let Some(from) = self.owes_snapshot_answer.take() else { return Ok(()) };
+    /// Sends the deferred response, and installs a complete snapshot, once the disk has caught up.
+    pub(super) fn advance_installation(&mut self) -> Result<()> {
+        let Some(from) = self.incoming.respond_to.take() else { return Ok(()) };
         let Some(snapshot) = self.receiving() else { return Ok(()) };
-        let outcome = self.advance_receive(from, snapshot)?;
-        self.answer_installation(from, snapshot, outcome);
+        let outcome = self.advance_draft(from, snapshot)?;
+        self.respond_to_chunk(from, snapshot, outcome);
         Ok(())
     }
 
-    /// How far this log is known to equal the leader's, when that makes the snapshot unnecessary: what is committed
-    /// never goes back, and a log that has the snapshot's last entry has everything before it (figure 13, rule 6).
+    /// If the snapshot is not needed, returns the index up to which the log is known to match the leader's. It is not
+    /// needed if its last entry is already committed here, or if the log contains that entry (paper, figure 13, rule
+    /// 6).
     fn match_without_snapshot(&mut self, snapshot: SnapshotMeta) -> Option<Index> {
         let last = snapshot.last;
         if last.index <= self.commit_index {
@@ -72,53 +85,49 @@ impl<S: Storage> Raft<S> {
         if self.storage.term(last.index) != Some(last.term) {
             return None;
         }
-        // A snapshot covers only what is committed.
+        // A snapshot covers only committed entries.
         self.commit_index = last.index;
         self.verified_index = self.verified_index.max(last.index);
         Some(last.index)
     }
 
-    fn take_chunk(
+    fn store_chunk(
         &mut self,
         from: NodeId,
         snapshot: SnapshotMeta,
         offset: u64,
         chunk: &[u8],
-    ) -> Result<Option<SnapshotOutcome>, StorageError> {
+    ) -> Result<Option<SnapshotOutcome>> {
         if self.receiving() != Some(snapshot) {
-            // Only the question or a first part begins anything: others are late, or what came before them was lost.
+            // Only a probe or the first chunk starts a draft. Any other chunk is late, or its predecessors were lost.
             if offset > 0 {
                 return Ok(Some(SnapshotOutcome::Receiving { next_offset: 0 }));
             }
-            // This node's own one makes space, and is not given up for one that has found none.
-            if self.lack == Some(OutOfSpace::Snapshot) && self.storage.snapshot_draft().is_some() {
+            // This node's own snapshot will free space. Do not abandon it for one that did not fit before.
+            if self.out_of_space == Some(OutOfSpace::Snapshot) && self.storage.snapshot_draft().is_some() {
                 return Ok(Some(SnapshotOutcome::Refused));
             }
-            // Where there is no space, that is said before any content travels.
+            // Reserve the space now, so that a refusal comes before any content is sent.
             let has_space = self.storage.begin_snapshot(snapshot.last, snapshot.bytes)?;
-            self.note_out_of_space((!has_space).then_some(OutOfSpace::Snapshot));
+            self.set_out_of_space((!has_space).then_some(OutOfSpace::Snapshot));
             if !has_space {
                 return Ok(Some(SnapshotOutcome::Refused));
             }
-            self.installing = Some(snapshot);
+            self.incoming.meta = Some(snapshot);
         }
         if offset == self.draft_written() && !chunk.is_empty() {
             if offset == 0 {
                 let SnapshotMeta { last, bytes, .. } = snapshot;
-                log::info!("{from} sends its snapshot up to entry {}, {bytes} bytes", last.index);
+                log::info!("receiving a snapshot up to entry {} from {from}, {bytes} bytes", last.index);
             }
             self.storage.append_snapshot(chunk)?;
         }
-        self.advance_receive(from, snapshot)
+        self.advance_draft(from, snapshot)
     }
 
-    /// What to say about the draft of the leader's snapshot. `None` while the disk is at it: so the leader sends no more
-    /// than the disk can take.
-    fn advance_receive(
-        &mut self,
-        from: NodeId,
-        snapshot: SnapshotMeta,
-    ) -> Result<Option<SnapshotOutcome>, StorageError> {
+    /// The response for the current state of the draft. Installs the draft if it is complete. Returns `None` while the
+    /// disk is busy, which keeps the leader from sending faster than the disk can write.
+    fn advance_draft(&mut self, from: NodeId, snapshot: SnapshotMeta) -> Result<Option<SnapshotOutcome>> {
         let written = self.draft_written();
         if self.storage.is_writing_snapshot()? {
             return Ok(None);
@@ -129,24 +138,20 @@ impl<S: Storage> Raft<S> {
         self.install(from, snapshot)
     }
 
-    /// The leader's snapshot, if it is what the storage's draft is of.
+    /// The leader's snapshot, if the storage's draft still belongs to it.
     fn receiving(&self) -> Option<SnapshotMeta> {
         let draft = self.storage.snapshot_draft()?;
-        self.installing.filter(|snapshot| (draft.last, draft.bytes) == (snapshot.last, snapshot.bytes))
+        self.incoming.meta.filter(|snapshot| (draft.last, draft.bytes) == (snapshot.last, snapshot.bytes))
     }
 
     fn draft_written(&self) -> u64 {
-        self.storage.snapshot_draft().expect("a draft that was begun").written
+        self.storage.snapshot_draft().expect("a draft was started").written
     }
 
-    fn install(
-        &mut self,
-        from: NodeId,
-        snapshot: SnapshotMeta,
-    ) -> Result<Option<SnapshotOutcome>, StorageError> {
-        // The log will begin in a new file, and the last one may have been taken since the draft was begun. Without the
-        // draft this node can take a snapshot of its own, which makes space.
-        if !self.has_room(0)? {
+    fn install(&mut self, from: NodeId, snapshot: SnapshotMeta) -> Result<Option<SnapshotOutcome>> {
+        // The log will restart in a new file, and the space for it may have been used up since the draft began.
+        // Dropping the draft lets this node take its own snapshot, which frees space.
+        if !self.reserve_space(0)? {
             self.drop_installation()?;
             return Ok(Some(SnapshotOutcome::Refused));
         }
@@ -154,44 +159,41 @@ impl<S: Storage> Raft<S> {
         if progress == SnapshotProgress::More {
             return Ok(None);
         }
-        self.installing = None;
+        self.incoming.meta = None;
         let SnapshotProgress::Done(installed) = progress else {
-            log::error!(
-                "the snapshot up to entry {} from {from} is not what was sent: it is asked for again",
-                snapshot.last.index
-            );
+            let index = snapshot.last.index;
+            log::error!("the snapshot up to entry {index} from {from} is corrupt: requesting it again");
             return Ok(Some(SnapshotOutcome::Refused));
         };
         let index = installed.last.index;
         self.commit_index = index;
         self.verified_index = self.verified_index.max(index);
-        self.forget_synced_behind(self.storage.last_index());
-        self.synced_index = self.synced_index.max(index);
+        self.durability.on_snapshot_installed(index, self.storage.last_index());
         self.restored = Some(installed);
-        self.look_up_members()?;
-        log::info!("the snapshot of {from} up to entry {index} is installed");
+        self.reload_members()?;
+        log::info!("installed the snapshot up to entry {index} from {from}");
         Ok(Some(SnapshotOutcome::Installed { match_index: index }))
     }
 
-    /// Forgets an unfinished snapshot that the log has overtaken, or that no leader will finish.
-    pub(super) fn drop_installation(&mut self) -> Result<(), StorageError> {
+    /// Discards a partly received snapshot that is obsolete, or that no leader will finish.
+    pub(super) fn drop_installation(&mut self) -> Result<()> {
         if self.is_receiving_snapshot() {
             self.storage.drop_snapshot_draft()?;
         }
-        self.installing = None;
+        self.incoming.meta = None;
         Ok(())
     }
 
-    /// To be called when the commit index may have moved.
-    pub(super) fn drop_overtaken_installation(&mut self) -> Result<(), StorageError> {
-        match self.installing {
+    /// Must be called when the commit index may have advanced.
+    pub(super) fn drop_overtaken_installation(&mut self) -> Result<()> {
+        match self.incoming.meta {
             Some(snapshot) if snapshot.last.index <= self.commit_index => self.drop_installation(),
             _ => Ok(()),
         }
     }
 
-    /// Whether the storage's draft is a snapshot that a leader has begun to send. A snapshot of this node's own would
-    /// throw it away, and has to wait. It ends when it is whole, when the log has overtaken it, or when a leader sends
+    /// Whether the storage's draft is a partly received snapshot. A local snapshot would discard that draft, so it has
+    /// to wait. Receiving ends when the snapshot is complete, when the commit index passes it, or when a leader sends
     /// entries instead.
     #[must_use]
     pub fn is_receiving_snapshot(&self) -> bool {
@@ -200,12 +202,12 @@ impl<S: Storage> Raft<S> {
 
     // ---- leader ---------------------------------------------------------------------------------
 
-    /// Sends the peer the next part of the newest snapshot. Returns whether there may be more to send.
-    pub(super) fn send_snapshot_part(&mut self, peer: NodeId) -> Result<bool, StorageError> {
-        let newest = self.storage.snapshot().expect("a log without its beginning has a snapshot of it");
+    /// Sends the next chunk of the newest snapshot to the peer. Returns whether there may be more to send.
+    pub(super) fn send_snapshot_chunk(&mut self, peer: NodeId) -> Result<bool> {
+        let newest = self.storage.snapshot().expect("a compacted log has a snapshot");
         let Some(progress) = self.role.progress_mut(peer) else { return Ok(false) };
-        let Some((offset, len)) = progress.next_snapshot_part(newest) else { return Ok(false) };
-        progress.on_snapshot_part_sent(len);
+        let Some((offset, len)) = progress.next_snapshot_chunk(newest) else { return Ok(false) };
+        progress.on_snapshot_chunk_sent(len);
         let chunk = if len == 0 { Vec::new() } else { self.storage.read_snapshot(offset, len)?.to_vec() };
         self.send(peer, Message::InstallSnapshot { snapshot: newest, offset, chunk });
         Ok(len > 0)
@@ -221,7 +223,7 @@ impl<S: Storage> Raft<S> {
         let Some(progress) = self.role.progress_mut(from) else { return };
         progress.last_contact = now;
         match outcome {
-            // Whichever snapshot that was: what reconnects the logs is welcome.
+            // The match index is valid regardless of which snapshot the response is for.
             SnapshotOutcome::Installed { match_index } => self.handle_match(now, from, match_index),
             SnapshotOutcome::Receiving { next_offset } => {
                 progress.on_snapshot_receiving(now, snapshot, next_offset);
@@ -230,15 +232,15 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether some peer is being sent the newest snapshot, or entries that it still lacks behind one, and has taken
-    /// some of it within two election timeouts. A newer snapshot would make it start over: the one that it is sent
-    /// would be replaced, and the entries that follow it would be removed.
+    /// Whether a peer is catching up from the newest snapshot, or from the entries after it, and has made progress
+    /// within two election timeouts. A new snapshot would force that peer to restart, because it replaces the old one
+    /// and compacts those entries.
     #[must_use]
     pub fn is_sending_snapshot(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let recent = 2 * self.config.election_timeout_ms;
-        // The next heartbeat is never far: near enough to the present time.
-        let takes = |at: Millis| leader.heartbeat_deadline - at < recent;
-        leader.progress.values().any(|progress| progress.snapshot_taken_at.is_some_and(takes))
+        // The next heartbeat is always close, so its deadline serves as the current time.
+        let is_recent = |at: Millis| leader.heartbeat_deadline - at < recent;
+        leader.progress.values().any(|progress| progress.snapshot_progress_at.is_some_and(is_recent))
     }
 }

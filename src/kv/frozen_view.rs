@@ -1,0 +1,92 @@
+//! A copy-on-write view of the items at one index. It is read incrementally in key order, while later entries are
+//! applied.
+//!
+//! Creating the view copies nothing. When an entry changes or deletes an item that was not visited yet, the view saves
+//! the old item until the cursor reaches it. Values are shared, so this costs a key and a few words, and keeps the old
+//! value in memory.
+//!
+//! ```text
+//!            cursor
+//!  a b c d e f | g h i j k l      current items: h and j have changed, k is new
+//!              |   h'  j'         saved: the old items
+//!  visited     |  next: g h' i j' l
+//! ```
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use crate::kv::items::{Item, Items, item_bytes};
+use crate::raft::types::Index;
+
+/// The cost of skipping an item that is newer than the view, in bytes of the budget.
+const SKIPPED_ITEM_BYTES: usize = 64;
+
+/// The items as they were at `index`.
+#[derive(Clone, Debug)]
+pub(super) struct FrozenView {
+    /// The last entry whose effects are visible.
+    pub(super) index: Index,
+    /// The last key that was visited. `None` before the first.
+    cursor: Option<Box<str>>,
+    /// The old items of the keys after the cursor that were changed or deleted since `index`.
+    pub(super) saved: BTreeMap<Box<str>, Item>,
+    pub(super) saved_bytes: u64,
+}
+
+impl FrozenView {
+    /// A view of the current state, whose last applied entry is `index`.
+    pub(super) fn new(index: Index) -> FrozenView {
+        FrozenView { index, cursor: None, saved: BTreeMap::new(), saved_bytes: 0 }
+    }
+
+    /// Saves an item that an entry has replaced or deleted, if the view still needs it.
+    pub(super) fn save_old(&mut self, key: &str, old: &Item) {
+        let is_newer = old.revision > self.index;
+        let is_visited = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
+        if is_newer || is_visited {
+            return;
+        }
+        self.saved_bytes += item_bytes(key, old);
+        self.saved.insert(key.into(), old.clone());
+    }
+
+    /// Passes the next items to `visit` until `budget` bytes are used. `visit` returns the cost of each item, and the
+    /// last item may exceed the budget. `items` is the current state. Returns whether all items were visited.
+    pub(super) fn scan(
+        &mut self,
+        items: &Items,
+        budget: usize,
+        mut visit: impl FnMut(&str, &Item) -> usize,
+    ) -> bool {
+        let after = self.cursor.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let mut items = items.iter_from(after).peekable();
+        let mut left = budget;
+        let mut reached = None;
+        let is_complete = loop {
+            if left == 0 {
+                break false;
+            }
+            let next = items.peek().map(|(key, _)| *key);
+            let is_next = |saved: &str| next.is_none_or(|next| saved <= next);
+            let cost = if self.saved.first_key_value().is_some_and(|(saved, _)| is_next(saved)) {
+                let (key, old) = self.saved.pop_first().expect("the map is not empty");
+                self.saved_bytes -= item_bytes(&key, &old);
+                items.next_if(|(next, _)| **next == *key);
+                let cost = visit(&key, &old);
+                reached = Some(Cow::Owned(key.into_string()));
+                cost
+            } else if let Some((key, item)) = items.next() {
+                reached = Some(Cow::Borrowed(key));
+                if item.revision <= self.index { visit(key, item) } else { SKIPPED_ITEM_BYTES }
+            } else {
+                break true;
+            };
+            left = left.saturating_sub(cost);
+        };
+        if let Some(reached) = reached {
+            self.cursor = Some(reached.into());
+        }
+        is_complete
+    }
+}

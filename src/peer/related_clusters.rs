@@ -1,0 +1,104 @@
+//! Related clusters: `keva recover` created one from the other's data, or both from the data of a former cluster.
+//!
+//! Only the operator can decide which one to keep, so the nodes look for each other and report what they find. If the new
+//! cluster was created from a member's data, the old cluster stops accepting writes: see
+//! [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
+
+use crate::limits::{REFUSALS_TOLD_MAX, RELATIVES_TIMEOUT_MS};
+use crate::peer::greeting::Hello;
+use crate::peer::peers::{PeerEvent, Peers};
+use crate::raft::members::Membership;
+use crate::raft::types::NodeId;
+use crate::replica::recover::leap_from;
+use crate::util::time::Millis;
+
+/// Tells the operator what to do about `names`, the nodes of a related cluster.
+#[must_use]
+pub fn two_clusters(names: &str) -> String {
+    format!(
+        "keva recover has made two clusters of one: this one, and that of {names}. Writes to one do not reach the \
+         other. Keep the cluster that your clients use. On each node of the other cluster: stop Keva, save the keys if you \
+         may need them (keva backup --working-directory DIRECTORY FILE), and empty the working directory. Then start those \
+         nodes again, and they will join"
+    )
+}
+
+/// Whether `theirs` was created from this cluster's data: it says so, and its revisions start after all that this cluster
+/// can have.
+#[must_use]
+pub(super) fn is_successor(own: Membership, theirs: Membership) -> bool {
+    theirs.before == Some(own.cluster) && theirs.listed >= leap_from(own.listed)
+}
+
+impl Peers {
+    /// The names of the nodes of related clusters that were seen recently.
+    pub fn related_nodes(&self) -> impl Iterator<Item = &str> {
+        self.related_nodes.keys().map(String::as_str)
+    }
+
+    /// Forgets nodes that have not been seen for [`RELATIVES_TIMEOUT_MS`].
+    pub(super) fn expire_related_nodes(&mut self, now: Millis) {
+        self.related_nodes.retain(|_, heard| now - *heard < RELATIVES_TIMEOUT_MS);
+    }
+
+    /// Records the sender of `hello` if it belongs to a related cluster. Returns whether it was recorded.
+    pub(super) fn record_if_related(&mut self, now: Millis, hello: &Hello) -> bool {
+        let (Some(own), Some(theirs)) = (self.identity.membership, hello.membership) else { return false };
+        let name = &hello.member.name;
+        let has_capacity =
+            self.related_nodes.len() < REFUSALS_TOLD_MAX || self.related_nodes.contains_key(name);
+        let is_related = own.is_related(theirs) && has_capacity;
+        if is_related && self.related_nodes.insert(name.clone(), now).is_none() {
+            log::warn!("{}", two_clusters(name));
+        }
+        is_related
+    }
+
+    /// A node of a related cluster answered at the address of the member `dialled`. This counts as a separation only if
+    /// the member itself has no link to this node. A node at any other address never counts: it may run on a copy of the
+    /// member's working directory.
+    pub(super) fn handle_separation(&mut self, dialled: NodeId, theirs: Option<Membership>) {
+        let (Some(own), Some(theirs)) = (self.identity.membership, theirs) else { return };
+        if is_successor(own, theirs) && self.peer_mut(dialled).is_missing() {
+            self.events.push_back(PeerEvent::Separated { peer: dialled });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::{ClusterId, Index};
+
+    /// A successor must have revisions that only `keva recover` produces.
+    #[test]
+    fn only_recovered_clusters_are_related_or_successors() {
+        let own = Membership {
+            cluster: ClusterId(7),
+            before: Some(ClusterId(6)),
+            level: 1,
+            listed: Index(1),
+            list_crc: 5,
+        };
+        let leap = leap_from(own.listed);
+        let of = |cluster: u64, before: Option<u64>, listed: Index| Membership {
+            cluster: ClusterId(cluster),
+            before: before.map(ClusterId),
+            listed,
+            ..own
+        };
+        let rows = [
+            (of(7, Some(6), leap), false, false),
+            (of(8, None, leap), false, false),
+            (of(8, Some(5), leap), false, false),
+            (of(6, None, Index(9)), true, false),
+            (of(8, Some(6), leap), true, false),
+            (of(8, Some(7), Index(9)), true, false),
+            (of(8, Some(7), leap), true, true),
+        ];
+        for (theirs, is_related, succeeds) in rows {
+            let found = (own.is_related(theirs), is_successor(own, theirs));
+            assert_eq!(found, (is_related, succeeds), "{theirs:?}");
+        }
+    }
+}
