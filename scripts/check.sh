@@ -249,7 +249,7 @@ boot() {
     ' - "$1"
 }
 
-# The lines are those of the README's block for containers.
+# Runs the commands for containers in src/help/install.md.
 check_container() {
     local directory=$target/package/container lines
     if ! { get podman && get runc && get podman-compose && get aardvark-dns && has_namespaces; }; then
@@ -269,7 +269,7 @@ default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
 TEXT
     printf '[network]\nnetwork_backend = "netavark"\nnetwork_config_dir = "%s/networks"\n' "$directory" >>"$directory/containers.conf"
     printf '[storage]\ndriver = "vfs"\ngraphroot = "%s/images"\nrunroot = "%s/run"\n' "$directory" "$directory" >"$directory/storage.conf"
-    lines=$(sed -n '/^podman /p' README.md | sed "s:target/package/::; s/amd64/$(dpkg --print-architecture)/")
+    lines=$(sed -n '/^podman /p' src/help/install.md | sed "s:target/package/::; s/amd64/$(dpkg --print-architecture)/")
     # The node is alone on its network, and ends with the shell.
     CONTAINERS_CONF=$directory/containers.conf CONTAINERS_STORAGE_CONF=$directory/storage.conf \
         unshare --net --pid --fork --mount-proc bash -ec "

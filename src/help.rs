@@ -2,7 +2,12 @@
 //! examples are executed by the tests.
 
 /// Name, content in a few words, and text in Markdown.
-pub const TOPICS: [(&str, &str, &str); 7] = [
+pub const TOPICS: [(&str, &str, &str); 8] = [
+    (
+        "install",
+        "packages, containers, starting and stopping nodes, upgrades",
+        include_str!("help/install.md"),
+    ),
     ("api", "all that HTTP clients can ask, what answers mean, limits", include_str!("help/api.md")),
     (
         "recipes",

@@ -26,7 +26,7 @@ use keva::secrets::certificate::authority_pem;
 use keva::secrets::tls::server_from_files;
 use keva::server::clock::Clock;
 use keva::server::signals::Signals;
-use keva::server::{self, Listeners, NodeSetup, Portions, RunError};
+use keva::server::{self, BatchSizes, Listeners, NodeSetup, RunError};
 use keva::stopped::Files;
 use keva::storage::{
     DataDir, DryRun, LogStorage, StorageOptions, check, open_lone, owner, rename, watch_for_bus_errors,
@@ -248,7 +248,7 @@ fn run_node(settings: &Settings, signals: Signals) -> Result<Result<(), RunError
         has_lost_data: storage.has_set_aside(),
         storage,
         seed: random_seed(),
-        portions: Portions::default(),
+        batch_sizes: BatchSizes::default(),
     };
     let stopped = server::run(setup, listeners, signals, Clock::start());
     Ok(stopped.and_then(|storage| storage.close().map_err(RunError::Storage)))

@@ -37,7 +37,7 @@ for number in 2 3; do
     ip link set "$host" master lan up
     ip -netns "$host" address add "192.0.2.1$number/24" dev lan
     ip -netns "$host" link set lan up
-    line=$(block '--config-file ./keva.toml' <"$readme")
+    line=$(block '--config-file ./keva.toml' <<<"$(keva help install)")
     eval "ip netns exec $host ${line//host1/$host} --working-directory $host-data &"
 done
 export KEVA_ENDPOINT=host1:8380 KEVA_ACCESS_FILE=$HOME/root.access
@@ -48,7 +48,7 @@ echo 'three nodes with a secret, one of them a service'
 # What the example reloads.
 printf '[Service]\nExecStart=sleep infinity\nExecReload=cp /etc/app.conf /run/app.conf\n' >/etc/systemd/system/app.service
 systemctl start app
-eval "$(block 'systemctl reload app' <"$readme") &"
+eval "$(block 'systemctl reload app' <<<"$(keva help commands)") &"
 keva put app/config new
 timeout 30 sh -c 'until grep -qx new /run/app.conf; do sleep 0.1; done' 2>/dev/null
 echo 'a service got its configuration'

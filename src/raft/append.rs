@@ -131,7 +131,7 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// On the follower, when its committed entry differs.
-    pub fn compare_list(&mut self, peer: NodeId, listed: Index, crc: u32) -> Result<bool> {
+    pub fn compare_configuration(&mut self, peer: NodeId, listed: Index, crc: u32) -> Result<bool> {
         let is_pair = if self.is_leader() { self.has_peer(peer) } else { self.leader() == Some(peer) };
         if listed > self.commit_index || !is_pair {
             return Ok(false);
@@ -265,7 +265,7 @@ impl<S: Storage> Raft<S> {
     /// Sends at most one message to the peer. Returns whether there may be more to send.
     fn replicate_to(&mut self, now: Millis, peer: NodeId, sent_already: bool) -> Result<bool> {
         let (last_index, commit_index) = (self.storage.last_index(), self.commit_index);
-        let (floor, pause) = (self.storage.log_start().index, self.config.commit_news_pause_ms);
+        let (floor, pause) = (self.storage.log_start().index, self.config.commit_delay_ms);
         let Some(progress) = self.role.progress_mut(peer) else { return Ok(false) };
         if progress.is_sending_snapshot() {
             return self.send_snapshot_chunk(peer);

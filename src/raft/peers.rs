@@ -50,7 +50,7 @@ impl<S: Storage> Raft<S> {
     /// Reports that the peer forwarded a client request. Its client is waiting, so the peer gets the commit index
     /// without delay. The request also counts as contact, because the peer's responses may be queued after large
     /// requests.
-    pub fn handle_question(&mut self, now: Millis, peer: NodeId) {
+    pub fn handle_forwarded_request(&mut self, now: Millis, peer: NodeId) {
         if let Some(progress) = self.role.progress_mut(peer) {
             progress.last_contact = now;
             progress.has_waiting_client = true;

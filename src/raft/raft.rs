@@ -36,7 +36,7 @@ pub struct Config {
     /// How long after the last AppendEntries the leader waits before it sends one that carries only the commit index,
     /// in milliseconds. The next entries may carry the index instead. The delay does not apply to a peer whose clients
     /// are waiting.
-    pub commit_news_pause_ms: u64,
+    pub commit_delay_ms: u64,
     /// The seed for the randomized timeouts.
     pub seed: u64,
     /// The initial configuration, if this node may found a cluster: see [`Raft::set_founders`].
@@ -215,7 +215,7 @@ impl<S: Storage> Raft<S> {
             }
             // Senders stay below the limit on pending contexts. Requests beyond it are dropped.
             Message::ReadIndex { context } => {
-                self.handle_question(now, from);
+                self.handle_forwarded_request(now, from);
                 self.register_read(from, context);
             }
             Message::ReadIndexResponse { context, index } => self.handle_read_response(from, context, index),
@@ -306,7 +306,7 @@ impl<S: Storage> Raft<S> {
             Role::Leader(leader) => {
                 let transfer = leader.transfer.iter().map(|transfer| transfer.deadline);
                 let peers = leader.progress.values();
-                let pause = self.config.commit_news_pause_ms;
+                let pause = self.config.commit_delay_ms;
                 let commits = peers.filter_map(|progress| progress.commit_due_at(self.commit_index, pause));
                 transfer.chain(commits).fold(leader.heartbeat_deadline, Millis::min)
             }

@@ -290,11 +290,11 @@ pub trait NodeStorage: Storage {
     }
 
     /// The disk space used by the log entries after `covered`, in bytes.
-    fn log_bytes_behind(&self, covered: Index) -> u64;
+    fn log_bytes_after(&self, covered: Index) -> u64;
 
     /// The disk space used by the log entries after the newest snapshot, in bytes.
     fn log_bytes(&self) -> u64 {
-        self.log_bytes_behind(self.snapshot().unwrap_or_default().last.index)
+        self.log_bytes_after(self.snapshot().unwrap_or_default().last.index)
     }
 
     /// Prepares what the log will need soon. Call it in every turn; it does not wait for the disk.

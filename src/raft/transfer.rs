@@ -69,7 +69,7 @@ impl<S: Storage> Raft<S> {
 
     /// Whether this node is a leader with a full disk that may soon transfer leadership to a peer with space.
     #[must_use]
-    pub fn may_leave_full_disk(&self, now: Millis) -> bool {
+    pub fn may_transfer_for_space(&self, now: Millis) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let has_space = |(id, progress): (&NodeId, &Progress)| {
             self.members.latest().is_voter(*id)

@@ -272,13 +272,13 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Looks once after each greeting whether this log has the list of members that the peer told of: see
-    /// [`Raft::compare_list`](crate::raft::raft::Raft::compare_list).
+    /// [`Raft::compare_configuration`](crate::raft::raft::Raft::compare_configuration).
     pub(super) fn compare_with(&mut self, peer: NodeId) -> Result<(), StorageError> {
         if let Some(Claim { membership: Some(theirs), is_compared, .. }) = self.claims.get_mut(&peer)
             && !*is_compared
             && self.membership.is_some_and(|own| own.cluster == theirs.cluster)
         {
-            *is_compared = self.raft.compare_list(peer, theirs.listed, theirs.list_crc)?;
+            *is_compared = self.raft.compare_configuration(peer, theirs.listed, theirs.list_crc)?;
         }
         Ok(())
     }

@@ -28,7 +28,7 @@ impl<S: NodeStorage> Replica<S> {
         if !self.raft.is_leader() || !self.raft.has_peer(from) || self.is_given_up() {
             return;
         }
-        self.raft.handle_question(now, from);
+        self.raft.handle_forwarded_request(now, from);
         for payload in payloads {
             // Checked here because an entry that cannot be decoded would stop every node that applies it.
             match Payload::decode(&payload) {
@@ -114,7 +114,7 @@ impl<S: NodeStorage> Replica<S> {
     /// one would have no space, either, something else gets their numbers: when it is applied, they can never take effect, and
     /// their origin says so.
     fn overtake_refused(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
-        if !self.leadership.refused.is_empty() && !self.raft.may_leave_full_disk(now) {
+        if !self.leadership.refused.is_empty() && !self.raft.may_transfer_for_space(now) {
             for id in std::mem::take(&mut self.leadership.refused).into_values() {
                 self.propose(
                     &mut Payload { id, time, write: placeholder(NotApplied::DiskFull).into() }.encode(),

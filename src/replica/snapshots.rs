@@ -217,7 +217,7 @@ impl<S: NodeStorage> Replica<S> {
         // The log may also hold much that is not committed. A snapshot that covers next to nothing is no help, but where
         // that is in many files: ends of the log were removed again and again.
         let frees_files =
-            || log_bytes - storage.log_bytes_behind(store.applied_index()) >= share.saturating_mul(2);
+            || log_bytes - storage.log_bytes_after(store.applied_index()) >= share.saturating_mul(2);
         let is_long = log_bytes >= wanted_at && (snapshots.applied_bytes >= share / 4 || frees_files());
         let is_oversized = newest.bytes > (bytes + bytes / 2).saturating_add(snapshots.log_bytes_min);
         // An oversized one is not waited for: a peer that starts over gets one that is much smaller.

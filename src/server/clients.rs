@@ -121,12 +121,12 @@ impl Clients {
     ///   connections have no token.
     fn close_idlest(&mut self, now: Millis) {
         let without_token =
-            self.table.iter().filter(|(_, it)| it.connection.stranger_since().is_some()).count();
+            self.table.iter().filter(|(_, it)| it.connection.unauthenticated_since().is_some()).count();
         let newcomer = if 2 * without_token > self.connections_max { 0 } else { 2 };
         let order = |(key, socket): (Key, &ClientSocket)| {
             let is_old = |since: &Millis| now - *since >= CLIENT_IDLE_MS_MIN;
             let idle = socket.connection.idle_since().filter(|since| !socket.wants_read() && is_old(since));
-            let stranger = socket.connection.stranger_since();
+            let stranger = socket.connection.unauthenticated_since();
             let stranger = stranger.map(|since| (if is_old(&since) { 0 } else { newcomer }, since, key));
             stranger.or_else(|| Some((1, idle?, key)))
         };

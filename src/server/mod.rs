@@ -29,7 +29,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use mio::{Events, Poll, Token, Waker};
 
 pub use self::listeners::Listeners;
-pub use self::setup::{NodeSetup, Portions, RunError};
+pub use self::setup::{BatchSizes, NodeSetup, RunError};
 use crate::limits::{ACCEPTS_PER_TURN_MAX, POLL_EVENTS_MAX};
 use crate::net::socket::Tcp;
 use crate::net::source::Source;

@@ -130,8 +130,8 @@ impl<S: NodeStorage> Node<S> {
         );
         let mut node = Node {
             hub: Hub::new(replica.history(), replica.store()),
-            backups: Backups::new(setup.portions.backup_bytes),
-            snapshot_bytes: setup.portions.snapshot_bytes,
+            backups: Backups::new(setup.batch_sizes.backup_bytes),
+            snapshot_bytes: setup.batch_sizes.snapshot_bytes,
             maintenance_at: now,
             clients: Clients::new(Rc::clone(&context), connections_max),
             read_barrier_ms: setup.node.wait_time_ms * WATCH_READ_BARRIER_ELECTIONS,

@@ -40,12 +40,12 @@ pub struct NodeSetup<'a, S> {
     /// Seeds election timeouts and backoff. It must differ at every start.
     pub seed: u64,
     /// Batch sizes for long-running work.
-    pub portions: Portions,
+    pub batch_sizes: BatchSizes,
 }
 
 /// How much long-running work a node does in one turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Portions {
+pub struct BatchSizes {
     /// Keys removed by one log entry.
     pub keys: usize,
     /// Bytes of a backup for a client.
@@ -54,9 +54,9 @@ pub struct Portions {
     pub snapshot_bytes: usize,
 }
 
-impl Default for Portions {
-    fn default() -> Portions {
-        Portions {
+impl Default for BatchSizes {
+    fn default() -> BatchSizes {
+        BatchSizes {
             keys: KEYS_PER_TURN_MAX,
             backup_bytes: BACKUP_PIECE_BYTES,
             snapshot_bytes: SNAPSHOT_SLICE_BYTES,
@@ -111,13 +111,13 @@ impl<S> NodeSetup<'_, S> {
                 id: self.id,
                 election_timeout_ms: self.node.wait_time_ms,
                 seed: self.seed,
-                commit_news_pause_ms: COMMIT_NEWS_PAUSE_MS,
+                commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
                 founders: None,
             },
             beginning: self.bootstrap_config(),
             digest: self.digest(),
             snapshot_log_bytes: self.config.storage.snapshot_log_bytes,
-            keys_per_turn: self.portions.keys,
+            keys_per_turn: self.batch_sizes.keys,
             // The largest value must fit, or watchers would have to start from scratch after it.
             history_bytes: history_bytes.max(limits.value_bytes_max + HISTORY_BYTES_MIN),
         }

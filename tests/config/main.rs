@@ -136,18 +136,18 @@ fn each_broken_rule_says_where_and_what_to_do() {
         (
             address,
             "address = '0.0.0.0'",
-            &["keva.toml:4: node host1:", "'0.0.0.0' is no address to reach", "bind_address"],
+            &["keva.toml:4: node host1:", "'0.0.0.0' is a wildcard", "bind_address"],
         ),
-        (address, "address = '::'", &["no address to reach", "bind_address"]),
-        (address, "address = '*'", &["no address to reach", "bind_address"]),
-        (address, "address = '::ffff:0.0.0.0'", &["no address to reach"]),
-        (address, "address = '0.0.0.1'", &["no address to reach"]),
+        (address, "address = '::'", &["is a wildcard", "bind_address"]),
+        (address, "address = '*'", &["is a wildcard", "bind_address"]),
+        (address, "address = '::ffff:0.0.0.0'", &["is a wildcard"]),
+        (address, "address = '0.0.0.1'", &["is a wildcard"]),
         (address, "address = '224.0.0.1'", &["means many hosts"]),
         (address, "address = 'ff02::1'", &["means many hosts"]),
         (address, "address = '255.255.255.255'", &["means many hosts"]),
-        (address, "address = '10.0.0.1:8370'", &["without brackets; ports go into keva_port and user_port"]),
+        (address, "address = '10.0.0.1:8370'", &["port or brackets; ports go into keva_port and user_port"]),
         (address, "address = 'http://box'", &["ports go into keva_port"]),
-        (address, "address = '[::1]'", &["without brackets"]),
+        (address, "address = '[::1]'", &["port or brackets"]),
         (address, "address = ''", &["'' is neither an IP address nor a host name"]),
         (address, "address = '10.0.0.256'", &["'10.0.0.256' is neither"]),
         (address, "address = 'a..b'", &["is neither"]),
@@ -225,7 +225,7 @@ fn each_broken_rule_says_where_and_what_to_do() {
         (
             "cluster = 'test'",
             "[[token]]\nname = 'a'\nsha256 = 'keva_a'",
-            &["keva.toml:3: sha256 is not the hash"],
+            &["keva.toml:3: sha256 must be 64 hexadecimal digits"],
         ),
         (
             "cluster = 'test'",
@@ -250,7 +250,7 @@ fn each_broken_rule_says_where_and_what_to_do() {
         (
             "cluster = 'test'",
             "[access]\nhost_names = ['keva.lan', 'http://keva.lan']",
-            &["keva.toml:2: 'http://keva.lan' in host_names is no host name", "without http:// and port"],
+            &["keva.toml:2: 'http://keva.lan' in host_names is not a host name", "without http:// and port"],
         ),
         ("cluster = 'test'", "[limit]", &["keva.toml:1: unknown setting 'limit'; did you mean limits?"]),
         ("cluster = 'test'", "[limits]\nmax_value = '1MiB'", &["keva.toml:2: unknown setting 'max_value'"]),
@@ -445,14 +445,14 @@ fn open_nodes_need_a_secret() {
     };
     refused(
         &|text| text,
-        "node host1 listens on 0.0.0.0, where whoever reaches it could change everything; run keva secret",
+        "node host1 listens on 0.0.0.0 without a secret, so any host that reaches it could change all data; run keva secret",
     );
     refused(&locally, "node host1 listens on 0.0.0.0");
     let alone = |text: String| text.replace("user_port", "bind_address = '127.0.0.1'\nuser_port");
     assert!(settings(&alone).is_ok());
     refused(
         &|text| alone(text) + "\n[anonymous]\n",
-        "node host1 asks for tokens, but every user of this host could join",
+        "node host1 asks for tokens, but any user of this host could join",
     );
     refused(&top("secret_file = 'other.secret'"), "other.secret: cannot read the secret");
     let guards = |settings: &Settings| settings.config.guards(&settings.node);

@@ -361,11 +361,11 @@ fn a_stranger_is_a_client_that_has_shown_no_token() {
     let token = Token::random();
     let mut client = client(&[(&token, Rights::all())], Some(Rights::all()));
     client.tell("GET", "/v1/version", "", "");
-    assert!(client.connection.stranger_since().is_some());
+    assert!(client.connection.unauthenticated_since().is_some());
     client.tell("GET", "/v1/version", &bearer(&token), "");
     client.tell("GET", "/v1/version", "", "");
-    assert_eq!(client.connection.stranger_since(), None);
-    assert_eq!(Client::new().connection.stranger_since(), None, "that node asks for no token");
+    assert_eq!(client.connection.unauthenticated_since(), None);
+    assert_eq!(Client::new().connection.unauthenticated_since(), None, "that node asks for no token");
 }
 
 /// What a client on another host sends in plaintext can be read on the way. No answer may make it show a token there, and what

@@ -120,7 +120,7 @@ fn history_has_a_bound_in_bytes() {
 }
 
 #[test]
-#[should_panic(expected = "changes come in the order of the log")]
+#[should_panic(expected = "changes must come in log order")]
 fn old_changes_are_a_mistake() {
     let mut history = History::new(Index(5), 1000);
     history.push(changes(5, 1));

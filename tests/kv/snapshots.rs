@@ -328,19 +328,19 @@ fn broken_rules_are_refused() {
         RestoreError::Item(number, rule) => (number, rule),
         other => panic!("{other:?}"),
     };
-    let revision = "has an impossible revision";
+    let revision = "has an invalid revision";
     assert_eq!(rule(first, &number(0)), (1, revision));
     assert_eq!(rule(second, &number(4)), (2, revision));
-    let end = "has an impossible end of its life";
+    let end = "has an invalid expiry time";
     assert_eq!(rule(first + 8, &number(TTL_MS_MAX + 1)), (1, end));
     assert_eq!(rule(second + 8, &number(u64::MAX)), (2, end));
-    let length = "has an impossible length";
+    let length = "has an invalid length";
     assert_eq!(rule(first + 16, &[0, 0]), (1, length));
     assert_eq!(rule(first + 16, &(KEY_BYTES_MAX as u16 + 1).to_le_bytes()), (1, length));
     assert_eq!(rule(first + 18, &(CONTENT_TYPE_BYTES_MAX as u16 + 1).to_le_bytes()), (1, length));
     assert_eq!(rule(second + 20, &(VALUE_BYTES_MAX as u32 + 1).to_le_bytes()), (2, length));
-    assert_eq!(rule(first + 24, &[0xff]), (1, "has a key that is no text"));
-    assert_eq!(rule(first + 26, &[0xff]), (1, "has a type that is no text"));
+    assert_eq!(rule(first + 24, &[0xff]), (1, "has a key that is not UTF-8"));
+    assert_eq!(rule(first + 26, &[0xff]), (1, "has a type that is not UTF-8"));
     assert_eq!(rule(second + 24, b"ab"), (2, "is out of order"));
     assert_eq!(rule(second + 24, b"aa"), (2, "is out of order"));
     assert_eq!(refused(&patched(&bytes, second + 24, b"zz")), RestoreError::Item(3, "is out of order"));
@@ -372,23 +372,23 @@ fn broken_records_are_refused() {
         RestoreError::Record(number, rule) => (number, rule),
         other => panic!("{other:?}"),
     };
-    let revision = "has an impossible revision";
+    let revision = "has an invalid revision";
     assert_eq!(rule(first, &number(0)), (1, revision));
     assert_eq!(rule(second, &number(1)), (2, revision));
     assert_eq!(rule(second, &number(5)), (2, revision));
     assert_eq!(rule(first, &number(2)), (2, revision));
-    let time = "has an impossible time";
+    let time = "has an invalid time";
     assert_eq!(rule(first + 8, &number(203)), (1, time));
     assert_eq!(rule(second + 8, &number(99)), (2, time));
     assert_eq!(rule(40, &number(100 + IDEMPOTENCY_MS_MIN + 1)), (1, time));
     assert_eq!(rule(40, &number(99)), (1, time));
-    let length = "has an impossible length";
+    let length = "has an invalid length";
     assert_eq!(rule(first + 24, &[0]), (1, length));
     assert_eq!(rule(first + 24, &[65]), (1, length));
     assert_eq!(rule(first + 25, &((2u32 << 20) + 1).to_le_bytes()), (1, length));
-    assert_eq!(rule(first + RECORD_HEADER_BYTES, &[0xff]), (1, "has a key that is no text"));
-    assert_eq!(rule(second + RECORD_HEADER_BYTES, b"ab"), (2, "has the key of another one"));
-    let outcome = "has no outcome that is remembered";
+    assert_eq!(rule(first + RECORD_HEADER_BYTES, &[0xff]), (1, "has a key that is not UTF-8"));
+    assert_eq!(rule(second + RECORD_HEADER_BYTES, b"ab"), (2, "has a duplicate key"));
+    let outcome = "has an invalid outcome";
     let outcome_at = second + RECORD_HEADER_BYTES + 2;
     assert_eq!(rule(outcome_at, b"\xa7written"), (2, outcome));
     assert_eq!(rule(outcome_at, b"\xa7Skipped"), (2, outcome));
@@ -409,5 +409,5 @@ fn deep_outcomes_are_refused() {
     let mut deep = patched(&bytes, first + 25, &(outcome.len() as u32).to_le_bytes());
     deep.splice(first + RECORD_HEADER_BYTES + 2.., outcome);
     let error = refused(&with_length(deep));
-    assert_eq!(error, RestoreError::Record(1, "has no outcome that is remembered"));
+    assert_eq!(error, RestoreError::Record(1, "has an invalid outcome"));
 }

@@ -49,7 +49,7 @@ impl Node {
         let config = Config {
             id,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
-            commit_news_pause_ms: 0,
+            commit_delay_ms: 0,
             seed: id.0,
             founders: founders.clone(),
         };

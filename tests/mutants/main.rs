@@ -6,7 +6,7 @@
 //! [[no-key-expires-early]]          # the rule that the bug breaks; once more for each further place
 //! file = 'src/kv/execute.rs'
 //! after = 'if'                      # optional: what stands right before the code, where that alone is not unique
-//! code = 'is_same && is_over'       # an expression or whole statements, no `let`; line breaks and indents do not count
+//! code = 'is_same && has_expired'       # an expression or whole statements, no `let`; line breaks and indents do not count
 //! broken = 'is_same'                # what happens instead; '' is nothing
 //! test = 'kv history::'             # optional: the test program and modules that find it; without, the simulator does
 //! simulator = '--with Storm'        # optional: what brings it out in the simulator if it is rare

@@ -39,7 +39,7 @@ pub(crate) fn start(node: Node, count: usize, storage: MemoryStorage, now: Milli
         id: node_id(node),
         election_timeout_ms: ELECTION_TIMEOUT_MS,
         seed: node as u64,
-        commit_news_pause_ms: 0,
+        commit_delay_ms: 0,
         founders: Some(voters(count as u64, WAIT_TIME_MS)),
     };
     Raft::new(config, storage, now).expect("the disk is sound")

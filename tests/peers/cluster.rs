@@ -15,7 +15,7 @@ use keva::raft::storage::NodeStorage;
 use keva::raft::types::{HardState, Incarnation, Index, NodeId, ProcessId};
 use keva::server::clock::Clock;
 use keva::server::signals::Signals;
-use keva::server::{Listeners, NodeSetup, Portions, RunError, run};
+use keva::server::{BatchSizes, Listeners, NodeSetup, RunError, run};
 use keva::util::uptime::uptime;
 
 use support::cluster::{PATIENCE, wait_for};
@@ -67,7 +67,7 @@ fn run_with_clock<S: NodeStorage>(
         process_id: ProcessId { incarnation: Incarnation(1), process: 7 },
         has_lost_data: false,
         seed: position as u64,
-        portions: Portions::default(),
+        batch_sizes: BatchSizes::default(),
     };
     run(setup, Listeners::bind(config, node).unwrap(), Signals::take_over().unwrap(), clock)
 }

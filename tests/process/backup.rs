@@ -273,11 +273,11 @@ fn what_was_saved_comes_back() {
     assert!(code == 1 && stderr.contains("has keys already"), "{code} {stderr}");
     assert_eq!(keva(&directory, endpoint, &["restore", "--merge", "saved"]).0, 0);
     let (code, _, stderr) = keva(&directory, endpoint, &["restore", "/proc/self/fd/0"]);
-    assert!(code == 2 && stderr.contains("it is read twice"), "{code} {stderr}");
+    assert!(code == 2 && stderr.contains("a pipe cannot be read twice"), "{code} {stderr}");
     new.node(0).kill();
     let (code, _, stderr) =
         keva(&directory, endpoint, &["restore", "--merge", "saved", "--timeout", "100ms"]);
-    assert!(code == 1 && stderr.contains("restore again with --merge"), "{code} {stderr}");
+    assert!(code == 1 && stderr.contains("then restore with --merge"), "{code} {stderr}");
     new.start_node(0);
     let restored = wait_for("the restored state", || {
         let answer = new.client(0).request("GET", "/v1/storage/keys?count", &[], b"").ok()?;

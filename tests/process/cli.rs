@@ -231,7 +231,7 @@ fn wrong_usage_is_one_line_and_exit_code_2() {
 fn an_identity_without_a_file_is_refused() {
     let directory = scratch();
     let path = directory.path();
-    let parts = ["'host2' is a node of which cluster?", "--config-file", "KEVA_NODE_IDENTITY"];
+    let parts = ["the node 'host2' needs a cluster", "--config-file", "KEVA_NODE_IDENTITY"];
     assert_refused(keva(path).args(["--node-identity", "host2"]), &parts);
     assert_refused(keva(path).env("KEVA_NODE_IDENTITY", "host2"), &parts);
     assert!(!path.join("keva-data").exists(), "nothing is made");
@@ -264,12 +264,12 @@ fn other_names_and_places_are_understood() {
         let name = &words[0][..9];
         let (_, _, stderr) = outcome(keva(path).args(words));
         assert!(!stderr.contains("identity"), "it is not what was meant: {stderr}");
-        assert_refused(keva(path).args(words), &["unexpected argument", name, "put it behind one"]);
+        assert_refused(keva(path).args(words), &["unexpected argument", name, "it needs a command"]);
     }
     for (command, surplus) in [("lock", "echo"), ("once", "echo"), ("lock", "--bogus")] {
         let (code, _, stderr) = outcome(keva(path).args([command, "seat", surplus, "hi"]));
         assert_eq!(code, 125, "{stderr}");
-        let is_command = stderr.contains("put -- before the command that is to be run");
+        let is_command = stderr.contains("put -- before the command to run");
         assert!(is_command == (surplus == "echo") && stderr.contains(surplus), "{stderr}");
     }
 }

@@ -113,11 +113,7 @@ fn values(shell: &Shell, directory: &std::path::Path) {
         );
     }
     // A program before the pipe that has failed must not cost the value.
-    shell.fail(
-        &["put", "value"],
-        2,
-        "\"value\" stays as it is; if it is to be empty, say so with --allow-empty",
-    );
+    shell.fail(&["put", "value"], 2, "\"value\" was not changed; use --allow-empty");
     shell.fail(&["put", "value", "--file", "/dev/null"], 2, "--allow-empty");
     shell.run(&["put", "value", "--append"]);
     assert_eq!(shell.run_with(&["get", "value"], b"").stdout, long);
@@ -263,7 +259,7 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
         assert_eq!(shell.run(&["get", key]), key);
     }
     shell.run(&["put", "odd/line\nodd/", "x", "--ttl", "1h"]);
-    assert_eq!(shell.fail(&["keys", "odd/"], 1, "left out 1 keys that have a line end"), lines(&keys));
+    assert_eq!(shell.fail(&["keys", "odd/"], 1, "left out 1 keys that have a newline"), lines(&keys));
     let listed = shell.run(&["keys", "-0", "odd/l"]);
     assert_eq!(listed, "odd/line\nodd/\0");
     let long = shell.run(&["keys", "-0", "--long", "odd/l"]);
@@ -274,7 +270,7 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
     assert!(shell.run(&["keys", "--long", "odd/ "]).ends_with("\t10\t-\todd/ a  b \n"));
     let answer = cluster.client(0).request("PUT", "/v1/storage/key/odd/%00", &[], b"x").expect("an answer");
     assert_eq!(answer.status, 200);
-    assert!(shell.fail(&["keys", "-0", "odd/"], 1, "left out 1 keys that have the byte 0").ends_with("\0"));
+    assert!(shell.fail(&["keys", "-0", "odd/"], 1, "left out 1 keys that have a NUL byte").ends_with("\0"));
     // A key gives no commands to a terminal.
     shell.run(&["put", "escape/\x1b[2J", "x"]);
     let command = format!("'{}' keys escape/", NodeProcess::program().display());

@@ -126,7 +126,7 @@ fn a_full_disk_refuses_growth_and_recovers_by_itself() {
         &mut cluster,
         0,
         offset,
-        &["WARN", "no space for more data", "507", "make space", "goes on by itself"],
+        &["WARN", "no space for more data", "507", "make space", "resume automatically"],
     );
     assert_full(&mut client, &mut kept);
 

@@ -101,13 +101,13 @@ fn edits_are_made_on_what_is_there() {
     assert_eq!(shell.run(&["get", "n"]).trim(), (3 * EDITS).to_string());
     let long = shell.run(&["keys", "--long", "--prefix", "n"]);
     assert!(!long.contains("\t-\t"), "it still has an end: {long}");
-    shell.fail(&["edit", "n", "--", "true"], 2, "\"n\" stays as it is; if it is to be empty, say so with");
+    shell.fail(&["edit", "n", "--", "true"], 2, "\"n\" was not changed; use --allow-empty");
     // A command that fails changes nothing.
     shell.fail(&["edit", "n", "--", "sh", "-c", "echo lost; exit 3"], 1, "nothing was written");
     assert_eq!(shell.run(&["get", "n"]).trim(), (3 * EDITS).to_string());
     shell.run(&["edit", "n", "--allow-empty", "--", "true"]);
     assert_eq!(shell.run(&["get", "n"]), "");
-    shell.fail(&["edit", "new", "--", "cat"], 1, "there is no key \"new\", and nothing was written");
+    shell.fail(&["edit", "new", "--", "cat"], 1, "there is no key \"new\"; nothing was written");
     shell.run(&["edit", "new", "--allow-empty", "--", "cat"]);
     assert_eq!(shell.run(&["get", "new"]), "");
     // Who opens its output once more goes on where it is.
@@ -127,7 +127,7 @@ fn edits_are_made_on_what_is_there() {
     // Somebody is always faster.
     let overtaken = "\"$0\" put n \"$$\"; echo mine";
     let words = ["edit", "n", "--timeout", "3s", "--", "sh", "-c", overtaken, env!("CARGO_BIN_EXE_keva")];
-    place.check(&words, 1, "", "others keep changing the key");
+    place.check(&words, 1, "", "other clients keep changing the key");
     // What was typed stays in a file, but not what nobody could type.
     let place = Place::new(&cluster, "drafts");
     for (editor, files) in [("./missing", 0), ("echo typed > \"$1\"; false", 1)] {

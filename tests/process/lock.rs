@@ -197,7 +197,7 @@ fn a_lost_lock_ends_the_command(place: &Place) {
     let pids = ["inner", "away", "outer"].map(|name| place.wait_file(name));
     assert!(pids.iter().all(|pid| runs(pid)));
     assert_eq!(place.ask("PUT", "/v1/storage/key/lost", "thief").0, 200);
-    check_end(child, 125, "", "lost the lock \"lost\", and ended the command");
+    check_end(child, 125, "", "lost the lock \"lost\", and stopped the command");
     assert!(!pids.iter().any(|pid| runs(pid)), "whatever session it has put itself into");
     assert_eq!(place.ask("GET", "/v1/storage/key/lost", "").1, "thief");
 
@@ -361,9 +361,9 @@ fn a_loss_names_what_works_on(place: &Place) {
     assert_eq!(place.ask("PUT", "/v1/storage/key/foreign", "thief").0, 200);
     let mut line = String::new();
     BufReader::new(child.0.stderr.as_mut().expect("it is piped")).read_line(&mut line).expect("text");
-    assert!(line.contains("belongs to another user and cannot be ended"), "{line}");
+    assert!(line.contains("belongs to another user and cannot be stopped"), "{line}");
     std::fs::write(place.directory.join("go"), "").expect("written");
-    check_end(child, 125, "", "could not end all that the command had started");
+    check_end(child, 125, "", "could not stop all child processes");
 }
 
 /// Has a node answer one request of each connection, and keeps those answers to itself that are to be lost: that is
@@ -437,7 +437,7 @@ fn nodes_that_stand_still() {
         cluster.node(node).pause();
     }
     let paused_at = SystemTime::now();
-    check_end(child, 125, "", "lost the lock \"k\", and ended the command");
+    check_end(child, 125, "", "lost the lock \"k\", and stopped the command");
     assert!(!runs(&pid));
     let lives = std::fs::metadata(place.directory.join("lives")).and_then(|file| file.modified());
     let lived = lives.expect("a file").duration_since(paused_at).unwrap_or_default();

@@ -25,8 +25,8 @@ fn a_wiped_node_comes_back() {
     empty_directory(cluster.node(victim).working_directory());
     let own_offset = cluster.node(victim).log_length();
     cluster.start_node(victim);
-    wait_said(&mut cluster, leader, offset, &["the members change", "gets a copy"]);
-    wait_said(&mut cluster, victim, own_offset, &["this node votes from here on"]);
+    wait_said(&mut cluster, leader, offset, &["membership change", "joins as a learner"]);
+    wait_said(&mut cluster, victim, own_offset, &["this node is now a voter"]);
     assert_all_there(&mut cluster.client(victim), &kept);
     // Its names of writes must not be those of its earlier life.
     write_some(&mut cluster.client(victim), "after", 50, &mut kept);
@@ -148,7 +148,7 @@ fn set_back(starts: usize) {
     }
     wait_said(&mut cluster, victim, own_offset, &["ERROR", "an older copy of the working directory"]);
     assert_all_there(&mut cluster.client(victim), &kept);
-    wait_said(&mut cluster, victim, own_offset, &["this node votes from here on"]);
+    wait_said(&mut cluster, victim, own_offset, &["this node is now a voter"]);
     cluster.wait_ready(victim);
     write_some(&mut cluster.client(victim), "after", 20, &mut kept);
     for node in 0..3 {

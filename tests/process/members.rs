@@ -212,7 +212,7 @@ fn the_only_voter_is_set_back() {
     std::fs::rename(&copy, &directory).expect("the copy takes its place");
     let offset = cluster.node(1).log_length();
     cluster.start_node(0);
-    assert_ends(&mut cluster, 1, offset, 2, "This node keeps what it has");
+    assert_ends(&mut cluster, 1, offset, 2, "This node keeps its data");
     let directory = cluster.node(1).working_directory().to_str().expect("text").to_owned();
     cluster.node(0).kill();
     let (code, text) = run(&["recover", "--yes", "--working-directory", &directory]);

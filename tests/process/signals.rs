@@ -215,7 +215,7 @@ fn a_lock_does_not_last_longer_on_a_host_that_sleeps() {
         Running(command.env("LD_PRELOAD", place.directory.join("clock.so")).spawn().expect("it starts"));
     let pid = place.wait_file("pid");
     cluster.node(0).pause();
-    check_end(child, 125, "", "lost the lock \"k\", and ended the command");
+    check_end(child, 125, "", "lost the lock \"k\", and stopped the command");
     assert!(!runs(&pid));
 }
 
@@ -228,9 +228,9 @@ fn a_node_knows_its_signals() {
     for (stop, name) in [(Signal::TERM, "SIGTERM"), (Signal::INT, "SIGINT"), (Signal::QUIT, "SIGQUIT")] {
         cluster.start_node(0);
         for (signal, part) in [
-            (Signal::HUP, "SIGHUP: the node goes on"),
-            (Signal::USR1, "SIGUSR1: it has no meaning"),
-            (Signal::ALARM, "SIGALRM: it has no meaning"),
+            (Signal::HUP, "SIGHUP: the node keeps running"),
+            (Signal::USR1, "SIGUSR1: ignored"),
+            (Signal::ALARM, "SIGALRM: ignored"),
         ] {
             let offset = cluster.node(0).log_length();
             send(&cluster.node(0).pid().to_string(), signal);

@@ -81,7 +81,7 @@ fn failed_sync_ends_the_node() {
         let said = cluster.node(victim).log_since(log_offset);
         let last = said.lines().last().expect("it says why");
         assert!(last.contains("Input/output error") && last.contains("stops at once"), "{said}");
-        assert!(last.contains("see to the disk, then start it again"), "{last}");
+        assert!(last.contains("check the disk, then start the node again"), "{last}");
 
         drop(failing);
 

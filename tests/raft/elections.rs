@@ -173,7 +173,7 @@ fn who_forwards_writes_follows() {
     let mut node = Lone::new(3, disk_of_terms(&[1]));
     node.lead();
     for _ in 0..5 * HEARTBEATS_PER_ELECTION_TIMEOUT {
-        node.raft.handle_question(node.now, NodeId(2));
+        node.raft.handle_forwarded_request(node.now, NodeId(2));
         node.now = node.raft.next_deadline();
         node.raft.handle_deadline(node.now).expect("memory does not fail");
         assert!(node.raft.is_leader());
@@ -192,7 +192,7 @@ fn timeouts_differ() {
                 id: NodeId(id),
                 election_timeout_ms: timeout,
                 seed: id,
-                commit_news_pause_ms: 0,
+                commit_delay_ms: 0,
                 founders: Some(voters(6, timeout)),
             };
             Raft::new(config, MemoryStorage::default(), Millis(0)).expect("an empty disk is sound")

@@ -48,13 +48,13 @@ fn commit_by_majority() {
 #[test]
 fn commit_news_travel_with_entries() {
     let mut node = Lone::new(3, MemoryStorage::default());
-    let config = Config { commit_news_pause_ms: 2, ..config(1, 3) };
+    let config = Config { commit_delay_ms: 2, ..config(1, 3) };
     node.raft = Raft::new(config, MemoryStorage::default(), node.now).expect("an empty disk is sound");
     node.lead();
     let begun = node.now;
     (2..=3).for_each(|peer| node.step(&format!("n{peer}@1 -> n1 AppendEntriesResponse match=1")));
     assert_eq!((node.turn(), node.raft.next_deadline()), (vec![], begun.after(2)));
-    node.raft.handle_question(node.now, NodeId(3));
+    node.raft.handle_forwarded_request(node.now, NodeId(3));
     assert_eq!(node.turn(), ["n1@1 -> n3 AppendEntries prev=1@1 [] commit=1"]);
     node.raft.propose(b"a=1", Purpose::Growth).expect("a leader takes it");
     let told = node.turn();

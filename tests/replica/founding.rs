@@ -20,7 +20,7 @@ fn config(beginning: BootstrapConfig) -> ReplicaConfig {
         raft: Config {
             id: node(1),
             election_timeout_ms: ELECTION_TIMEOUT_MS,
-            commit_news_pause_ms: COMMIT_NEWS_PAUSE_MS,
+            commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
             seed: 1,
             founders: None,
         },
@@ -256,7 +256,7 @@ fn logs_with_other_lists_of_members_are_not_joined() {
             let (now, replica) = (cluster.clock(follower), cluster.replica_mut(follower));
             result = sent.into_iter().try_for_each(|message| replica.handle_envelope(now, message));
         }
-        let stops = result.is_err_and(|error| error.to_string().contains("has another entry"));
+        let stops = result.is_err_and(|error| error.to_string().contains("differs from the one"));
         assert_eq!(stops, difference != 0, "seen by the leader: {is_seen_by_leader}");
     }
 }

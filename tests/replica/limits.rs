@@ -164,7 +164,7 @@ pub(crate) fn restarted_on(payloads: &[Vec<u8>]) -> Replica<MemoryStorage> {
         raft: Config {
             id: node(1),
             election_timeout_ms: ELECTION_TIMEOUT_MS,
-            commit_news_pause_ms: COMMIT_NEWS_PAUSE_MS,
+            commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
             seed: 1,
             founders: Some(voters(2, 100)),
         },

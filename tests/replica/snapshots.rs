@@ -440,7 +440,7 @@ fn a_snapshot_that_cannot_be_read_is_refused() {
             raft: Config {
                 id: node(1),
                 election_timeout_ms: 100,
-                commit_news_pause_ms: COMMIT_NEWS_PAUSE_MS,
+                commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
                 seed: 1,
                 founders: Some(voters(1, 100)),
             },

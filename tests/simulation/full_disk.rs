@@ -52,9 +52,9 @@ impl log::Log for LineCounter {
             println!("             {}", record.args());
         }
         let text = record.args().as_str().unwrap_or_default();
-        if text == "broke off a client's stream" {
+        if text == "aborted a client's stream" {
             STREAMS_BROKEN_OFF.set(STREAMS_BROKEN_OFF.get() + 1);
-        } else if text.starts_with("broke off the snapshot that a client was being given") {
+        } else if text.starts_with("aborted a client's backup") {
             BACKUPS_BROKEN_OFF.set(BACKUPS_BROKEN_OFF.get() + 1);
         }
     }

@@ -10,7 +10,7 @@ use keva::config::{Config, LimitSettings, NodeConfig, StorageSettings};
 use keva::raft::members::ADDRESS_UNKNOWN;
 use keva::raft::types::{NodeId, ProcessId, Term};
 use keva::replica::io::{NodeStorage, StorageError, Ticket};
-use keva::server::{NodeSetup, Portions};
+use keva::server::{BatchSizes, NodeSetup};
 use keva::storage::{LogStorage, RecoveryReport, StorageOptions};
 use keva::util::time::Millis;
 
@@ -199,7 +199,7 @@ impl Node {
             has_lost_data: storage.has_set_aside(),
             storage,
             seed: self.rng.u64(..),
-            portions: Portions {
+            batch_sizes: BatchSizes {
                 // So that removals take several turns.
                 keys: 1 + plan.rich_keys / 4,
                 backup_bytes: plan.backup_piece_bytes,

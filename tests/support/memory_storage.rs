@@ -326,7 +326,7 @@ impl Storage for MemoryStorage {
 }
 
 impl NodeStorage for MemoryStorage {
-    fn log_bytes_behind(&self, covered: Index) -> u64 {
+    fn log_bytes_after(&self, covered: Index) -> u64 {
         let waste = self.faults.waste.load(Ordering::SeqCst) * (self.last_index().0 - covered.0);
         self.written.bytes_between(covered, self.last_index()) + waste
     }

@@ -240,7 +240,7 @@ impl ClientConnection {
 
     /// When the connection was accepted, if the node uses tokens and the client has not sent a valid one.
     #[must_use]
-    pub fn stranger_since(&self) -> Option<Millis> {
+    pub fn unauthenticated_since(&self) -> Option<Millis> {
         let is_stranger = self.context.access.asks_for_tokens() && !self.inbox.has_shown_token;
         is_stranger.then_some(self.began)
     }

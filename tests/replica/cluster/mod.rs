@@ -226,7 +226,7 @@ impl Cluster {
             raft: Config {
                 id,
                 election_timeout_ms: ELECTION_TIMEOUT_MS,
-                commit_news_pause_ms: COMMIT_NEWS_PAUSE_MS,
+                commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
                 seed,
                 founders: Some(founders.clone()),
             },

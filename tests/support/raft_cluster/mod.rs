@@ -65,7 +65,7 @@ pub fn config(id: u64, count: u64) -> Config {
         election_timeout_ms: ELECTION_TIMEOUT_MS,
         seed: id,
         // Later ones are new, and have to join.
-        commit_news_pause_ms: 0,
+        commit_delay_ms: 0,
         founders: (id <= count).then(|| voters(count, ELECTION_TIMEOUT_MS)),
     }
 }
