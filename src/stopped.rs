@@ -1,4 +1,4 @@
-//! The commands that work with the files of a stopped node: here the storage, the state machine and the command line meet.
+//! The commands that work on the files of a stopped node. They connect the storage, the state machine and the command line.
 
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
@@ -29,12 +29,12 @@ impl StoppedNodes for Files {
         let found = DataDir::open_to_read(directory).and_then(|directory| salvage(directory, may_lack));
         let Salvage { storage, votes_alone, doubts, damage, is_whole } = found.map_err(|error| match &error {
             StorageError::Damaged { .. } if !may_lack => Failure::failed(format!(
-                "{error}. Newer writes are lost with that: save another node's data, or add --stale to save what was there \
-                 before them"
+                "{error}. Newer writes are lost because of this: save another node's data, or add --stale to save what was \
+                 there before them"
             )),
-            StorageError::Damaged { .. } => Failure::failed(format!("{error}. Nothing is left that is whole")),
+            StorageError::Damaged { .. } => Failure::failed(format!("{error}. No undamaged data is left")),
             StorageError::Io { source, .. } if source.kind() == ErrorKind::PermissionDenied => {
-                Failure::usage(format!("{error}; use sudo, or the user of that node"))
+                Failure::usage(format!("{error}; use sudo, or run as the node's user"))
             }
             _ => Failure::usage(error),
         })?;
@@ -58,19 +58,19 @@ impl StoppedNodes for Files {
             .map_err(|problem| Failure::usage(format!("{problem} (--node-identity)")))?;
         if revision > COUNTER_MAX / 2 {
             return Err(Failure::usage(format!(
-                "no cluster has ever reached the revision {revision} that the file names"
+                "the file names revision {revision}, which no cluster can have reached"
             )));
         }
         let state = state_of(keys, leap_from(Index(revision)))?;
         if DataDir::has_data(directory) {
             return Err(Failure::usage(format!(
-                "{} has the data of a node already: name an empty directory, or one that is not there yet",
+                "{} already has the data of a node: use an empty or a new directory",
                 directory.display()
             )));
         }
         let mut files = DataDir::open(directory).map_err(Failure::usage)?;
         let revision = make_node(files.clone(), &identity, state).map_err(|error| {
-            // The first error is the one that counts.
+            // Report the first error, not one from the cleanup.
             let _ = files.clear();
             Failure::failed(error)
         })?;
@@ -78,7 +78,7 @@ impl StoppedNodes for Files {
     }
 }
 
-/// Makes the only node of a new cluster with this state. Returns its last revision.
+/// Creates the only node of a new cluster with this state. Returns its last revision.
 fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, StorageError> {
     let mut rng = Rng::new(entropy() as u64);
     let cluster = ClusterId(rng.range(1, u64::MAX));
@@ -89,7 +89,7 @@ fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, Stor
         rng,
     };
     let (mut storage, _) = LogStorage::open(files, options)?;
-    // No node starts on half of it.
+    // The flag keeps a node from starting on a half-written directory. `found` clears it.
     storage.set_removed(true)?;
     let own = NodeConfig::anywhere(identity).member(storage.number(), storage.process_id());
     let revision = found(&mut storage, &Configuration::new(cluster, None, vec![own]), state)?;
@@ -97,7 +97,7 @@ fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, Stor
     Ok(revision)
 }
 
-/// How much there is, and how certain it is.
+/// Describes how far the data reaches, and how much of it may be uncommitted.
 fn describe(storage: &impl Storage, votes_alone: bool) -> Result<String, StorageError> {
     let last = storage.last_index();
     let term = storage.term(last).unwrap_or_default();
@@ -110,14 +110,14 @@ fn describe(storage: &impl Storage, votes_alone: bool) -> Result<String, Storage
     let mut text = format!("these are the data up to entry {last} of term {term}");
     if doubtful > 0 && !votes_alone {
         text += &format!(
-            "; the last {doubtful} writes may not have been committed. They are saved, too: clients may have been told that they \
-             were done"
+            "; the last {doubtful} writes may not have been committed. They are saved, too: clients may have been told \
+             that they were done"
         );
     }
     Ok(text)
 }
 
-/// The state with these keys, whose revisions are after `revision`.
+/// Builds a state from these keys, with revisions after `revision`.
 fn state_of(
     keys: &mut dyn Iterator<Item = Result<SavedKey, Failure>>,
     revision: Index,
@@ -129,20 +129,20 @@ fn state_of(
         let write =
             Write::from(Command::Put { key, value, content_type, condition: Condition::default(), ttl_ms });
         write.check().map_err(Failure::usage)?;
-        // No client will send it again, so nothing need remember it.
+        // No client will retry this write, so it needs no unique ID.
         let id = WriteId { origin: NodeId(0), incarnation: Incarnation(0), seq: 0 };
         let _ = state.apply(state.applied_index().next(), Payload { id, time: LogicalTime(1), write });
     }
     Ok(state)
 }
 
-/// A state on its way to become a file.
+/// Reads a state as a backup file.
 struct Snapshot {
     store: Store,
     writer: BackupWriter,
-    /// What was written last.
+    /// The piece that was serialized last.
     piece: Vec<u8>,
-    /// So much of it was read.
+    /// Bytes of `piece` that were read.
     read: usize,
     is_whole: bool,
 }
@@ -158,7 +158,7 @@ impl Snapshot {
         snapshot
     }
 
-    /// Writes the next piece behind what there is.
+    /// Appends the next piece to `piece`.
     fn advance(&mut self) {
         let Snapshot { store, writer, piece, .. } = self;
         let is_whole = store.advance_backup(BACKUP_PIECE_BYTES, |key, item| writer.item(key, item, piece));

@@ -1,4 +1,4 @@
-//! How reads that may be answered are: so many in a turn, and long counts in several, that no turn is long.
+//! Answers the reads that are ready. Each turn has a budget, and a long count spans several turns, so no turn is long.
 
 use crate::limits::READ_BYTES_PER_TURN_MAX;
 use crate::raft::storage::NodeStorage;
@@ -6,13 +6,13 @@ use crate::replica::io::{Listing, Outcome, Request};
 use crate::replica::reads::Read;
 use crate::replica::replica::Replica;
 
-/// What an answer is reckoned as besides what is in it, in bytes.
+/// Bytes that each reply counts for in addition to its content.
 const ANSWER_OVERHEAD_BYTES: usize = 256;
 
 impl<S: NodeStorage> Replica<S> {
-    /// Answers reads up to the turn's budget. The rest follows in the next turns.
+    /// Answers reads until the turn's budget is used up. The others follow in later turns.
     pub(super) fn answer_ready_reads(&mut self) {
-        // What a removal has left over of the keys so far is shown to nobody.
+        // A prefix delete that spans several turns must not be visible before it is complete.
         if !self.store.is_settled() {
             return;
         }
@@ -24,7 +24,7 @@ impl<S: NodeStorage> Replica<S> {
         self.advance_count();
     }
 
-    /// Says about how many bytes the answer has.
+    /// Answers one read, and returns the approximate size of the reply in bytes.
     fn answer_read(&mut self, read: Read) -> usize {
         let (outcome, bytes) = match read.request {
             Request::Barrier | Request::OwnBarrier => (Outcome::Reached, 0),
@@ -46,14 +46,14 @@ impl<S: NodeStorage> Replica<S> {
                 self.await_removal(read.ticket, name, read.deadline);
                 return ANSWER_OVERHEAD_BYTES;
             }
-            Request::List { listing: Listing::Count, .. } => unreachable!("it is counted first"),
-            Request::Write(_) => unreachable!("a write is no read"),
+            Request::List { listing: Listing::Count, .. } => unreachable!("`take_ready` does not return counts"),
+            Request::Write(_) => unreachable!("writes are not queued as reads"),
         };
         self.answer(read.ticket, outcome);
         bytes + ANSWER_OVERHEAD_BYTES
     }
 
-    /// Counts keys for those who asked how many there are, one after the other.
+    /// Continues to count keys for the waiting count requests, one request at a time.
     fn advance_count(&mut self) {
         let mut left = self.keys_per_turn;
         while left > 0 {

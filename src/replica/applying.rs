@@ -1,4 +1,4 @@
-//! How committed entries and installed snapshots become this node's state, and answers to those who wait for them.
+//! Applies committed entries and installed snapshots to the state machine, and answers the writes that wait for them.
 
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
@@ -13,7 +13,7 @@ use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
 impl<S: NodeStorage> Replica<S> {
-    /// Applies committed entries, one after the other, up to the turn's budget. The rest follows in the next turns.
+    /// Applies committed entries in order until the turn's budget is used up. The others follow in later turns.
     pub(super) fn apply_committed(&mut self, now: Millis) -> Result<(), StorageError> {
         let mut bytes = 0;
         while self.restoring.is_none()
@@ -29,7 +29,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// Applies one entry and says how many bytes were written and read for it. `None`: it goes on in the next turn.
+    /// Applies one entry, and returns the bytes written and read for it. `None`: the entry needs another turn.
     fn apply_next(&mut self, now: Millis) -> Result<Option<usize>, StorageError> {
         let index = self.store.applied_index().next();
         let entry = self.raft.storage().entry(index)?;
@@ -41,9 +41,9 @@ impl<S: NodeStorage> Replica<S> {
         }
         let payload = Payload::decode(entry.payload()).map_err(|error| {
             StorageError::Refused(format!(
-                "entry {} is committed, but this version of Keva cannot carry it out: {error}. Leaving it out \
-                 would make this node's data differ from the other nodes'. Upgrade this node to the version that the \
-                 other nodes run, and start it again on the same working directory",
+                "entry {} is committed, but this version of Keva cannot apply it: {error}. Skipping it would make this \
+                 node's data differ from that of the other nodes. Upgrade this node to the version that the other nodes \
+                 run, and start it again on the same working directory",
                 entry.id()
             ))
         })?;
@@ -69,49 +69,49 @@ impl<S: NodeStorage> Replica<S> {
         Ok(Some(work))
     }
 
-    /// The leader's snapshot was installed: this node's state will be what it holds. As long as that is being read, the
-    /// earlier state is there, and nothing is applied.
+    /// Continues to load an installed snapshot of the leader. Until it is loaded, the old state stays in use and no
+    /// entry is applied.
     pub(super) fn advance_restore(&mut self, now: Millis) -> Result<(), StorageError> {
         let Some(restoring) = &mut self.restoring else { return Ok(()) };
         let is_read = restoring.advance(self.raft.storage(), &self.store, self.keys_per_turn)?;
-        // In each turn: for a million keys it takes a second.
+        // Done a little in each turn, because it takes a second for a million keys.
         restoring.build();
         if is_read {
-            let restoring = self.restoring.take().expect("just seen");
+            let restoring = self.restoring.take().expect("checked above");
             self.on_restored(now, restoring.snapshot, restoring.finish()?);
         }
         Ok(())
     }
 
-    /// Waiting reads go on, since a later state is as good for them; a snapshot of its own that was in the making is
-    /// gone.
+    /// Switches to the loaded state. Waiting reads stay valid, because a later state satisfies them too. A snapshot
+    /// that this node was writing is dropped.
     fn on_restored(&mut self, now: Millis, snapshot: SnapshotMeta, store: Store) {
         let (before, after) = (self.store.applied_index(), store.applied_index());
-        assert!(before < after, "an installed snapshot leads from {before} to {after}, and never back");
+        assert!(before < after, "an installed snapshot must move the state forward: {before} to {after}");
         self.store.replace(store);
         self.clock.on_installed(snapshot.last.term, self.store.logical_time(), now);
         self.history.clear(after);
         self.snapshots.on_restored();
-        log::info!("took over the leader's snapshot of everything up to {}", snapshot.last);
+        log::info!("installed the leader's snapshot up to entry {}", snapshot.last);
         if let Some(newest) = self.store.sessions().newest(self.raft.id()) {
             self.writes.on_restored(newest, after, &mut self.replies);
         }
     }
 
-    /// Which cluster the data belongs to. `None`: nobody has been promised anything yet.
+    /// The cluster that the data belongs to. `None`: this node has not promised to keep anything yet.
     #[must_use]
     pub fn membership(&self) -> Option<Membership> {
         self.membership
     }
 
-    /// Makes durable that something is committed, as soon as it is: with that, a later start knows its cluster. The
-    /// acknowledgements of a turn leave after this, and nothing of a client's is proposed before the entry that opened its
-    /// leader's term is committed: so a working directory that has promised to keep anything always knows its cluster.
+    /// Makes durable that a configuration is committed, so that a later start knows its cluster. Also records whether
+    /// this node is the only voter, because then no other node has what this one may lose.
     ///
-    /// The same goes for whether others have what this node may lose.
+    /// The acknowledgements of a turn are sent after this, and a leader proposes no client write before the first entry
+    /// of its term is committed. So a working directory that has promised to keep anything always knows its cluster.
     ///
     /// # Panics
-    /// When the directory belongs to another cluster: its data would be overwritten. Links to such nodes are refused.
+    /// When the directory belongs to another cluster, whose data would be overwritten. Links to such nodes are refused.
     pub(super) fn keep_cluster(&mut self) -> Result<(), StorageError> {
         let (index, commit_index) =
             (self.raft.configuration_index(), self.raft.commit_index().min(self.raft.synced_index()));
@@ -124,13 +124,13 @@ impl<S: NodeStorage> Replica<S> {
         let Some((index, crc, configuration)) = self.raft.settled_configuration()? else { return Ok(()) };
         if let Some(Membership { cluster: kept, .. }) = self.membership {
             let found = configuration.cluster;
-            assert_eq!(kept, found, "the data of cluster {found} came into the directory of another one");
+            assert_eq!(kept, found, "data of cluster {found} reached the directory of another cluster");
         }
-        // Peers whose links already stood do not greet again: the list tells this node instead.
+        // Peers that are connected already do not repeat the handshake, so check against the configuration.
         if let Some(own) = configuration.get(self.raft.id()) {
             self.check_process_id(own.process_id)?;
         }
-        // Then a later start knows, too, up to where this node has heard of its membership.
+        // With a checkpoint, a later start also knows that this configuration is committed.
         if self.raft.storage().hard_state().commit_index < index {
             self.raft.checkpoint()?;
         }
@@ -144,7 +144,7 @@ impl<S: NodeStorage> Replica<S> {
         };
         let Configuration { cluster, before, level, .. } = configuration;
         self.membership = Some(Membership { cluster, before, level, listed, list_crc });
-        // Who has greeted before that was certain does not greet again.
+        // Peers that connected before this configuration was committed do not repeat the handshake.
         let claims: Vec<NodeId> = self.claims.keys().copied().collect();
         claims.into_iter().try_for_each(|id| self.tell_address(id))
     }

@@ -1,12 +1,12 @@
-//! The state for a client that takes a copy of it away, piece by piece while later entries are applied.
+//! Backups: a client reads the state piece by piece while later entries are applied.
 
 use crate::kv::items::Item;
 use crate::raft::storage::NodeStorage;
 use crate::replica::replica::Replica;
 
 impl<S: NodeStorage> Replica<S> {
-    /// Begins one of the present state, which is settled where a read was just answered. One that was begun before is
-    /// forgotten.
+    /// Begins a backup of the current state, and drops any earlier backup. Call it right after a read was answered: the
+    /// state is settled then.
     ///
     /// # Panics
     /// When the state is not settled.
@@ -19,7 +19,7 @@ impl<S: NodeStorage> Replica<S> {
         self.store.advance_backup(budget, give)
     }
 
-    /// Nobody wants the rest.
+    /// Drops the rest of the backup.
     pub fn end_backup(&mut self) {
         self.store.end_backup();
     }

@@ -1,16 +1,18 @@
-//! How a new node finds its cluster. It asks every node that it knows an address of.
+//! Bootstrap and joining: how a new node finds its cluster. It asks every node whose address it knows.
 //!
-//! ```text
-//!  somebody belongs to a cluster          ──> asks to join it, again and again, until it is a member
-//!  all of the file are new, too           ──> founds one with them
-//!  more than half of them, after a while  ──> the same, and the others join later
-//! ```
+//! | what the node finds | what it does |
+//! |---|---|
+//! | a node that belongs to a cluster | asks to join that cluster, repeatedly, until it is a member |
+//! | all nodes of its keva.toml are new too | founds a cluster with them |
+//! | more than half of them are new | founds a cluster after a pause; the others join later |
 //!
-//! The pause is for hosts that boot later: one of them may have the data of an earlier cluster, and a second one would be
-//! founded beside it. A node that is alone in its file waits a moment, too: the others of a cluster whose data it has lost
-//! call it. Nodes that held data before found none: somebody may still want that data. As long as a host of the file runs a
-//! version of Keva that this one cannot speak with, none is founded either: that host may have the data of a cluster that is
-//! being upgraded.
+//! The pause is for hosts that boot later: one of them may hold an existing cluster, and a second cluster would be
+//! founded beside it. A node that is alone in its keva.toml also waits a moment: if it has lost its data, the other
+//! members of its cluster will connect to it.
+//!
+//! A node founds no cluster in two cases:
+//! - It held data before. The operator may still want that data.
+//! - A host of its keva.toml runs an incompatible version of Keva. That host may hold a cluster that is being upgraded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,56 +25,56 @@ use crate::replica::replica::Replica;
 use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
 
-/// What a node was started with, in case that it is new.
+/// The settings that a node needs to find or found a cluster.
 #[derive(Clone, Debug)]
 pub struct BootstrapConfig {
-    /// This node, as its own configuration says.
+    /// This node, as its own settings describe it.
     pub own: Member,
-    /// The other nodes of its configuration. Their numbers are drawn, and stand for them until they are met.
+    /// The other nodes in its settings. Their IDs are random placeholders until the nodes connect.
     pub others: Vec<Member>,
-    /// What the cluster is called.
+    /// The name of the cluster.
     pub cluster_name: Option<String>,
-    /// The number of the cluster, if this node founds it: another one at every start.
+    /// The ID that the cluster gets if this node founds it. Drawn at every start.
     pub cluster: ClusterId,
-    /// How long it waits for all others, in milliseconds.
+    /// How long this node waits for the missing nodes, in milliseconds.
     pub pause_ms: u64,
-    /// Files of an earlier life were set aside.
+    /// The working directory held data before, and those files were set aside.
     pub has_lost_data: bool,
 }
 
-/// What another node says of itself when it is met.
+/// What another node says about itself in the handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerInfo {
-    /// Where it is, and its number.
+    /// Its ID, name and address.
     pub member: Member,
-    /// Where it sees this node.
+    /// The address at which it sees this node.
     pub seen_at: String,
-    /// The cluster that its data belong to.
+    /// The cluster that its data belongs to.
     pub membership: Option<Membership>,
-    /// A hash of the names in its file: only nodes with the same ones found a cluster together. 0: it founds none, and waits
-    /// for one to join.
+    /// A hash of the node names in its keva.toml. Only nodes with equal digests found a cluster together. 0: the node
+    /// founds no cluster, it only joins one.
     pub digest: u64,
     /// See [`BootstrapConfig::has_lost_data`].
     pub has_lost_data: bool,
 }
 
-/// Of a node that is new; idle afterwards.
+/// The state of the search for a cluster. Apart from `config.own`, it is unused once the node has joined.
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
     beginning: BootstrapConfig,
     digest: u64,
-    /// Since when enough have been there to found a cluster.
+    /// Since when enough nodes have been present to found a cluster. `None`: they are not a majority.
     ready_since: Option<Millis>,
-    /// Who was met, by name.
+    /// The nodes that have connected, by name. At most [`MEMBERS_MAX`].
     met: BTreeMap<String, PeerInfo>,
-    /// Hosts of the file whose Keva is of another version, since they were met last.
+    /// Hosts of keva.toml that run an incompatible version. A host is taken out when its handshake succeeds.
     other_versions: BTreeSet<String>,
-    /// Who was missing at the last look.
+    /// The nodes that were last logged as missing.
     told_missing: Vec<String>,
     ask_at: Millis,
-    /// It was heard from the cluster since it asked.
+    /// The cluster has answered since the last request to join.
     is_answered: bool,
-    /// Why the cluster does not take this node in, and how often it has said so.
+    /// Why the cluster does not accept this node, and how many times in a row that was the reason.
     error: Option<(JoinError, u32)>,
 }
 
@@ -100,7 +102,7 @@ impl Bootstrap {
         other.membership.is_none() && self.digest != 0 && other.digest == self.digest && !other.has_lost_data
     }
 
-    /// Takes note of a node, and says why no cluster can be founded with it.
+    /// Records a node. Logs the reason if no cluster can be founded with it.
     fn meet(&mut self, other: PeerInfo) {
         let name = other.member.name.clone();
         self.other_versions.remove(&name);
@@ -110,39 +112,39 @@ impl Bootstrap {
         if other.membership.is_none() && self.met.get(&name) != Some(&other) {
             if self.digest == 0 {
                 log::info!(
-                    "{name} has no cluster yet, either: if none of the hosts has one, restart one of them, and only one, with no \
-                     option but --working-directory, and then again as before"
+                    "{name} has no cluster yet either. If no host has one, restart one of them, and only one, with no \
+                     option but --working-directory; then restart it with its usual options"
                 );
             } else if other.digest != self.digest && other.digest != 0 {
                 log::warn!(
-                    "first start: the keva.toml of {name} has other nodes, or votes; make the files equal"
+                    "first start: the keva.toml of {name} lists other nodes or votes; make the files equal"
                 );
             } else if other.has_lost_data {
                 log::warn!(
-                    "first start: {name} held data before, and founds no cluster; to found an empty one, empty its directory; \
-                     its files damaged-* are what the disk still had of the data"
+                    "first start: {name} held data before, so it founds no cluster. Its damaged-* files are what is left \
+                     of that data. To found an empty cluster, empty its working directory"
                 );
             }
         }
         self.met.insert(name, other);
     }
 
-    /// Who has to be met before a cluster is founded, at least for a while.
+    /// The nodes that this node waits for before it founds a cluster.
     pub(super) fn missing(&self) -> &[String] {
         &self.told_missing
     }
 
-    /// Whether nobody whom this node has met has a cluster.
+    /// Whether this node has met other nodes, and none of them has a cluster.
     pub(super) fn is_among_new(&self) -> bool {
         !self.met.is_empty() && self.met.values().all(|other| other.membership.is_none())
     }
 
-    /// What has been in the way for some seconds.
+    /// The reason why joining has failed for several seconds.
     pub(super) fn lasting_error(&self) -> Option<JoinError> {
         self.error.filter(|(_, count)| *count >= JOIN_ERRORS_TOLD).map(|(error, _)| error)
     }
 
-    /// Says so when the same is in the way for some seconds. For a moment that is usual: a leader has to be elected, or to
+    /// Logs an error once it has lasted for several seconds. A brief one is normal: a leader must be elected, or must
     /// find out that an earlier directory of this node is gone.
     fn handle_error(&mut self, error: JoinError) {
         let count = self.error.filter(|(known, _)| *known == error).map_or(1, |(_, count)| count + 1);
@@ -154,7 +156,7 @@ impl Bootstrap {
         }
     }
 
-    /// The members of the cluster that is to be founded, if it is time for that.
+    /// The first configuration of a new cluster, if it is time to found one.
     fn founders(&mut self, now: Millis) -> Option<Configuration> {
         let BootstrapConfig { own, others, cluster_name, cluster, pause_ms, has_lost_data } = &self.beginning;
         if self.digest == 0 || *has_lost_data || !self.other_versions.is_empty() {
@@ -164,7 +166,8 @@ impl Bootstrap {
         let missing = others.iter().filter(|member| met(member).is_none()).map(|member| member.name.clone());
         let missing: Vec<String> = missing.collect();
         let is_majority = 2 * missing.len() < 1 + others.len();
-        // Whoever makes it a majority may come minutes after the first one, and just before one that has data.
+        // The pause starts when there is a majority. The node that completes it may come minutes after the first one,
+        // and just before a node that has data.
         let since = self.ready_since.filter(|_| is_majority).unwrap_or(now);
         let pause_ms = since.after(*pause_ms) - now;
         if others.is_empty() && pause_ms > 0 {
@@ -174,7 +177,7 @@ impl Bootstrap {
             if missing != self.told_missing {
                 let next = match is_majority {
                     true => {
-                        format!("going on without it in {} s, it can join later", pause_ms.div_ceil(1_000))
+                        format!("continuing in {} s, missing nodes can join later", pause_ms.div_ceil(1_000))
                     }
                     false => "more than half of the nodes are needed".into(),
                 };
@@ -190,26 +193,26 @@ impl Bootstrap {
     }
 }
 
-/// What a peer has said of its place in the cluster. See [`Replica::tell_address`].
+/// What a peer has said about its membership. See [`Replica::tell_address`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct Claim {
     name: String,
     membership: Option<Membership>,
-    /// This process has shown it that it comes after the one that it knew.
+    /// The peer has accepted this process as a successor of the one that it knew.
     trusts: bool,
-    /// Its list of members was compared with this log.
+    /// The peer's configuration was compared with this node's log since its last handshake.
     is_compared: bool,
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// A link to another node stands, or one from it.
+    /// Handles the handshake of a new link to or from another node.
     ///
     /// # Errors
     /// When the storage fails.
     pub fn handle_peer_info(&mut self, now: Millis, other: PeerInfo) -> Result<(), StorageError> {
         let (id, process_id) = (other.member.id, other.member.process_id);
         if self.raft.leader() == Some(id) {
-            // It may call on a new link, and then the answers on the earlier one are lost.
+            // The leader may have opened a new link. Responses on the old one are lost then.
             self.reads.ask_again();
         }
         if let Some(known) =
@@ -234,29 +237,30 @@ impl<S: NodeStorage> Replica<S> {
         self.tell_address(id)
     }
 
-    /// Another node has answered with another version of the protocol. Whether it is still there when it does not answer is
-    /// not known, so it counts until it is met, or this node is started again.
+    /// Records that a node has answered with an incompatible protocol version. Silence does not prove that such a node
+    /// is gone, so it blocks the founding until its handshake succeeds or this node restarts.
     pub fn handle_other_version(&mut self, name: &str) {
         let Bootstrap { beginning, other_versions, .. } = &mut self.bootstrap;
         if beginning.others.iter().any(|other| other.name == name) && other_versions.insert(name.to_owned()) {
             log::warn!(
-                "first start: {name} runs a version of Keva that does not work with this one, and may have the keys of your \
-                 cluster, so this node makes no new one. To keep the keys, stop this node, and do what keva help disks says \
-                 about the first version. To begin without them, stop Keva on {name}, and then start this node again"
+                "first start: {name} runs an incompatible version of Keva and may have the keys of your cluster, so this \
+                 node founds no new one. To keep the keys, stop this node and follow the steps for the first version in \
+                 keva help disks. To start without them, stop Keva on {name}, then restart this node"
             );
         }
     }
 
-    /// This process has shown a peer that it comes after the one that the peer knew.
+    /// A peer has accepted this process as a successor of the one that it knew.
     pub(super) fn on_trusted(&mut self, by: NodeId) -> Result<(), StorageError> {
         self.claims.entry(by).or_default().trusts = true;
         self.tell_address(by)
     }
 
-    /// A member that was away when it lost its place does not hear of that from a leader.
+    /// Tells a peer that it was removed or replaced. No leader tells a member that was offline at that time.
     ///
-    /// Whoever tells it might run on an older copy of a directory, from when there were other members. So it does that only
-    /// once the other one trusts it, and when its own log had the list that the other one means, as far as it reaches back.
+    /// This node might itself run on an outdated copy of its directory, from a time with other members. So it speaks
+    /// only if the peer trusts this process, and if this node's log has the configuration that the peer names (or does
+    /// not reach back that far).
     pub(super) fn tell_address(&mut self, id: NodeId) -> Result<(), StorageError> {
         let Some(Claim { name, membership: Some(theirs), trusts: true, .. }) = self.claims.get(&id) else {
             return Ok(());
@@ -271,7 +275,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// Looks once after each greeting whether this log has the list of members that the peer told of: see
+    /// Checks, once after each handshake, that this log has the configuration that the peer named: see
     /// [`Raft::compare_list`](crate::raft::raft::Raft::compare_list).
     pub(super) fn compare_with(&mut self, peer: NodeId) -> Result<(), StorageError> {
         if let Some(Claim { membership: Some(theirs), is_compared, .. }) = self.claims.get_mut(&peer)
@@ -283,12 +287,12 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// Whether it is committed that this node belongs to a cluster.
+    /// Whether a committed configuration has listed this node.
     pub(super) fn has_arrived(&self) -> bool {
         self.membership.is_some_and(|membership| membership.listed > Index(0))
     }
 
-    /// Founds a cluster, or asks to join one, as long as this node belongs to none.
+    /// Founds a cluster or asks to join one, while this node belongs to none.
     pub(super) fn advance_bootstrap(&mut self, now: Millis) -> Result<(), StorageError> {
         if self.has_arrived() {
             self.bootstrap.met.clear();
@@ -322,7 +326,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// When [`Replica::advance_bootstrap`] has something to do without any news.
+    /// When [`Replica::advance_bootstrap`] is next due without any input.
     pub(super) fn bootstrap_deadline(&self) -> Millis {
         let Bootstrap { beginning, ready_since, met, ask_at, .. } = &self.bootstrap;
         if self.has_arrived() {
@@ -331,12 +335,12 @@ impl<S: NodeStorage> Replica<S> {
         if met.values().any(|other| other.membership.is_some()) {
             return *ask_at;
         }
-        // Whoever is met later is news.
+        // After the pause only a new handshake can change anything, and that is input.
         let ready_at = ready_since.map(|since| since.after(beginning.pause_ms));
         ready_at.filter(|time| *time > self.arrival_looked_at).unwrap_or(Millis::NEVER)
     }
 
-    /// A new node wants to join. Who does not lead passes that on, once.
+    /// Handles a new node's request to join. A follower forwards it to the leader, but only once.
     pub(super) fn on_join(
         &mut self,
         now: Millis,
@@ -347,7 +351,7 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(());
         }
         let id = member.id;
-        // One that is a member already, and was not reached, may have got another address with its last start.
+        // A member that could not be reached may have a new address since its last start.
         if self.raft.last_met(id).is_some_and(|known| known.process_id != member.process_id) {
             self.raft.learn(now, (*member).clone())?;
         }
@@ -365,7 +369,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// What a leader says to that.
+    /// Handles the refusal of a request to join, or forwards it to the node that asked.
     pub(super) fn on_join_response(&mut self, id: NodeId, error: JoinError) {
         if id != self.raft.id() {
             return self.raft.send(id, Message::JoinResponse { id, error });
@@ -379,13 +383,13 @@ impl<S: NodeStorage> Replica<S> {
     }
 }
 
-/// Refuses a working directory with the data of another cluster than the one that this node is to belong to.
+/// Refuses a working directory whose cluster does not match the settings of this node.
 pub(super) fn check_cluster(
     kept: &Configuration,
     wanted: &BootstrapConfig,
     is_alone: bool,
 ) -> Result<(), StorageError> {
-    // With the options of a node alone, others could not reach it, and it would ask nobody for a token.
+    // With the options of a single node, the others could not reach it, and it would require no token.
     let is_slip = is_alone && is_loopback(&wanted.own.address) && kept.members().len() > 1;
     if let Some(own) = kept.get(wanted.own.id).filter(|it| is_slip && !is_loopback(&it.address)) {
         return Err(StorageError::Refused(format!(
@@ -395,34 +399,34 @@ pub(super) fn check_cluster(
     }
     match (&kept.cluster_name, &wanted.cluster_name) {
         (Some(kept), Some(wanted)) if kept != wanted => Err(StorageError::Refused(format!(
-            "the working directory holds data of the cluster '{kept}', and the configuration says '{wanted}': give the node \
-             the directory of that cluster, or an empty one; or set the name back"
+            "the working directory holds data of the cluster '{kept}', but the configuration says '{wanted}': use the \
+             directory of that cluster or an empty one, or change the name back"
         ))),
         _ => Ok(()),
     }
 }
 
-/// What is in the way, and what to do about it.
+/// Why a node cannot join, and what the operator can do.
 #[must_use]
 pub fn describe(error: JoinError) -> &'static str {
     match error {
         JoinError::NoLeader => {
-            "its nodes have no leader; start the others, or see why they do not reach one another; if more than half are gone for \
-             good, see keva recover"
+            "it has no leader; start its other nodes, or check why they cannot reach each other; if more than half of them \
+             are permanently lost, see keva recover"
         }
         JoinError::NameInUse => {
-            "another node of this name is alive, or was half a minute ago; where others vote, too, stop that one, and this one takes \
-             its place; or give this one a name of its own"
+            "another node of this name is alive, or was half a minute ago; give this node a name of its own, or stop the \
+             other one: if the cluster has further voters, this node then replaces it"
         }
         JoinError::TwoClusters => {
-            "the nodes of the configuration belong to two different ones; see to it that it names those of one only"
+            "the configured nodes belong to two different clusters; list the nodes of one cluster only"
         }
         JoinError::Unanswered => {
-            "it was found, and has not answered; see whether its nodes run, have space, and reach keva_port of this one (firewall, \
-             published port of a container)"
+            "it was found but does not answer; check that its nodes run, have disk space, and can reach the keva_port of \
+             this node (firewall, published port of a container)"
         }
         JoinError::TooOld => "it uses newer formats; start a newer Keva",
-        JoinError::Full => "nine nodes are the most; remove one (keva remove)",
+        JoinError::Full => "it has the maximum of nine nodes; remove one (keva remove)",
         JoinError::Removed => {
             "an operator has removed this node; to let it join again, empty its working directory"
         }
@@ -469,7 +473,7 @@ mod tests {
         PeerInfo { member: member(id, name), seen_at, membership: None, digest: 11, has_lost_data: false }
     }
 
-    /// Who founds a cluster, and when.
+    /// Which nodes found a cluster, and when.
     #[test]
     fn founders() {
         let (b, c) = (new_node(2, "b"), new_node(3, "c"));
@@ -494,12 +498,12 @@ mod tests {
                     .map(|founders| founders.voters().map(|id| id.0).collect::<Vec<u64>>());
                 assert_eq!(founders.unwrap_or_default(), expected, "{met:?} at {now:?}");
                 let mut old = Bootstrap { met: bootstrap.met, ..self::bootstrap(true) };
-                assert_eq!(old.founders(now), None, "somebody may want its data");
+                assert_eq!(old.founders(now), None, "the operator may still want its data");
             }
         }
         let mut alone = bootstrap(false);
         alone.beginning.others.clear();
         let founds = [Millis(PAUSE.0 - 1), PAUSE].map(|now| alone.founders(now).is_some());
-        assert_eq!(founds, [false, true], "the others of a lost directory may call");
+        assert_eq!(founds, [false, true], "members of a lost cluster may still connect");
     }
 }

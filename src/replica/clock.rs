@@ -1,93 +1,90 @@
-//! The logical clock of one node: what time it is for the keys of the whole cluster.
+//! A node's logical clock: the cluster-wide time by which keys expire.
 //!
-//! Logical time is made by leaders. A leader writes it into every entry that it proposes, and says it in its
-//! heartbeats; a key whose entry has the time `t` and whose life is `d` is removed by a later entry with a time of at
-//! least `t + d`. So a life is never too short if, from one entry to any later one, logical time never advances by more
-//! than real time. A node's clock is a point on some leader's time line, and goes on by the node's own clock from
-//! there.
+//! Leaders produce logical time. A leader writes it into every entry that it proposes, and sends it in its heartbeats.
+//! A key written at time `t` with the TTL `d` is removed by a later entry whose time is at least `t + d`. So no key
+//! expires early if logical time never advances faster than real time between an entry and any later one. A node's
+//! clock is a point on the timeline of some leader, and advances from there with the node's local clock.
 //!
-//! # Why no life is too short
+//! # Why no key expires early
 //!
-//! How far a clock is ahead of real time is its *lead*; it changes only when the clock is set. Call the lead that a
-//! leader has when it takes office the lead of its term. If the terms whose entries are in the log have leads that
-//! never rise from one to the next, then of two entries the later one's time is later by at most the real time between
-//! them.
+//! Call the amount by which a clock is ahead of real time its *offset*. It changes only when the clock is set. The
+//! offset of a term is that of its leader when it starts leading. If the offsets of the terms in the log never rise,
+//! the times of two entries differ by at most the real time between them.
 //!
-//! - A clock belongs to a term, and its lead is never above that term's: it was set by a heartbeat of that term's
-//!   leader, or by an entry that the leader has timed, and both take real time to arrive. Clocks do not run at exactly
-//!   the same rate, so heartbeats set the clock, also back: what a fast clock is ahead by never adds up over a long
-//!   term. No clock is twice as fast as another one: a heartbeat that would set it back by more was long on its way,
-//!   for example while all hosts slept, and does not count.
-//! - A later term *replaces* an earlier one, also when that sets the clock back. Its leader may have known less, so
-//!   that its time line is behind; whoever kept to the line before would be ahead of it, and as the next leader make
-//!   the lives of its keys too short.
-//! - A leader takes office when it has applied the entry that opened its term. By then it has applied every entry that
-//!   any earlier leader has timed and that will ever be committed, so its clock belongs to the newest of these terms or
-//!   a later one. Before that its time is no leader's, so its heartbeats say none, and it proposes nothing.
-//! - Entries without a time (those which open a term), and the time in a snapshot, belong to no term that could be
-//!   named: that leader may not have taken office yet. The former do not set the clock. A snapshot sets it as a start
-//!   does: to a time that has certainly passed, for whatever term comes.
-//! - Another node's time counts from when this node next looks at its own clock, not from when it last did: its process
-//!   may have stood still in between. And one millisecond less, because both clocks round down.
+//! - A clock belongs to a term, and its offset is never above that term's: it was set by a heartbeat or an entry of
+//!   that term's leader, and both take real time to arrive.
+//! - Local clocks drift, so heartbeats can also set the clock back. The gain of a fast clock therefore does not add up
+//!   over a long term. No clock runs twice as fast as another, so a heartbeat that would set the clock back by more
+//!   than that explains was delayed (for example while all hosts were suspended) and is ignored.
+//! - A later term *replaces* an earlier one, even if that sets the clock back. The new leader may have known less, so
+//!   its timeline may lag. A node that kept the old timeline would be ahead of it and, as the next leader, would expire
+//!   keys early.
+//! - A leader starts leading when it has applied the first entry of its term. By then it has applied every entry of
+//!   earlier leaders that will ever be committed, so its clock belongs to the newest of their terms or a later one.
+//!   Until then its heartbeats carry no time, and it proposes nothing.
+//! - The first entry of a term has no time and does not set the clock. The time in a snapshot belongs to no known term,
+//!   because the leader of its last entry may not have started leading yet. So a snapshot sets the clock as a restart
+//!   does: to a time that has certainly passed, whichever term follows.
+//! - A time received from another node counts from this node's next reading of its local clock, not from the last one:
+//!   the process may have been paused in between. One millisecond is subtracted, because both clocks round down.
 //!
-//! # How much too long a life can be
+//! # How late a key can expire
 //!
-//! Every clock follows the leader's at the distance of a message, and goes on when the leader is gone, so a change of
-//! leaders costs that much: as long as the last message was on its way, or waited for a process that stood still. A
-//! node that was restarted knows only the time in its log and the leader's next heartbeat; when all nodes stop, time
-//! stands still, and what passed since the newest entry is lost. See
-//! [`TIME_CHECKPOINT_MS`](crate::limits::TIME_CHECKPOINT_MS).
+//! Every clock lags the leader's by the delay of a message, and keeps running when the leader is gone. So a change of
+//! leader delays expiry by the time that the last message spent in transit, or waiting for a paused process. A
+//! restarted node knows only the time in its log and in the leader's next heartbeat. When all nodes stop, logical time
+//! stops, and the time since the newest entry is lost. See [`TIME_CHECKPOINT_MS`](crate::limits::TIME_CHECKPOINT_MS).
 
 use crate::raft::types::Term;
 use crate::util::time::{LogicalTime, Millis};
 
-/// See the module's text.
+/// The logical clock. See the module documentation.
 #[derive(Debug)]
 pub(crate) struct Clock {
-    /// Whose time line it is: that of this term's leader. 0: of none that is known.
+    /// The term whose leader's timeline this clock follows. 0: unknown.
     term: Term,
-    /// It was this time ...
+    /// The logical time at `at`.
     base: LogicalTime,
-    /// ... when this node's own clock showed this.
+    /// The local time at which the clock was last set.
     at: Millis,
-    /// The leader of this term has said itself what time it is.
+    /// The last term whose leader has told this node the time directly.
     told_in: Term,
-    /// Said by the leader of that term since the clock was last set.
+    /// The newest time from a heartbeat, with its term. Takes effect at the next [`Clock::set`].
     heard: Option<(Term, LogicalTime)>,
 }
 
 impl Clock {
-    /// Begins at the time that the state knows.
+    /// Starts at the time of the state machine.
     pub(crate) fn starting_at(time: LogicalTime, now: Millis) -> Clock {
         Clock { term: Term(0), base: time, at: now, told_in: Term(0), heard: None }
     }
 
-    /// The term whose leader's time line this is.
+    /// The term whose leader's timeline this clock follows.
     pub(crate) fn term(&self) -> Term {
         self.term
     }
 
-    /// What time it is.
+    /// The current logical time.
     pub(crate) fn read(&self, now: Millis) -> LogicalTime {
         self.base.after(now - self.at)
     }
 
-    /// What time it is for the leader of `term`, if that has said so.
+    /// The current time of the leader of `term`, if that leader has sent its time.
     pub(crate) fn read_as_told(&self, term: Term, now: Millis) -> Option<LogicalTime> {
         (self.told_in == term).then(|| self.read(now))
     }
 
-    /// When, by this node's own clock, it will be `time`. Perhaps in the past.
+    /// The local time at which the logical time is `time`. May be in the past.
     pub(crate) fn when(&self, time: LogicalTime) -> Millis {
         self.at.after(time - self.base)
     }
 
-    /// The leader of `term`, the current one, says what time it is. Counts when [`Clock::set`] is called.
+    /// Records the time from a heartbeat of the current leader. It takes effect at the next [`Clock::set`].
     pub(crate) fn hear(&mut self, term: Term, time: LogicalTime) {
         self.heard = self.heard.max(Some((term, time)));
     }
 
-    /// Goes by what was heard. `now` was read from this node's clock after that.
+    /// Adopts the time of the last heartbeat. `now` must have been read after that heartbeat arrived.
     pub(crate) fn set(&mut self, now: Millis) {
         let Some((term, time)) = self.heard.take() else { return };
         self.told_in = term;
@@ -95,28 +92,27 @@ impl Clock {
         self.adopt(term, time, now, term >= self.term && !is_late);
     }
 
-    /// An entry of `term` was applied, and the state's time is `time` by it. `now` was read from this node's clock
-    /// after the entry came.
+    /// An entry of `term` was applied and moved the state to `time`. `now` must have been read after the entry arrived.
     pub(crate) fn on_applied(&mut self, term: Term, time: LogicalTime, now: Millis) {
-        // Entries come later than the heartbeats of their leader.
+        // Within a term, an entry never sets the clock back: it is applied later than a heartbeat is received.
         self.adopt(term, time, now, term > self.term);
     }
 
-    /// A snapshot was installed that ends in `last_term`, with this time.
+    /// A snapshot with this time was installed. Its last entry is of `last_term`.
     pub(crate) fn on_installed(&mut self, last_term: Term, time: LogicalTime, now: Millis) {
-        // Of a later leader more is known already.
+        // A clock of that term or a later one is more accurate than the snapshot.
         if self.term < last_term {
             let heard = self.heard;
             *self = Clock { heard, ..Clock::starting_at(time, now) };
         }
     }
 
-    /// This node leads `term` and has applied the entry that opened it; by all that is applied it is at least `time`.
+    /// This node leads `term` and has applied its first entry. `time` is the time of the state machine.
     ///
     /// # Panics
-    /// When the clock belongs to a later term, or to this one: one leader takes office in a term, and once.
+    /// When the clock already belongs to this term or a later one: a term has one leader, which starts leading once.
     pub(crate) fn start_leading(&mut self, term: Term, time: LogicalTime, now: Millis) {
-        assert!(self.term < term, "nobody's time line is that of term {term} before its leader takes office");
+        assert!(self.term < term, "no clock follows term {term} before its leader starts leading");
         *self = Clock {
             term,
             base: self.read(now).max(time).max(LogicalTime(1)),
@@ -126,7 +122,7 @@ impl Clock {
         };
     }
 
-    /// `replaces`: also when the clock is ahead.
+    /// Moves the clock forward to `time`. With `replaces`, it may also move back.
     fn adopt(&mut self, term: Term, time: LogicalTime, now: Millis, replaces: bool) {
         let time = LogicalTime(time.0.saturating_sub(1));
         if replaces || (term >= self.term && time > self.read(now)) {
@@ -152,12 +148,12 @@ mod tests {
         let clock = Clock::starting_at(LogicalTime(700), Millis(50));
         assert_eq!((clock.term(), read(&clock, 50), read(&clock, 80)), (Term(0), 700, 730));
         assert_eq!(clock.when(LogicalTime(730)), Millis(80));
-        assert_eq!(clock.when(LogicalTime(650)), Millis(50), "it is over");
+        assert_eq!(clock.when(LogicalTime(650)), Millis(50), "that time has passed");
         assert_eq!(clock.when(LogicalTime(u64::MAX)), Millis(u64::MAX - 650));
     }
 
-    /// A heartbeat of the present leader or of a later one sets the clock on or back, one of an earlier leader does
-    /// nothing, and neither does one that was long on its way.
+    /// A heartbeat of the current or a later leader sets the clock forward or back. One of an earlier leader, or a
+    /// delayed one, is ignored.
     #[test]
     fn heartbeats_set_it() {
         for (term, time, read_at_100) in [
@@ -171,7 +167,7 @@ mod tests {
         ] {
             let mut clock = at(5, 500, 0);
             clock.hear(Term(term), LogicalTime(time));
-            assert_eq!(read(&clock, 100), 600, "not before this node looks at its own clock");
+            assert_eq!(read(&clock, 100), 600, "not before the local clock is read");
             clock.set(Millis(100));
             assert_eq!(read(&clock, 100), read_at_100, "{term} {time}");
             assert_eq!(clock.term(), Term(term.max(5)));
@@ -181,7 +177,7 @@ mod tests {
         }
     }
 
-    /// The process may stand still between the message and the look at the clock. That makes it late, never early.
+    /// The process may be paused between the message and the clock reading. That makes the clock late, never early.
     #[test]
     fn what_was_heard_counts_from_the_next_look_on() {
         let mut clock = at(5, 0, 0);
@@ -196,16 +192,16 @@ mod tests {
     fn applied_entries_set_it() {
         let mut clock = at(0, 100, 0);
         clock.on_applied(Term(2), LogicalTime(61), Millis(10));
-        assert_eq!((clock.term(), read(&clock, 10)), (Term(2), 60), "whoever led that term knew no more");
+        assert_eq!((clock.term(), read(&clock, 10)), (Term(2), 60), "the leader of that term knew no later time");
         clock.on_applied(Term(2), LogicalTime(62), Millis(20));
-        assert_eq!(read(&clock, 20), 70, "the entry was on its way for a while");
+        assert_eq!(read(&clock, 20), 70, "the entry was delayed");
         clock.on_applied(Term(2), LogicalTime(91), Millis(20));
         assert_eq!(read(&clock, 20), 90);
         clock.on_applied(Term(1), LogicalTime(500), Millis(20));
         assert_eq!((clock.term(), read(&clock, 20)), (Term(2), 90));
     }
 
-    /// The time in a snapshot is a start for a node that knows nothing newer.
+    /// A node that knows nothing newer starts from the time in a snapshot.
     #[test]
     fn snapshots_set_it() {
         let mut clock = at(5, 900, 0);
@@ -215,10 +211,10 @@ mod tests {
         clock.set(Millis(10));
         assert_eq!((clock.term(), read(&clock, 10)), (Term(8), 800));
         clock.on_installed(Term(8), LogicalTime(799), Millis(20));
-        assert_eq!((clock.term(), read(&clock, 20)), (Term(8), 810), "its leader has said more");
+        assert_eq!((clock.term(), read(&clock, 20)), (Term(8), 810), "the heartbeat is more accurate");
     }
 
-    /// Time goes on where this node's clock, or the state, is.
+    /// Time continues from this node's clock or from the state, whichever is later.
     #[test]
     fn a_leader_goes_on_from_what_it_knows() {
         for (time, expected) in [(550, 600), (600, 600), (601, 601)] {
@@ -231,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "before its leader takes office")]
+    #[should_panic(expected = "before its leader starts leading")]
     fn nobody_takes_office_twice() {
         at(5, 500, 0).start_leading(Term(5), LogicalTime(0), Millis(1));
     }

@@ -1,8 +1,8 @@
-//! What a leader orders of its own accord: the end of keys whose life is over, and now and then the time.
+//! The leader's own entries: they remove expired keys, and record the time periodically.
 //!
-//! Nobody waits for these entries. They are proposed once, on the leader, and never offered again: when its leadership
-//! ends, the next leader looks for itself. An entry of a deposed leader that is committed all the same names the writes
-//! that it ends, so it ends nothing that was written again since.
+//! No client waits for these entries. The leader proposes them once and never retries them: the next leader finds the
+//! expired keys itself. An entry names the revisions that it removes. So an entry of a deposed leader that still gets
+//! committed removes no key that was written again since.
 
 use crate::kv::command::Command;
 use crate::kv::payload::Payload;
@@ -14,23 +14,23 @@ use crate::replica::proposals::Proposal;
 use crate::replica::replica::Replica;
 use crate::util::time::{LogicalTime, Millis};
 
-/// Times are rounded down to milliseconds, so a life may have begun, and end, almost one later than it says.
+/// Times are rounded down to milliseconds, so a TTL may really start and end almost one millisecond later.
 const ROUNDING_MS: u64 = 1;
 
 impl<S: NodeStorage> Replica<S> {
-    /// What the logical time is on this node: on the leader what it writes into the log, elsewhere a little less. It
-    /// may go back a little: each message of the leader sets it. Meant for telling how much of a key's life is left.
+    /// The logical time on this node, for computing the remaining TTL of a key. On the leader it is the time that goes
+    /// into the log; on other nodes it is a little less. It may go back a little, because each heartbeat sets it.
     #[must_use]
     pub fn logical_now(&self, now: Millis) -> LogicalTime {
         self.clock.read(now).max(self.store.logical_time())
     }
 
-    /// Whether this node is a leader that has taken office: one that may write the time down and tell the others.
+    /// Whether this node is the leader and has applied the first entry of its term. Only then may it log and send the time.
     pub(super) fn is_leading(&self) -> bool {
         self.raft.is_leader() && self.clock.term() == self.raft.term()
     }
 
-    /// A leader takes office once the entry that opened its term is applied.
+    /// Starts leading once the first entry of this leader's term is applied.
     pub(super) fn maybe_start_leading(&mut self, now: Millis) {
         let term = self.raft.term();
         let applied_term = self.raft.storage().term(self.store.applied_index());
@@ -41,7 +41,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Writes what the protocol does not know into the heartbeats and their answers among these messages.
+    /// Fills in the fields of heartbeats and their responses that Raft does not know: time, member health, memory limit.
     pub(super) fn complete_heartbeats(&self, now: Millis, messages: &mut [Envelope]) {
         for envelope in messages {
             if let Message::HeartbeatResponse { state_max, .. } = &mut envelope.message {
@@ -55,7 +55,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Proposes what is due. Called after the clients' writes of the turn: a renewal that has come is in time.
+    /// Proposes the expiries or the time entry that are due. Called after the turn's client writes, so that a TTL
+    /// renewal that has arrived comes first.
     pub(super) fn propose_upkeep(&mut self, now: Millis) -> Result<(), StorageError> {
         if self.upkeep_deadline() > now {
             return Ok(());
@@ -66,7 +67,7 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(());
         }
         let over = LogicalTime(time.0.saturating_sub(ROUNDING_MS));
-        // Several at once: however slow the disk is, keys must not come due faster than they are removed.
+        // Several entries at once: even on a slow disk, keys must be removed as fast as they expire.
         let keys = self.store.expired(over, EXPIRIES_MAX * EXPIRIES_IN_FLIGHT_MAX);
         for keys in keys.chunks(EXPIRIES_MAX) {
             let Some(index) = self.propose_command(now, time, Command::Expire { keys: keys.to_vec() })?
@@ -78,7 +79,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// Proposes a command of the leader itself. `None`: it has to wait.
+    /// Proposes one of the leader's own commands. `None`: it must be tried again later.
     fn propose_command(
         &mut self,
         now: Millis,
@@ -93,7 +94,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(None)
     }
 
-    /// When [`Replica::propose_upkeep`] has something to do. Never on a node that is no leader.
+    /// When [`Replica::propose_upkeep`] is next due. Never on a follower.
     pub(super) fn upkeep_deadline(&self) -> Millis {
         if !self.is_leading() || self.raft.is_transferring() {
             return Millis::NEVER;
@@ -101,7 +102,7 @@ impl<S: NodeStorage> Replica<S> {
         self.expiry_deadline().min(self.checkpoint_deadline()).max(self.leadership.rest_until)
     }
 
-    /// When the next key's life is over for certain.
+    /// When the next key has certainly expired.
     fn expiry_deadline(&self) -> Millis {
         let is_waiting = self.leadership.expiring.is_some_and(|index| index > self.store.applied_index());
         match self.store.next_expiry() {
@@ -110,7 +111,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// When the log must be told the time, so that a cluster that is stopped knows how old its keys are.
+    /// When the time must next be written to the log, so that a cluster knows the age of its keys after a full stop.
     fn checkpoint_deadline(&self) -> Millis {
         if self.store.next_expiry().is_some() {
             self.clock.when(self.leadership.written.after(TIME_CHECKPOINT_MS))

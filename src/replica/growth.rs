@@ -1,15 +1,15 @@
-//! Whether a write needs space: when a disk is full, only what makes the data no larger is taken.
+//! Whether a write needs more space. With a full disk or memory, only writes that do not grow the data are accepted.
 
 use std::collections::BTreeMap;
 
 use crate::kv::command::{Command, Operation, Transaction, Write};
 use crate::kv::store::Store;
 
-/// Bytes of a number that is written where there was none: the longest one.
+/// Bytes assumed for a new counter: the length of the longest number.
 const NUMBER_BYTES: usize = 20;
 
-/// Whether the data would be larger for it, as far as can be told before it is applied. A repeat changes nothing: its client
-/// is told what became of the first one.
+/// Whether the write would grow the data, as far as that is known before it is applied. A retry with a known
+/// idempotency key changes nothing: its client gets the outcome of the first attempt.
 pub(super) fn grows(store: &Store, write: &Write) -> bool {
     let is_repeat = write.idempotency_key.as_ref().is_some_and(|key| store.remembers(key));
     !is_repeat && command_grows(store, &write.command)
@@ -21,7 +21,7 @@ fn command_grows(store: &Store, command: &Command) -> bool {
             put_bytes(key, value, content_type.as_deref()) > present_bytes(store, key)
         }
         Command::Append { key, value, .. } => !value.is_empty() || store.get(key).is_none(),
-        // A number that gets longer by a digit is not worth a refusal.
+        // A counter that gains a digit is not worth a refusal.
         Command::Add { key, .. } => store.get(key).is_none(),
         Command::Transaction(Transaction { then, otherwise, .. }) => {
             branch_grows(store, then) || otherwise.as_ref().is_some_and(|other| branch_grows(store, other))
@@ -32,17 +32,17 @@ fn command_grows(store: &Store, command: &Command) -> bool {
     }
 }
 
-/// Bytes of a key that exists. Never 0.
+/// The size of a key with this value and content type. Never 0.
 fn put_bytes(key: &str, value: &[u8], content_type: Option<&str>) -> usize {
     key.len() + value.len() + content_type.map_or(0, str::len)
 }
 
-/// Bytes of a key as it is, 0 when it is absent.
+/// The current size of a key. 0 when it is absent.
 fn present_bytes(store: &Store, key: &str) -> usize {
     store.get(key).map_or(0, |item| put_bytes(key, &item.value, item.content_type.as_deref()))
 }
 
-/// Whether all keys that the operations change have more bytes after them than before.
+/// Whether the keys that the operations change are larger in total afterwards.
 fn branch_grows(store: &Store, operations: &[Operation]) -> bool {
     let mut after: BTreeMap<&str, usize> = BTreeMap::new();
     for operation in operations {
@@ -89,7 +89,7 @@ mod tests {
             }
             Operation::Add { key, by, ttl_ms } => Command::Add { key, by, condition, ttl_ms },
             Operation::Delete { key } => Command::Delete { key, condition },
-            Operation::Get { .. } => panic!("no command by itself"),
+            Operation::Get { .. } => panic!("a get exists only in transactions"),
         }
     }
 
@@ -102,7 +102,7 @@ mod tests {
         Command::Transaction(Transaction { conditions: Vec::new(), then, otherwise })
     }
 
-    /// What makes room, and what leaves the data as large as it is, is taken on a full disk.
+    /// A full disk accepts writes that shrink the data or keep its size.
     #[test]
     fn growth_is_told_apart() {
         let mut store = Store::default();

@@ -1,4 +1,4 @@
-//! What the network layer and the replica hand one another.
+//! The types that the server and the replica exchange: requests, replies and status.
 
 use crate::kv::command::Write;
 pub use crate::kv::history::{Change, ChangeKind, History};
@@ -18,14 +18,14 @@ pub use crate::raft::types::RoleName;
 use crate::raft::types::{ClusterId, EntryId, Index, NodeId, Term};
 use crate::util::time::Millis;
 
-/// The network layer's name for a waiting request. The replica only hands it back.
+/// The server's ID for a waiting request. The replica only returns it with the reply.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct Ticket(pub u64);
 
-/// What a client asks.
+/// A client's request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// Change something.
+    /// Change the data.
     Write(Write),
     /// Read one key.
     Read {
@@ -36,31 +36,31 @@ pub enum Request {
     },
     /// List keys.
     List {
-        /// Which.
+        /// The keys to list.
         range: KeyRange,
-        /// What is wanted of them.
+        /// A page or a count.
         listing: Listing,
         /// How fresh the answer must be.
         consistency: Consistency,
     },
     /// Answer as soon as a linearizable read would be answered.
     Barrier,
-    /// The same for the node itself, which always finds room for one.
+    /// A barrier for the node's own use. It is never refused because too many reads wait.
     OwnBarrier,
-    /// Make the leader hand its office over, and answer when that is done.
+    /// Transfer leadership, and answer when that is done.
     TransferLeader {
-        /// To this node; `None`: to any other one.
+        /// The new leader. `None`: any other node.
         to: Option<NodeId>,
     },
-    /// Have the member of this name leave the cluster, and answer when that is certain.
+    /// Remove a member, and answer when that is committed.
     Remove {
-        /// The member.
+        /// The member's name.
         name: String,
     },
 }
 
 impl Request {
-    /// Whether what this node has applied will do, however old it is.
+    /// Whether this node may answer from its applied state, however old that is.
     pub(super) fn is_stale(&self) -> bool {
         matches!(
             self,
@@ -70,34 +70,34 @@ impl Request {
     }
 }
 
-/// What is wanted of the keys of a range.
+/// What a listing returns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Listing {
-    /// One page of them.
+    /// One page of keys.
     Page {
-        /// Most keys.
+        /// The maximum number of keys.
         limit: usize,
-        /// Whether their values are wanted, too, so that they count.
+        /// Whether values are returned too. They then count towards the size of the page.
         with_values: bool,
     },
-    /// How many there are.
+    /// The number of keys.
     Count,
 }
 
 /// How fresh a read must be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Consistency {
-    /// As if there were one copy: every write that was answered before the read began is seen.
+    /// The read sees every write that was answered before the read began.
     #[default]
     Linearizable,
-    /// What this node has applied, without asking anyone. Works without a quorum.
+    /// The read sees what this node has applied. No other node is asked, so it works without a quorum.
     Stale,
 }
 
-/// The answer to a request, in full.
+/// The answer to a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reply {
-    /// Whose request.
+    /// The request that is answered.
     pub ticket: Ticket,
     /// The index that the answer reflects; for a write, the write's own.
     pub revision: Index,
@@ -108,52 +108,52 @@ pub struct Reply {
 /// How a request ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The write was carried out, or could not be: for good, and with the same answer on every node. Never
-    /// [`Applied::Skipped`], and never [`Applied::Repeated`]: the reply has the first one's revision and outcome then.
+    /// The write was applied or rejected, permanently and with the same result on every node. Never
+    /// [`Applied::Skipped`] or [`Applied::Repeated`]: a retry gets the revision and outcome of the first attempt.
     Applied(Applied),
     /// The key's value, `None` when it is absent.
     Value(Option<Item>),
     /// A page of keys.
     Page(Page),
-    /// How many keys there are.
+    /// The number of keys.
     Count(u64),
-    /// [`Request::Barrier`] is through.
+    /// The [`Request::Barrier`] was passed.
     Reached,
-    /// This node leads: leadership was handed over to it, or it had it already.
+    /// The given node leads: leadership was transferred to it, or it was the leader already.
     HandedOver(NodeId),
-    /// Leadership did not go to this node, or to any other one.
+    /// Leadership was not transferred to the given node (`None`: to any other node).
     NotHandedOver(Option<NodeId>, TransferError),
-    /// The member is gone.
+    /// The member was removed.
     Removed,
-    /// It stays.
+    /// The member was not removed.
     NotRemoved(RemoveError),
-    /// The request surely had and will have no effect. Trying again is safe.
+    /// The request certainly had no effect and never will. Retrying is safe.
     NotApplied(NotApplied),
-    /// The leader was given the write, or told to hand over, and what came of it was not learned in time.
+    /// The request may have reached the leader, but its result was not known by the deadline.
     OutcomeUnknown,
 }
 
-/// Why a request was not carried out.
+/// Why a request had no effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotApplied {
-    /// Too much is waiting already.
+    /// Too many requests are waiting already.
     Overloaded,
-    /// No leader was found, or it could not be reached or confirmed, within the request's time.
+    /// No leader was found, reached or confirmed by the request's deadline.
     NoLeader,
-    /// Its time was over before anything was done; or a later write of the same node was ordered before it, so that it can
-    /// never take effect.
+    /// The deadline passed before anything was done. Or a later write of the same node was ordered first, so this one
+    /// can never take effect.
     TooLate,
     /// This node is about to stop.
     Stopping,
-    /// The disk of the leader is full: it takes only writes that need no more space than there is.
+    /// The leader's disk is full: it accepts only writes that do not grow the data.
     DiskFull,
     /// A voter has no memory for more data.
     OutOfMemory,
-    /// This node's disk is so full that it does not hear of what is written. The others do.
+    /// This node's disk is too full to store new entries. The other nodes still receive them.
     Behind,
-    /// This node is new, or lost its data, and waits for the others.
+    /// This node is new or has lost its data, and is waiting for the other nodes.
     NotReady,
-    /// A new cluster was made of a member's data (`keva recover`), and clients may use that one by now.
+    /// A new cluster was made from a member's data (`keva recover`), and clients may be using that one now.
     GivenUp,
 }
 
@@ -161,24 +161,24 @@ pub enum NotApplied {
 #[must_use]
 #[derive(Default, Debug)]
 pub struct TurnOutput {
-    /// Promises to peers.
+    /// Messages to peers that promise durability.
     pub messages: Vec<Envelope>,
     /// Answers to clients.
     pub replies: Vec<Reply>,
 }
 
-/// What a node is to its cluster.
+/// A node's part in its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum MemberStatus {
-    /// It has a vote.
+    /// It votes.
     Voter,
-    /// It gets everything, and then a vote.
+    /// It replicates the log, and gets a vote when it has caught up.
     Learner,
-    /// It gets everything, and a vote when another node loses its own, or with a second spare.
+    /// A learner that gets a vote when another node loses its vote, or together with a second spare.
     Spare,
-    /// It gets everything, and never a vote: its operator wants it so.
+    /// A learner that never gets a vote (`votes = false`).
     ReadOnly,
-    /// It belongs to none yet.
+    /// It belongs to no cluster yet.
     #[default]
     New,
 }
@@ -194,41 +194,41 @@ pub struct ReplicaStatus {
     pub term: Term,
     /// The leader of that term, if known.
     pub leader: Option<NodeId>,
-    /// Known to be committed.
+    /// The highest index known to be committed.
     pub commit_index: Index,
-    /// Applied to the state machine.
+    /// The highest index applied to the state machine.
     pub applied_index: Index,
     /// The last entry of the log.
     pub last_index: Index,
-    /// The entry before the first one in the log: `0@0` in a log from the beginning.
+    /// The entry before the first one in the log. `0@0` if the log was never compacted.
     pub log_start: EntryId,
-    /// The newest whole snapshot.
+    /// The newest complete snapshot.
     pub snapshot: Option<SnapshotMeta>,
     /// The snapshot that is being written, or received from the leader.
     pub snapshot_draft: Option<SnapshotDraft>,
-    /// What this node is to the cluster.
+    /// This node's part in the cluster.
     pub standing: MemberStatus,
     /// The cluster, once this node belongs to one.
     pub cluster: Option<ClusterId>,
-    /// The entry that lists the members. 0: there is none yet.
+    /// The index of the newest configuration entry. 0: there is none yet.
     pub configuration_index: Index,
-    /// This node's disk has no room for more data.
+    /// This node's disk has no space for more data.
     pub is_full: bool,
-    /// Nor for what the leader sends: it does not hear of what is committed.
+    /// The disk has no space for the leader's entries either, so this node does not learn what is committed.
     pub falls_behind: bool,
-    /// Why the cluster has not taken this node in for some seconds.
+    /// Why this node has been unable to join for several seconds.
     pub join_error: Option<JoinError>,
-    /// The members of whose data new clusters were made.
+    /// The members from whose data new clusters were made (`keva recover`).
     pub separated: Vec<NodeId>,
-    /// This node belongs to no cluster, and neither does anybody whom it has met.
+    /// Neither this node nor any node that it has met belongs to a cluster.
     pub is_among_new: bool,
-    /// This node is new, and waits for these hosts of its file before a cluster is founded. Empty afterwards.
+    /// The hosts of keva.toml that a new node waits for before it founds a cluster. Empty on a member.
     pub awaits: Vec<String>,
-    /// The leader's disk has no room for more data, as far as this node knows. The leader's own word on the leader.
+    /// The leader's disk has no space for more data, as far as this node knows.
     pub leader_is_full: bool,
-    /// How many keys there are.
+    /// The number of keys.
     pub keys: u64,
-    /// Bytes of these and their values.
+    /// The size of all keys and values in bytes.
     pub data_bytes: u64,
     /// On the leader: what it knows of each peer. Empty elsewhere.
     pub peers: Vec<PeerStatus>,
@@ -239,7 +239,7 @@ pub struct ReplicaStatus {
 pub struct PeerStatus {
     /// The peer.
     pub id: NodeId,
-    /// Its log is known to equal the leader's up to here.
+    /// Its log is known to match the leader's up to this index.
     pub match_index: Index,
     /// When it last answered.
     pub last_contact: Option<Millis>,

@@ -1,5 +1,5 @@
-//! What a leader keeps about what it orders: other nodes' writes on their way into the log, how much of the log is not
-//! committed yet, and its own entries. Empty on every other node, and emptied when a leadership begins or ends.
+//! State that only a leader needs: forwarded writes that are not in the log yet, the size of the uncommitted log, and
+//! the leader's own entries. It is reset whenever the term or the leader changes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,45 +10,45 @@ use crate::raft::in_flight::InFlight;
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::{LogicalTime, Millis};
 
-/// The entries of one leadership.
+/// The state of one leadership.
 #[derive(Default, Debug)]
 pub(crate) struct Leadership {
-    /// The newest write of each other node that was taken in.
+    /// The newest accepted write of each other node.
     accepted: Sessions,
-    /// Taken in, and not yet in the log, in the order they came.
+    /// Payloads that are accepted but not in the log yet, in the order of arrival.
     held: VecDeque<Vec<u8>>,
     held_bytes: usize,
-    /// The newest write of each node that found no space, and is to be refused unless the next leader has some.
+    /// The newest write of each node that found no disk space. It is refused unless another leader with space can take
+    /// over.
     pub(super) refused: BTreeMap<NodeId, WriteId>,
-    /// How large a state each peer has memory for, as it said last.
+    /// The largest state that each peer has memory for, in bytes, from its last heartbeat response.
     pub(super) state_bytes_max: BTreeMap<NodeId, u64>,
     /// Entries proposed in this leadership and not yet committed, with their payload bytes.
     pub(super) uncommitted: InFlight,
-    /// The idempotency keys of those that are not applied yet, oldest first.
+    /// The index and idempotency key of each proposed entry that has one and is not applied yet, oldest first.
     pub(super) named: VecDeque<(Index, Box<[u8]>)>,
     /// The newest time in the log.
     pub(super) written: LogicalTime,
-    /// The last of the entries that end keys, from its proposal until it is applied. What comes due meanwhile waits for
-    /// that: until then the state does not show which keys are taken care of.
+    /// The index of the last proposed expiry entry. Further expiries wait until it is applied, because until then the
+    /// state still shows the keys that it removes.
     pub(super) expiring: Option<Index>,
-    /// Before this there is no use in trying to add entries of its own: the disk is full, or too much waits to be
-    /// committed.
+    /// The leader proposes no entries of its own before this time. Set when the disk is full or too much is uncommitted.
     pub(super) rest_until: Millis,
 }
 
 impl Leadership {
-    /// Takes in a forwarded write, unless it is known to be useless or there is no room.
+    /// Accepts a forwarded write, unless it is a known duplicate or the queue is full.
     ///
-    /// Nodes send their writes again when a link breaks, so most repetitions come within one leadership. A write that
-    /// is not newer than one taken in before is dropped here, because it is that write or an older one:
+    /// Nodes resend their writes when a link breaks, so most duplicates arrive within one leadership. A write is
+    /// dropped if it is not newer than the last accepted one of its origin. That is safe in each case:
     ///
-    /// - the newer one goes into this leader's log first, so the state machine would skip an older one behind it. The
-    ///   origin learns that when it applies the newer one;
-    /// - or the disk was too full for the newer one. Then neither gets into this leader's log: see [`Leadership::refused`];
-    /// - or this leadership ends before the newer one is in the log. Then the origin offers both to the next leader.
+    /// - The newer write goes into this leader's log first. The state machine would skip an older write after it, and
+    ///   the origin learns that when it applies the newer one.
+    /// - The disk is too full for the newer write. Then neither gets into this leader's log: see [`Leadership::refused`].
+    /// - This leadership ends before the newer write is in the log. Then the origin offers both to the next leader.
     ///
-    /// A write that finds no room is dropped without being noted. Either it comes again, or a later write of its
-    /// origin gets in; then the origin learns, when it applies that one, that the dropped one never will be.
+    /// A write that does not fit in the queue is dropped without a record. Either it is sent again, or a later write of
+    /// its origin is accepted. When the origin applies that one, it knows that the dropped one will never take effect.
     pub(crate) fn accept(&mut self, id: WriteId, payload: Vec<u8>) {
         let bytes = self.held_bytes + payload.len();
         if bytes > FORWARDS_HELD_BYTES_MAX || !self.accepted.advance(id) {
@@ -58,25 +58,25 @@ impl Leadership {
         self.held.push_back(payload);
     }
 
-    /// Takes out the forwarded write to propose next.
+    /// Takes the forwarded write to propose next.
     pub(crate) fn take_held(&mut self) -> Option<Vec<u8>> {
         let payload = self.held.pop_front()?;
         self.held_bytes -= payload.len();
         Some(payload)
     }
 
-    /// The write that [`Leadership::take_held`] gave has to wait.
+    /// Returns the write from [`Leadership::take_held`] to the front of the queue.
     pub(crate) fn put_back(&mut self, payload: Vec<u8>) {
         self.held_bytes += payload.len();
         self.held.push_front(payload);
     }
 
-    /// There is no space for this write.
+    /// Records that the disk has no space for this write.
     pub(crate) fn refuse(&mut self, payload: &[u8]) {
         self.refused.extend(Payload::decode(payload).ok().map(|Payload { id, .. }| (id.origin, id)));
     }
 
-    /// Whether another payload of this size may be proposed. One may always when everything is committed.
+    /// Whether another payload of this size may be proposed. Always true when everything is committed.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
         self.uncommitted.count() == 0 || self.uncommitted.bytes() + bytes <= UNCOMMITTED_BYTES_MAX
     }
@@ -87,7 +87,7 @@ impl Leadership {
         self.uncommitted.add(index, bytes);
     }
 
-    /// Payload bytes held, and proposed but not committed.
+    /// The payload bytes that are queued, and those that are proposed but not committed.
     pub(crate) fn in_flight(&self) -> (usize, usize) {
         (self.held_bytes, self.uncommitted.bytes())
     }
@@ -110,7 +110,7 @@ mod tests {
         taken
     }
 
-    /// Each origin's writes come in rising order, each once, before and after they were proposed.
+    /// The writes of each origin are accepted in rising order and only once, even after they were proposed.
     #[test]
     fn repeated_and_overtaken_writes_are_dropped() {
         let mut leadership = Leadership::default();
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(leadership.in_flight(), (0, 0));
     }
 
-    /// What finds no room leaves no trace: it is taken when it comes again.
+    /// A write that does not fit leaves no trace, so it is accepted when it is sent again.
     #[test]
     fn held_writes_are_bounded() {
         let mut leadership = Leadership::default();
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn uncommitted_bytes_are_bounded() {
         let mut leadership = Leadership::default();
-        assert!(leadership.has_room(2 * UNCOMMITTED_BYTES_MAX), "one always finds room");
+        assert!(leadership.has_room(2 * UNCOMMITTED_BYTES_MAX), "a single payload always fits");
         leadership.on_proposed(Index(5), UNCOMMITTED_BYTES_MAX - 10, LogicalTime(1));
         assert!(leadership.has_room(10) && !leadership.has_room(11));
         leadership.on_proposed(Index(6), 10, LogicalTime(1));

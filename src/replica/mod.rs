@@ -1,23 +1,18 @@
-//! One node without its sockets, files and clock: the protocol, the state machine and the requests that wait.
+//! One node without its sockets, files and clock: Raft, the state machine and the waiting requests.
 //!
-//! A write takes one path on every node. It gets a number, is proposed here or forwarded to the leader, and is
-//! answered when this node applies its entry, so the client's next read on this node sees it. Until then it is offered
-//! again to every new leader; the state machine runs it once. So a fail-over is a pause for the client, not an error.
+//! - **Writes** take the same path on every node. A write gets a sequence number, is proposed here or forwarded to the
+//!   leader, and is answered when this node applies its entry. So the client's next read on this node sees it. Until
+//!   then the write is offered again to every new leader, and the state machine applies it once. A client therefore
+//!   sees a failover as a pause, not as an error.
+//! - **Reads** are answered from this node's own state, once it has applied everything that was committed when the read
+//!   arrived. The leader supplies that index, once for all reads of a turn.
+//! - **Snapshots** keep the log short. Every node takes its own, in slices between other work. A node that needs
+//!   entries which the leader's log no longer has installs the leader's snapshot.
+//! - **Expiry** is the leader's job. Every node follows the leader's clock, so the next leader continues where the last
+//!   one stopped.
+//! - **Joining, removing and transferring leadership** are in `cluster/`. A new node starts in [`bootstrap`].
 //!
-//! A read is answered from this node's own state, as soon as that state has everything in it that was committed when
-//! the read came. The leader says how far that is, once for all reads of a turn.
-//!
-//! A request to hand leadership over begins like a read, so that the node is sure who leads. Then it tells the leader.
-//!
-//! Every node takes snapshots of its own state, so that its log stays short, in slices beside everything else. A node
-//! that lacks entries which no log has any more takes over the leader's snapshot.
-//!
-//! A node without a cluster finds one, or founds one with others that have none: see [`bootstrap`].
-//!
-//! The leader also ends the keys whose life is over. What time it is for them, every node knows from the leader, so
-//! that the next one goes on where it stopped.
-//!
-//! What this leaves out: the state is in memory as a whole, and a snapshot is written as a whole.
+//! Limits: the whole state is in memory, and every snapshot contains all of it.
 
 mod answering;
 mod applying;

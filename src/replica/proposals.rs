@@ -1,4 +1,4 @@
-//! How writes get into the log: own ones and other nodes', proposed by the leader, forwarded by everybody else.
+//! How writes get into the log: the leader proposes them, and every other node forwards them to the leader.
 
 use crate::kv::command::Write;
 use crate::kv::payload::{Payload, deadline_of, idempotency_key_of, stamp};
@@ -13,17 +13,17 @@ use crate::replica::replica::Replica;
 use crate::replica::writes::placeholder;
 use crate::util::time::{LogicalTime, Millis};
 
-/// What became of a payload.
+/// The result of an attempt to append a payload.
 pub(super) enum Proposal {
     Appended(Index),
-    /// This node must not append now.
+    /// This node must not append now; the payload waits.
     NotNow,
     DiskFull,
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// Other nodes' writes. A node that is not the leader drops them: passing them on could send them in circles, and
-    /// their origin offers them again to the leader it learns of next.
+    /// Accepts writes that another node has forwarded. A follower drops them, because forwarding them again could
+    /// create a loop. Their origin offers them again to the next leader that it learns of.
     pub(super) fn on_forward(&mut self, now: Millis, from: NodeId, payloads: Vec<Vec<u8>>) {
         if !self.raft.is_leader() || !self.raft.has_peer(from) || self.is_given_up() {
             return;
@@ -33,7 +33,7 @@ impl<S: NodeStorage> Replica<S> {
             // Checked here because an entry that cannot be decoded would stop every node that applies it.
             match Payload::decode(&payload) {
                 Ok(Payload { id, .. }) if id.seq == 0 => {
-                    log::warn!("dropping what {from} wants to be done as if it was the leader");
+                    log::warn!("dropping a command from {from} that only the leader may issue");
                 }
                 Ok(Payload { id, .. }) if id.origin != from => {
                     log::warn!("dropping a write that {from} sent in the name of {}", id.origin);
@@ -47,9 +47,10 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Proposes what waits, own and forwarded writes by turns, as far as there is room. A new leader waits until all
-    /// that it inherited is committed and applied: so what is not committed stays bounded over any number of elections,
-    /// and the time that it writes down is not behind any in the log.
+    /// Proposes waiting writes, alternating between forwarded and own ones, up to the limit for uncommitted bytes.
+    ///
+    /// A new leader first waits until all inherited entries are committed and applied. So the uncommitted log stays
+    /// bounded over any number of elections, and the leader's time is not earlier than any time in the log.
     pub(super) fn propose_waiting(&mut self, now: Millis) -> Result<(), StorageError> {
         let time = self.clock.read(now);
         while self.is_leading() && !self.raft.is_transferring() {
@@ -66,7 +67,7 @@ impl<S: NodeStorage> Replica<S> {
     fn propose_forwarded(&mut self, time: LogicalTime) -> Result<bool, StorageError> {
         let Some(mut payload) = self.leadership.take_held() else { return Ok(false) };
         if deadline_of(&payload).is_some_and(|deadline| time - deadline > STANDSTILL_MS) {
-            // The network or a node stood still. Its client has given up, and others may have written newer values.
+            // The network or a node stalled. The client has given up, and other clients may have written newer values.
             return Ok(true);
         }
         let proposal = self.propose_write(&mut payload, time)?;
@@ -97,8 +98,9 @@ impl<S: NodeStorage> Replica<S> {
         Ok(true)
     }
 
-    /// Appends a client's write. If a voter has no memory for it, something else gets its number: when that is applied, the
-    /// write can never take effect, even if an earlier leader had it, and its origin says so.
+    /// Appends a client's write. If a voter has no memory for it, a placeholder with the same ID is appended instead.
+    /// Once that is applied, the write can never take effect, even if an earlier leader had it, and its origin reports
+    /// the refusal.
     fn propose_write(&mut self, payload: &mut [u8], time: LogicalTime) -> Result<Proposal, StorageError> {
         if self.out_of_memory(payload.len()).next().is_some()
             && let Ok(Payload { id, write, .. }) = Payload::decode(payload)
@@ -110,9 +112,11 @@ impl<S: NodeStorage> Replica<S> {
         self.propose(payload, time)
     }
 
-    /// Writes that found no space may be in an earlier leader's log, too. Their origin offers them to the next leader. When that
-    /// one would have no space, either, something else gets their numbers: when it is applied, they can never take effect, and
-    /// their origin says so.
+    /// Appends placeholders for the writes that found no disk space, unless another voter with space can take over as
+    /// leader.
+    ///
+    /// Such writes may be in an earlier leader's log, so they cannot simply be refused. Once the placeholder is
+    /// applied, they can never take effect, and their origin reports the refusal.
     fn overtake_refused(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
         if !self.leadership.refused.is_empty() && !self.raft.may_leave_full_disk(now) {
             for id in std::mem::take(&mut self.leadership.refused).into_values() {
@@ -131,7 +135,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Appends a payload on the leader, with the time. When the disk is full: only one that makes the data no larger.
+    /// On the leader: stamps a payload with the time and appends it. A full disk accepts only payloads that do not grow
+    /// the data.
     pub(super) fn propose(
         &mut self,
         payload: &mut [u8],
@@ -160,7 +165,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Sends the leader what waits, but for what this node has no space for: it could not tell what became of that.
+    /// Forwards the waiting writes to the leader. Skips those that this node has no disk space for: it could not learn
+    /// their outcome.
     pub(super) fn forward_waiting(&mut self, now: Millis, leader: NodeId) -> Result<(), StorageError> {
         loop {
             while (self.raft.falls_behind() || self.raft.storage().is_full())
@@ -178,14 +184,13 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Whether a disk is full that this write could not do without: the leader's, which must take it, or this node's,
-    /// which must take it before it can tell the outcome.
+    /// Whether this write needs space on a full disk. The leader must store it, and so must this node to learn the outcome.
     pub(super) fn has_no_space_for(&self, write: &Write) -> bool {
         (self.raft.leader_is_full() || self.raft.storage().is_full()) && self.grows(write)
     }
 
-    /// See [`grows`]. A repeat is never refused, even if this leader has only just proposed the first try: its client would
-    /// take it that nothing was written.
+    /// See [`grows`]. A retry is never refused, even if the first attempt is only proposed so far: its client would
+    /// conclude that nothing was written.
     fn grows(&self, write: &Write) -> bool {
         let is_proposed =
             |key: &String| self.leadership.named.iter().any(|(_, named)| **named == *key.as_bytes());

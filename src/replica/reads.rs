@@ -1,4 +1,4 @@
-//! Linearizable reads of this node's clients that wait (thesis, section 6.4).
+//! The waiting reads of this node's clients. Linearizable ones use `ReadIndex` (Raft dissertation, section 6.4).
 //!
 //! ```text
 //!  new ──ask──> asked under a context ──confirm(index)──> waits for applied >= index ──> answered
@@ -6,9 +6,9 @@
 //!   └──── ask again ─────┘   leader, term or link changed, or no answer came
 //! ```
 //!
-//! All reads that came since the last question share the next one. Reads are numbered in the order they came, so a
-//! question covers a range of numbers. A context is used once, ever: an answer to an old question says nothing about
-//! reads that came after it was asked.
+//! All reads that arrived since the last query share the next one. Reads are numbered in the order of arrival, so a
+//! query covers a range of numbers. A context is never used twice: the response to an old query says nothing about
+//! reads that arrived after it was sent.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,8 +19,8 @@ use crate::replica::io::{KeyRange, Listing, NotApplied, Outcome, Reply, Request,
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
-/// The context before the first one of a process, at a place that `seed` chooses: a question of an earlier process may
-/// still be on its way back, and must not mean anything here.
+/// The value before the first context of a process. It is random, because a response to a query of an earlier process
+/// may still be in transit and must not match.
 pub(crate) fn before_first_context(seed: u64) -> ReadContext {
     ReadContext(Rng::new(seed).next_u64() >> 1)
 }
@@ -30,21 +30,21 @@ pub(crate) fn before_first_context(seed: u64) -> ReadContext {
 pub(crate) struct Reads {
     last_context: ReadContext,
     last_number: u64,
-    /// Every unconfirmed read up to this number is in one of `asked`.
+    /// Every unconfirmed read up to this number is covered by a query in `asked`.
     asked_number: u64,
-    /// Questions without an answer, oldest first.
+    /// Unanswered queries, oldest first. At most [`READ_CONTEXTS_ASKED_MAX`].
     asked: VecDeque<Question>,
     waiting: BTreeMap<u64, Read>,
     by_index: BTreeSet<(Index, u64)>,
     by_deadline: BTreeSet<(Millis, u64)>,
     by_ticket: BTreeMap<Ticket, u64>,
-    /// Those whose keys may be counted: the first one's are.
+    /// Count requests that are ready, in order. The first one is being counted.
     counting: VecDeque<u64>,
-    /// A question older than this is asked again, in milliseconds.
+    /// A query is repeated after this many milliseconds without a response.
     retry_after: u64,
 }
 
-/// One context with the reads `first..=last` (those of them that still wait).
+/// One `ReadIndex` query. It covers those of the reads `first..=last` that still wait.
 #[derive(Debug)]
 struct Question {
     context: ReadContext,
@@ -53,23 +53,23 @@ struct Question {
     asked_at: Millis,
 }
 
-/// A request that waits for its turn.
+/// A waiting request that is not a write.
 #[derive(Debug)]
 pub(crate) struct Read {
     pub(crate) ticket: Ticket,
     pub(crate) request: Request,
     pub(crate) deadline: Millis,
-    /// May be answered once this is applied.
+    /// The read index: the read may be answered once this is applied. `None`: not confirmed yet.
     confirmed: Option<Index>,
 }
 
 impl Reads {
-    /// `retry_after` is in milliseconds. It only matters when an answer is lost without any sign of it.
+    /// `retry_after` is in milliseconds. It only matters when a response is lost without a link breaking visibly.
     pub(crate) fn new(before_first: ReadContext, retry_after: u64) -> Reads {
         Reads { last_context: before_first, retry_after, ..Reads::default() }
     }
 
-    /// Takes a read in, or refuses it when too much is waiting.
+    /// Queues a read, or refuses it when too many are waiting.
     pub(crate) fn add(
         &mut self,
         ticket: Ticket,
@@ -78,7 +78,7 @@ impl Reads {
     ) -> Result<(), NotApplied> {
         let waiting_max = match &request {
             Request::OwnBarrier => usize::MAX,
-            // Those that wait for a leader do not stand in the way of these.
+            // Stale reads must still work when the queue is full of reads that wait for a leader.
             request if request.is_stale() => 2 * READS_IN_FLIGHT_MAX,
             _ => READS_IN_FLIGHT_MAX,
         };
@@ -95,11 +95,11 @@ impl Reads {
         Ok(())
     }
 
-    /// Asks one question for all reads that are in none, if there are any and few enough questions are open. `ask`
-    /// says whether the question could be put.
+    /// Sends one query for all reads that have none, unless too many queries are open. `ask` returns whether it could
+    /// send the query.
     pub(crate) fn maybe_ask(&mut self, now: Millis, ask: impl FnOnce(ReadContext) -> bool) {
         if self.asked.len() >= READ_CONTEXTS_ASKED_MAX {
-            // A question whose reads have all ended needs no answer.
+            // A query whose reads have all ended needs no response.
             let waiting = &self.waiting;
             self.asked.retain(|question| waiting.range(question.first..=question.last).next().is_some());
         }
@@ -119,22 +119,21 @@ impl Reads {
         }
     }
 
-    /// Forgets the open questions: their answers may never come, and are not waited for. All unconfirmed reads will
-    /// be asked about again.
+    /// Forgets the open queries, whose responses may never come. The next query covers all unconfirmed reads.
     pub(crate) fn ask_again(&mut self) {
         self.asked.clear();
         self.asked_number = 0;
     }
 
-    /// Asks again when the oldest question has waited for too long: its answer was lost on a link of the leader's
-    /// that this node cannot see break.
+    /// Asks again when the oldest query has waited too long. Its response may have been lost on the leader's outgoing
+    /// link, whose failure this node cannot see.
     pub(crate) fn maybe_ask_again(&mut self, now: Millis) {
         if self.retry_deadline() <= now {
             self.ask_again();
         }
     }
 
-    /// The leader's answer. Unknown contexts are old ones; they confirm nothing.
+    /// Handles the leader's response. An unknown context is an old one and confirms nothing.
     pub(crate) fn confirm(&mut self, context: ReadContext, index: Index) {
         let Some(position) = self.asked.iter().position(|question| question.context == context) else {
             return;
@@ -142,7 +141,7 @@ impl Reads {
         let question = self.asked.remove(position).expect("just found");
         for (number, read) in self.waiting.range_mut(question.first..=question.last) {
             if read.confirmed.is_none() {
-                // Who leads is not in the state.
+                // A transfer only needs the leader confirmed; it does not read the state.
                 let index = if let Request::TransferLeader { .. } = read.request { Index(0) } else { index };
                 read.confirmed = Some(index);
                 self.by_index.insert((index, *number));
@@ -150,8 +149,8 @@ impl Reads {
         }
     }
 
-    /// A read that may be answered from a state with everything up to `applied` in it. Counts are not given out but go
-    /// on, see [`Reads::counting`].
+    /// Takes a read that can be answered from the state at `applied`. Count requests are not returned but queued for
+    /// [`Reads::counting`].
     pub(crate) fn take_ready(&mut self, applied: Index) -> Option<Read> {
         loop {
             let (index, number) = *self.by_index.first()?;
@@ -166,30 +165,30 @@ impl Reads {
         }
     }
 
-    /// Whether there is something to do with a state that has everything up to `applied` in it.
+    /// Whether any read can make progress with the state at `applied`.
     pub(crate) fn has_ready(&self, applied: Index) -> bool {
         !self.counting.is_empty() || self.by_index.first().is_some_and(|(index, _)| *index <= applied)
     }
 
-    /// The range whose keys are to be counted, and a number that stands for this one count.
+    /// The number and range of the request that is being counted.
     pub(crate) fn counting(&self) -> Option<(u64, &KeyRange)> {
         let number = *self.counting.front()?;
         let Request::List { range, .. } = &self.waiting[&number].request else {
-            unreachable!("only counts are counted")
+            unreachable!("only count requests are queued for counting")
         };
         Some((number, range))
     }
 
-    /// They are counted.
+    /// Removes the request that was being counted, and returns its ticket.
     ///
     /// # Panics
-    /// When none are.
+    /// When no request is being counted.
     pub(crate) fn end_counting(&mut self) -> Ticket {
         let number = *self.counting.front().expect("a range is being counted");
         self.remove(number).ticket
     }
 
-    /// Ends the reads that need more than what is committed here.
+    /// Fails the reads whose index is above `committed`.
     pub(crate) fn give_up(&mut self, committed: Index, revision: Index, replies: &mut Vec<Reply>) {
         while let Some(&(index, number)) = self.by_index.last()
             && index > committed
@@ -199,13 +198,13 @@ impl Reads {
         }
     }
 
-    /// Ends the reads whose time is up.
+    /// Fails the reads whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Millis, revision: Index, replies: &mut Vec<Reply>) {
         while let Some(&(deadline, number)) = self.by_deadline.first()
             && deadline <= now
         {
             let read = self.remove(number);
-            // One that needs nobody's word waits for nothing but its turn.
+            // A read with index 0 waits for no leader, only for its share of a turn.
             let reason = match read.confirmed {
                 Some(Index(0)) => NotApplied::Overloaded,
                 _ => NotApplied::NoLeader,
@@ -214,7 +213,7 @@ impl Reads {
         }
     }
 
-    /// The client went away. Says whether the ticket was a read's.
+    /// Drops the read of a client that has gone. Returns whether the ticket belonged to a read.
     pub(crate) fn cancel(&mut self, ticket: Ticket) -> bool {
         let Some(&number) = self.by_ticket.get(&ticket) else { return false };
         self.remove(number);

@@ -1,11 +1,11 @@
-//! A new cluster out of what one node has, because more than half of the old one is gone for good (`keva recover`).
+//! Makes a new cluster from one node's data, after more than half of the old cluster is permanently lost (`keva recover`).
 //!
-//! Everything in the node's log counts, whether it is known to be committed or not: what was acknowledged may be among it.
-//! The state becomes a snapshot whose last entry is far behind every revision that the lost nodes can have given, and in no
-//! log. The storage takes it like one that a leader has sent: with the file's new name the log is void. So a crash leaves
-//! the old cluster's directory or the new one's, and never something between them.
+//! Every entry in the node's log is applied, whether or not it is known to be committed: any of them may have been
+//! acknowledged. The resulting state becomes a snapshot. Its last index is in no log, and far above every revision that
+//! the lost nodes can have issued. The storage installs it like a leader's snapshot: renaming the file invalidates the
+//! log. So a crash leaves either the old cluster's directory or the new one's, never a mixture.
 //!
-//! In the same way the keys of a backup become the data of a new cluster (`keva restore --working-directory`).
+//! `keva restore --working-directory` makes a new cluster from a backup in the same way.
 
 use crate::kv::payload::Payload;
 use crate::kv::store::Store;
@@ -15,7 +15,7 @@ use crate::raft::storage::{NodeStorage, SnapshotMeta, SnapshotProgress, Storage,
 use crate::raft::types::{ClusterId, EntryId, HardState, Index, NodeId};
 use crate::replica::restore::restore;
 
-/// Revisions go on after the next multiple of this.
+/// After a recovery, revisions continue after the next multiple of this.
 pub const RECOVERY_LEAP: u64 = 1_000_000_000_000;
 
 /// What a stopped node has of its cluster.
@@ -23,16 +23,16 @@ pub const RECOVERY_LEAP: u64 = 1_000_000_000_000;
 pub struct Remains {
     /// The last entry.
     pub last: EntryId,
-    /// Up to here it was known to be committed, at least.
+    /// The log is known to be committed at least up to this index.
     pub commit_index: Index,
-    /// Who belonged to the cluster.
+    /// The members of the old cluster.
     pub members: Vec<Member>,
 }
 
-/// Finds out what there is.
+/// Reads what the node has, without changing anything.
 ///
 /// # Errors
-/// When it cannot be read, or the node never belonged to a cluster.
+/// When the storage cannot be read, or the node never belonged to a cluster.
 pub fn look(storage: &impl Storage) -> Result<Remains, StorageError> {
     let index = storage.last_index();
     let members = members_of(storage)?.members().to_vec();
@@ -41,7 +41,7 @@ pub fn look(storage: &impl Storage) -> Result<Remains, StorageError> {
     Ok(Remains { last: EntryId::new(storage.term(index).unwrap_or_default(), index), commit_index, members })
 }
 
-/// Makes the node `own` the only member of a new cluster that has all its data. Returns the revision behind which the new
+/// Makes the node `own` the only member of a new cluster with all its data. Returns the revision after which the new
 /// ones begin.
 ///
 /// # Errors
@@ -53,7 +53,7 @@ pub fn recover(
 ) -> Result<Index, StorageError> {
     let old = members_of(storage)?;
     let Some(own) = old.get(own) else {
-        return Err(refused("this node does not belong to a cluster yet, and has nothing that is worth it"));
+        return Err(refused("this node does not belong to a cluster yet, so it has nothing to recover"));
     };
     let member = Member { votes: true, ..own.clone() };
     let mut configuration = old.with_members(vec![member]);
@@ -63,7 +63,7 @@ pub fn recover(
     found(storage, &configuration, state)
 }
 
-/// Where revisions go on that must be after all that a cluster may have given, if one of the last is known.
+/// A revision above all that a cluster can have issued, given one of its latest revisions.
 #[must_use]
 pub fn leap_from(revision: Index) -> Index {
     Index((revision.0 / RECOVERY_LEAP + 1) * RECOVERY_LEAP)
@@ -94,7 +94,7 @@ pub fn found(
             SnapshotProgress::Done(_) => break,
             SnapshotProgress::More => {}
             SnapshotProgress::Damaged => {
-                return Err(refused("the disk gives back something else than was written; use another one"));
+                return Err(refused("the disk returned other data than was written; use another disk"));
             }
         }
     }
@@ -127,7 +127,7 @@ pub fn read_state(storage: &impl Storage) -> Result<Store, StorageError> {
         }
         let payload = Payload::decode(entry.payload()).map_err(|error| {
             StorageError::Refused(format!(
-                "entry {} cannot be carried out: {error}; use a newer Keva",
+                "entry {} cannot be applied: {error}; use a newer Keva",
                 entry.id()
             ))
         })?;

@@ -1,5 +1,5 @@
-//! Removing a member because an operator asks for it, on any node. It is over when that is committed: the node that was
-//! asked sees it in its own log, whoever leads then.
+//! Removes a member at an operator's request, which any node accepts. The request ends when the removal is committed.
+//! The node that was asked sees that in its own log, whichever node leads by then.
 
 use crate::limits::JOIN_PAUSE_MS;
 use crate::raft::message::{Message, RemoveError};
@@ -57,7 +57,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// It is this node that is gone. Whoever has asked it for that still gets an answer.
+    /// This node itself was removed. Clients that wait for a removal still get an answer.
     pub(super) fn on_removed(&mut self) {
         self.is_removed = true;
         for removal in std::mem::take(&mut self.removals) {
@@ -73,7 +73,7 @@ impl<S: NodeStorage> Replica<S> {
         times.min().unwrap_or(Millis::NEVER)
     }
 
-    /// A client of `from` wants a member to go.
+    /// Handles a removal that a client of node `from` has requested.
     pub(super) fn on_remove(&mut self, now: Millis, from: NodeId, name: String) {
         match self.raft.remove(now, &name) {
             Ok(()) => {}

@@ -1,7 +1,7 @@
-//! The replica: raft, the state machine and the waiting requests of one node, as one deterministic machine.
+//! The replica: Raft, the state machine and the waiting requests of one node, as one deterministic machine.
 //!
-//! One turn of its owner: any number of `handle_*`, `submit` and `cancel`; [`Replica::handle_deadline`];
-//! [`Replica::drain_immediate`]; [`Replica::sync`]; `drain_immediate` again.
+//! In each turn, the owner calls `handle_*`, `submit` and `cancel` any number of times, then
+//! [`Replica::handle_deadline`], [`Replica::drain_immediate`], [`Replica::sync`], and `drain_immediate` again.
 
 use std::collections::BTreeMap;
 
@@ -25,22 +25,21 @@ use crate::replica::transfer_leader::Transfers;
 use crate::replica::writes::Writes;
 use crate::util::time::{LogicalTime, Millis};
 
-/// What a replica needs to know from the start.
+/// The settings of a replica.
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
-    /// For the protocol.
+    /// The settings of Raft.
     pub raft: Config,
-    /// This node, and for one that belongs to no cluster yet, the others.
+    /// This node and, in case it belongs to no cluster yet, the other nodes.
     pub beginning: BootstrapConfig,
     /// See [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
     pub digest: u64,
-    /// Bytes of the log behind which a snapshot is taken at the earliest; with more data, a third of
-    /// the data's size.
+    /// The minimum log size in bytes at which a snapshot is taken. With more data, the threshold is a third of the
+    /// data's size.
     pub snapshot_log_bytes: u64,
-    /// Bytes of past changes that are kept for those who follow them.
+    /// Bytes of past changes that are kept for watches.
     pub history_bytes: usize,
-    /// Keys that one turn removes for an entry that removes all keys with a prefix, counts for requests that ask how
-    /// many there are, and reads from a snapshot of the leader.
+    /// How many keys one turn processes for a prefix delete, for count requests, and when it loads the leader's snapshot.
     pub keys_per_turn: usize,
 }
 
@@ -88,16 +87,16 @@ pub struct Replica<S: NodeStorage> {
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// Starts from what the storage holds: the newest snapshot is read, and entries known to be committed are applied
-    /// from the first turns on.
+    /// Starts from what the storage holds. The newest snapshot is loaded now; entries known to be committed are applied
+    /// in the first turns.
     ///
     /// # Errors
     /// When the storage fails, or this version of Keva cannot read the snapshot.
     ///
     /// # Panics
-    /// When this node was never started.
+    /// When the incarnation of this node is 0.
     pub fn new(config: ReplicaConfig, storage: S, now: Millis) -> Result<Replica<S>, StorageError> {
-        assert!(config.beginning.own.is_met(), "starts are counted from 1");
+        assert!(config.beginning.own.is_met(), "incarnations start at 1");
         let mut store = restore(&storage)?;
         store.set_changes_max(config.history_bytes);
         let Config { id, seed, election_timeout_ms, .. } = config.raft;
@@ -108,10 +107,10 @@ impl<S: NodeStorage> Replica<S> {
         raft.learn(now, config.beginning.own.clone())?;
         let incarnation = config.beginning.own.process_id.incarnation;
         let mut replica = Replica {
-            // Numbered from anywhere on: after a disk was set back, the same incarnation may have been used before, and
-            // the same numbers must not be.
+            // Sequence numbers start at a random value: after a disk was rolled back, an incarnation may be used twice,
+            // but a write ID must not.
             writes: Writes::new(id, incarnation, seed >> (u64::BITS - WRITE_SEQ_START_BITS)),
-            // After an election timeout without an answer the leader would have been given up anyway.
+            // After an election timeout without a response, this node would give up on the leader anyway.
             reads: Reads::new(before_first, election_timeout_ms),
             leadership: Leadership::default(),
             transfers: Transfers::default(),
@@ -138,12 +137,12 @@ impl<S: NodeStorage> Replica<S> {
             restoring: None,
             raft,
         };
-        // So that the first greeting says it.
+        // The first handshake must already name the cluster.
         replica.keep_cluster()?;
         Ok(replica)
     }
 
-    /// Takes a message from a peer; the link's greeting has made sure that the sender is who it says.
+    /// Handles a message from a peer. The link's handshake has verified the sender.
     ///
     /// # Errors
     /// When the storage fails.
@@ -167,7 +166,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// What the protocol says to itself. The leader's heartbeats also say what time it is, and which members count.
+    /// Passes a message to Raft. Heartbeats also carry the leader's time and the health of the members.
     fn step(&mut self, now: Millis, mut envelope: Envelope) -> Result<(), StorageError> {
         let Envelope { from, to, term, .. } = envelope;
         let news = match &mut envelope.message {
@@ -192,13 +191,12 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// A (new) outgoing link to the peer stands, and its greeting said which life of the peer it leads to. What was in
-    /// flight on an earlier link may be lost.
+    /// Handles a new outgoing link to a peer. `process_id` is from its handshake. Messages on an earlier link may be lost.
     ///
-    /// A larger incarnation than before means that the process was restarted; a smaller one, or the same one of another
-    /// process, that an older copy of the disk was put in its place.
+    /// A higher incarnation than before means that the peer was restarted. A lower one, or the same one with another
+    /// process, means that its disk was replaced by an older copy.
     pub fn handle_peer_connected(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
-        // Only the peer's own disk can tell whether its process comes after that one, or runs on an older copy.
+        // Only the peer's own disk can tell whether its process succeeds the known one, or runs on an older copy.
         let known = self.raft.last_met(peer).map(|member| member.process_id);
         let known = self.known_before.get(&peer).copied().or(known).unwrap_or_default();
         self.raft.send(peer, Message::StartKnown { process_id: known });
@@ -207,7 +205,7 @@ impl<S: NodeStorage> Replica<S> {
         }
         let known = self.lives.insert(peer, process_id).unwrap_or(process_id);
         if process_id != known && self.raft.leader() == Some(peer) {
-            // The leader's process came back so fast that nobody saw it gone. It leads no more.
+            // The leader restarted so fast that this node did not see it go. It no longer leads.
             self.raft.handle_peer_lost(now, peer);
         }
         if !process_id.can_follow(known) {
@@ -222,23 +220,23 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Others have met this process of this node.
+    /// Checks a process of this node that other nodes have met against the working directory.
     ///
     /// # Errors
-    /// When it was a later one, or one that this working directory never had: it is an older copy.
+    /// When that process is later than this one, or never ran on this directory: the directory is an outdated copy.
     pub(super) fn check_process_id(&mut self, known: ProcessId) -> Result<(), StorageError> {
         if self.bootstrap.own().process_id.can_follow(known) && self.raft.storage().may_have_had(known) {
             return Ok(());
         }
         let error = self.raft.handle_rolled_back();
         if matches!(error, StorageError::Refused(_)) {
-            // It must not serve again, and there is no doubt.
+            // The directory is certainly outdated, and must not serve again.
             self.raft.storage_mut().set_removed(true)?;
         }
         Err(error)
     }
 
-    /// A new cluster was made of this peer's data (`keva recover`). See [`Raft::handle_separation`].
+    /// A new cluster was made from this peer's data (`keva recover`). See [`Raft::handle_separation`].
     ///
     /// # Errors
     /// When the storage fails.
@@ -246,8 +244,7 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.handle_separation(now, peer)
     }
 
-    /// Whether a cluster that was made of this one's data has taken its place, as far as this node knows. What is written or
-    /// read here may not be what clients use by now.
+    /// Whether this node knows that a recovered cluster has replaced this one. Clients may be using the other cluster now.
     pub(super) fn is_given_up(&self) -> bool {
         self.raft.separated().next().is_some()
     }
@@ -258,9 +255,8 @@ impl<S: NodeStorage> Replica<S> {
         self.on_view();
     }
 
-    /// Takes a client's request. The answer comes, with the same ticket, in some later [`TurnOutput`], perhaps this
-    /// turn's, at the latest in the first turn at or after `deadline`. There is exactly one answer per ticket, unless
-    /// it is cancelled.
+    /// Accepts a client's request. Each ticket gets exactly one reply, unless it is cancelled. The reply comes in a
+    /// [`TurnOutput`]: possibly in this turn, and at the latest in the first turn at or after `deadline`.
     ///
     /// # Panics
     /// When a write breaks a rule of [`Command::check`](crate::kv::command::Command::check), or the ticket is waiting
@@ -269,7 +265,7 @@ impl<S: NodeStorage> Replica<S> {
         let waits = self.writes.has_ticket(ticket) || self.reads.has_ticket(ticket);
         let waits = waits || self.transfers.waiting.iter().any(|waiting| waiting.ticket == ticket);
         let waits = waits || self.removals.iter().any(|removal| removal.ticket == ticket);
-        assert!(!waits, "{ticket:?} is waiting already; a ticket names one request");
+        assert!(!waits, "{ticket:?} is waiting already; each request needs its own ticket");
         if let Some(reason) = self.refusal(now, &request, deadline) {
             return self.answer(ticket, Outcome::NotApplied(reason));
         }
@@ -282,9 +278,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Why this node does not take the request at all.
-    ///
-    /// One that belongs to no cluster yet has nothing to serve.
+    /// Why this node refuses the request immediately, if it does.
     fn refusal(&self, now: Millis, request: &Request, deadline: Millis) -> Option<NotApplied> {
         let is_transfer = matches!(request, Request::TransferLeader { .. });
         let is_about_members = is_transfer || matches!(request, Request::Remove { .. });
@@ -298,22 +292,22 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// The client went away; no answer will come. A write that may be in some log goes on; one that surely is in none
-    /// is dropped. Unknown tickets are ignored: their answer may just have been given.
+    /// Drops the request of a client that has gone; no reply follows. A write that may be in some log continues, any
+    /// other is dropped. Unknown tickets are ignored, because their reply may just have been sent.
     pub fn cancel(&mut self, ticket: Ticket) {
         self.replies.retain(|reply| reply.ticket != ticket);
         let _ = self.writes.cancel(ticket) || self.reads.cancel(ticket);
-        // What the leader was told stays said.
+        // A change that the leader was already asked for is not withdrawn.
         self.transfers.waiting.retain(|waiting| waiting.ticket != ticket);
         self.removals.retain(|removal| removal.ticket != ticket);
     }
 
-    /// Does what is due. Called after the turn's input, so that a message that has arrived counts before a timeout.
+    /// Runs the timers that are due. Called after the turn's input, so that a message that has arrived prevents a timeout.
     ///
     /// # Errors
     /// When the storage fails.
     pub fn handle_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
-        // Who has asked for that is answered first.
+        // The client that asked for the removal is answered first.
         if self.is_removed && self.replies.is_empty() {
             if !self.raft.storage().is_removed() {
                 self.raft.storage_mut().set_removed(true)?;
@@ -328,7 +322,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// When the next turn is due without any input. [`Millis`] 0 when work is left over.
+    /// When the next turn is due without any input. 0 when work is left over.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
         let left_over = self.restoring.is_some()
@@ -346,12 +340,12 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.next_deadline().min(waiting).min(self.upkeep_deadline())
     }
 
-    /// Offers the waiting writes and asks for the waiting reads, then gives out the messages that may leave before the
-    /// turn's sync. Called twice a turn: before the sync, and after it, when a new commit index is announced and what
-    /// the sync made possible is begun.
+    /// Offers the waiting writes, sends a query for the waiting reads, and returns the messages that may leave before
+    /// the turn's sync. Called twice per turn: the call after the sync announces a new commit index and starts the work
+    /// that the sync has enabled.
     ///
-    /// `now` was read from the clock after the turn's input was: what is ordered here gets its time, and a life must
-    /// not begin before the client has asked for it. The same goes for [`Replica::sync`].
+    /// `now` must have been read after the turn's input. It becomes the time of the entries proposed here, and a TTL
+    /// must not start before the client has sent its request. The same holds for [`Replica::sync`].
     ///
     /// # Errors
     /// When the storage fails.
@@ -374,7 +368,8 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// The turn's one durable point; applies what is committed; gives promises and answers out.
+    /// Makes the turn's changes durable, applies the committed entries, and returns the messages and replies that
+    /// waited for that.
     ///
     /// # Errors
     /// When the storage fails, or when this version of Keva cannot read a committed entry.
@@ -398,21 +393,20 @@ impl<S: NodeStorage> Replica<S> {
         self.store.free_discarded(self.keys_per_turn);
         self.end_transfers(now);
         self.advance_removals(now);
-        // Last, so that an answer that is there after a long turn is given instead of "too late".
+        // Deadlines come last, so that a result that is ready after a long turn is returned instead of a timeout.
         let revision = self.store.applied_index();
         self.writes.expire(now, revision, &mut self.replies);
         self.reads.expire(now, revision, &mut self.replies);
         Ok(TurnOutput { messages: synced.messages, replies: std::mem::take(&mut self.replies) })
     }
 
-    /// Begins a clean stop: hands leadership over, and lets the waiting requests end, also those that were on their
-    /// way.
+    /// Begins a clean stop: transfers leadership, and lets the waiting requests finish, including those still in transit.
     pub fn start_shutdown(&mut self, now: Millis) {
         self.stopping = true;
         self.maybe_transfer(now);
     }
 
-    /// After [`Replica::start_shutdown`]: no client waits, and leadership is handed over or could not be.
+    /// Whether the stop is complete: no client waits, and the transfer of leadership has succeeded or failed.
     #[must_use]
     pub fn is_shut_down(&self) -> bool {
         let waits = self.writes.has_clients() || self.reads.in_flight() > 0 || !self.replies.is_empty();
@@ -422,7 +416,7 @@ impl<S: NodeStorage> Replica<S> {
         self.stopping && !waits && !keeps_office
     }
 
-    /// The last act of a clean stop: notes durably how far the log is committed.
+    /// The last step of a clean stop: makes the commit index durable.
     ///
     /// # Errors
     /// When the storage fails.
@@ -430,7 +424,7 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.checkpoint()
     }
 
-    /// The state as it is: for answers that no promise is given for, and for checks.
+    /// The current state, without any guarantee of freshness. For status pages and checks.
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
@@ -448,14 +442,14 @@ impl<S: NodeStorage> Replica<S> {
         &self.raft
     }
 
-    /// The storage, when the replica is done.
+    /// Consumes the replica and returns its storage.
     #[must_use]
     pub fn into_storage(self) -> S {
         self.raft.into_storage()
     }
 
-    /// After anything that may have changed the term or the leader: what was offered to or asked from an earlier
-    /// leader may be lost, and a leadership's books are only good for that leadership.
+    /// Must be called after anything that may change the term or the leader. Writes and queries sent to an earlier
+    /// leader may be lost, and [`Leadership`] is valid for one leadership only.
     fn on_view(&mut self) {
         let view = (self.raft.term(), self.raft.leader());
         if view == self.view {
@@ -469,8 +463,8 @@ impl<S: NodeStorage> Replica<S> {
         self.transfers.wishes.clear();
     }
 
-    /// A stopping leader hands over, once in a term, also when it was elected after the stop began. It waits until it
-    /// has committed in its term: only then does it know which of the others are there to take over.
+    /// Lets a stopping leader transfer leadership, once per term, even if it was elected after the stop began. It first
+    /// waits for a commit in its term, because only then does it know which nodes can take over.
     fn maybe_transfer(&mut self, now: Millis) {
         let term = self.raft.term();
         if self.stopping && self.raft.has_committed_in_term() && self.transferred_in != Some(term) {
@@ -479,7 +473,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// As long as there is no space for what the leader sends, there is nothing to wait for.
+    /// Fails the waiting requests while the disk has no space for the leader's entries: they could only time out.
     fn give_up_when_behind(&mut self) {
         if self.raft.falls_behind() {
             let revision = self.store.applied_index();

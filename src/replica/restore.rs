@@ -1,4 +1,4 @@
-//! The state machine out of the newest snapshot: when the node starts, and when the leader has sent one.
+//! Loads the state machine from the newest snapshot: at startup, and after the leader has sent one.
 
 use crate::kv::restore::{Restore, RestoreError};
 use crate::kv::store::Store;
@@ -6,16 +6,16 @@ use crate::limits::{RESTORE_BYTES_PER_TURN, RESTORE_REPORT_BYTES_MIN, SNAPSHOT_C
 use crate::raft::members::first_entry;
 use crate::raft::storage::{SnapshotMeta, Storage, StorageError};
 
-/// The newest snapshot, as far as it was read.
+/// A snapshot that is being loaded.
 #[derive(Debug)]
 pub(crate) struct Restoring {
     pub(crate) snapshot: SnapshotMeta,
-    /// So many bytes were read.
+    /// Bytes read so far.
     offset: u64,
     state: Restore,
 }
 
-/// All of the newest snapshot at once. Without one, the state of an empty log.
+/// Loads the whole newest snapshot. Without a snapshot, returns the state of an empty log.
 pub(crate) fn restore(storage: &impl Storage) -> Result<Store, StorageError> {
     let Some(snapshot) = storage.snapshot() else { return Ok(Store::default()) };
     let mut restoring = Restoring::new(snapshot);
@@ -28,7 +28,8 @@ impl Restoring {
         Restoring { snapshot, offset: 0, state: Restore::new(snapshot.bytes) }
     }
 
-    /// Reads on, at most `parts` records and items. Says whether there are no more. `before`: see [`Restore::advance`].
+    /// Reads at most `parts` more records and items. Returns whether the end is reached. For `before`, see
+    /// [`Restore::advance`].
     pub(crate) fn advance(
         &mut self,
         storage: &impl Storage,
@@ -62,7 +63,7 @@ impl Restoring {
         self.state.build();
     }
 
-    /// The state, when there is no more to read.
+    /// Returns the state. Call it after the end is reached.
     pub(crate) fn finish(self) -> Result<Store, StorageError> {
         let store = self.state.finish().map_err(|error| refusal(self.snapshot, error))?;
         if store.applied_index() != self.snapshot.last.index {
@@ -72,7 +73,7 @@ impl Restoring {
     }
 }
 
-/// Says when another quarter is read: somebody may be waiting.
+/// Logs each quarter of a large snapshot, because an operator may be waiting.
 fn report(snapshot: SnapshotMeta, from: u64, to: u64) {
     let quarter = |offset: u64| u128::from(offset) * 4 / u128::from(snapshot.bytes);
     if snapshot.bytes > RESTORE_REPORT_BYTES_MIN && quarter(to) > quarter(from) {
@@ -87,12 +88,12 @@ fn refusal(snapshot: SnapshotMeta, error: RestoreError) -> StorageError {
              directory"
         }
         _ => {
-            "The file is as it was written, so the program that wrote it has a defect; please report it. A node of \
-             several can be started on an empty working directory: it gets its data from the others"
+            "The file is undamaged, so the program that wrote it has a bug; please report it. If the cluster has other \
+             nodes, start this one on an empty working directory: it gets the data from them"
         }
     };
     StorageError::Refused(format!(
-        "the snapshot of everything up to {} cannot be read: {error}. {what_to_do}",
+        "the snapshot up to entry {} cannot be read: {error}. {what_to_do}",
         snapshot.last
     ))
 }

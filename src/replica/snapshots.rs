@@ -1,14 +1,14 @@
-//! When this node takes a snapshot of its own state, and how: in slices, beside everything else.
+//! When and how this node takes a snapshot of its state. It works in slices, between other work.
 //!
 //! ```text
-//!  nothing ──due──> writing ──all written──> reading back ──right──> nothing
-//!     ^                │                          │
-//!     └── the leader's snapshot took its place, ──┴── damaged ──> again, a little later
+//!  idle ──due──> writing ──all written──> reading back ──verified──> idle
+//!   ^               │                          │
+//!   └── replaced by the leader's snapshot ─────┴── damaged ──> retried later
 //! ```
 //!
-//! One is due when the log behind the newest one has grown to a share of what a snapshot would have, or when the newest
-//! one is much larger than the data is by now. So the disk holds a bounded multiple of the data, and the work is a
-//! bounded multiple of what was written. It all depends on sizes only, and on no clock.
+//! A snapshot is due when the log after the newest one has grown to a fraction of the data, or when the newest one is
+//! much larger than the current data. So disk use is a bounded multiple of the data, and the work is a bounded multiple
+//! of the bytes written. The decision depends only on sizes, never on a clock.
 
 use crate::kv::store::Store;
 use crate::limits::{
@@ -22,54 +22,55 @@ use crate::raft::types::EntryId;
 use crate::replica::io::MemberStatus;
 use crate::replica::replica::Replica;
 
-/// The snapshots of one node.
+/// The snapshot schedule of one node, and the snapshot in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
-    /// None is due before the log has this many bytes.
+    /// No snapshot is due before the log has this many bytes.
     log_bytes_min: u64,
-    /// Bytes of entries applied that the newest snapshot does not cover.
+    /// Bytes of applied entries that the newest snapshot does not cover.
     applied_bytes: u64,
     making: Option<Making>,
-    /// The disk is at the last part of it.
+    /// The disk is still writing the previous slice.
     is_disk_at_it: bool,
-    /// The last try failed.
+    /// Set if the last attempt failed.
     failure: Option<Failure>,
-    /// How many in a row were written and read back wrong.
+    /// How many snapshots in a row failed verification.
     damaged: u32,
 }
 
-/// Since a try failed.
+/// The backoff after a failed attempt.
 #[derive(Clone, Copy, Debug)]
 struct Failure {
-    /// The log's bytes then.
+    /// The size of the log at the failure, in bytes.
     log_bytes: u64,
-    /// Calls of [`Replica::maintain`] since then.
+    /// Calls of [`Replica::maintain`] since the failure.
     pauses: u64,
-    /// The next try comes after so many pauses, or when the log has grown so many times as much as it must at least.
+    /// The next attempt comes after this many rounds, or when the log has grown by this many times
+    /// [`SNAPSHOT_RETRY_LOG_BYTES`].
     patience: u64,
 }
 
 #[derive(Debug)]
 struct Making {
-    /// What this node wrote, to notice when it is not there any more.
+    /// What this node has written. If the storage shows another draft, this one was replaced.
     draft: SnapshotDraft,
-    /// [`Snapshots::applied_bytes`] that it covers.
+    /// The part of [`Snapshots::applied_bytes`] that this snapshot covers.
     applied_bytes: u64,
-    /// The log's bytes at the last part.
+    /// The size of the log when the previous slice was written, in bytes.
     log_bytes: u64,
-    /// What the store has written, and how much of it is in the storage: an item may be as large as many slices.
+    /// Bytes that the store has serialized. The first `stored` of them are in the storage: one item may span many slices.
     buffer: Vec<u8>,
     stored: usize,
 }
 
 impl Failure {
-    /// `damaged`: so many whole snapshots were written for nothing, which wears the disk out.
+    /// `damaged` is the number of snapshots written in vain. The backoff doubles with it, because each one wears the disk.
     fn new(log_bytes: u64, damaged: u32) -> Failure {
         let doublings = damaged.saturating_sub(1).min(SNAPSHOT_DAMAGE_DOUBLINGS_MAX);
         Failure { log_bytes, pauses: 0, patience: 1 << doublings }
     }
 
-    /// Whether the log has grown so much that another try is worth it.
+    /// Whether the log has grown enough for another attempt.
     fn is_outgrown(&self, log_bytes: u64) -> bool {
         log_bytes >= self.log_bytes.saturating_add(SNAPSHOT_RETRY_LOG_BYTES * self.patience)
     }
@@ -83,11 +84,11 @@ impl Making {
         budget: usize,
     ) -> Result<(), StorageError> {
         if self.stored == self.buffer.len() {
-            // One large item must not hold its memory for good.
+            // One large item must not keep its memory permanently.
             self.buffer.clear();
             self.buffer.shrink_to(2 * SNAPSHOT_SLICE_BYTES);
             self.stored = 0;
-            // Perhaps nothing: what is skipped takes time as well.
+            // This may produce no bytes: skipping items also uses up the budget.
             store.write_snapshot(&mut self.buffer, budget);
         }
         let rest = &self.buffer[self.stored..];
@@ -115,24 +116,29 @@ impl Snapshots {
         *self = Snapshots::new(self.log_bytes_min);
     }
 
-    /// Whether the last try failed not long ago.
+    /// Whether the backoff after a failed attempt still holds.
     fn must_wait(&self, log_bytes: u64) -> bool {
         self.failure.is_some_and(|failure| !failure.is_outgrown(log_bytes))
     }
 
-    /// How long the log may get, in bytes, while a peer is sent the newest snapshot and the entries that follow it,
-    /// with `bytes` of data: as long as the disk's bound allows, because a newer snapshot would make the peer start
-    /// over.
+    /// How large the log may get, in bytes, while a peer receives the newest snapshot and the entries after it. `bytes`
+    /// is the size of the data. A newer snapshot would make the peer start again, so the limit is as high as the bound
+    /// on disk use allows.
     ///
-    /// With two files for snapshots, each up to a sixteenth larger than its content, and a quarter of the data that the
-    /// log grows by while the next one is made, that is three times the data at most.
+    /// That bound is three times the data. It also covers two snapshot files, each up to a sixteenth larger than its
+    /// content, and the log's growth by a quarter of the data while the next snapshot is written.
     ///
-    /// A peer that takes up on average V bytes a second while the log grows by W bytes a second gets there before that
-    /// if V > W * (1 + data / patience): with much data a link that is 2.6 times as fast as the log grows, with 8 MiB
-    /// of data and the default settings 1.7 times, with little data any link that keeps up with the writes at all. On
-    /// nodes so busy that a snapshot takes as long as it may, so much of the log is there already when one is sent
-    /// first that it is 4.4 times with much data. On a slower link the peer is sent newer and newer snapshots until
-    /// there is less to write. Such a peer costs nothing but the longer log.
+    /// Let the peer receive V bytes per second while the log grows by W bytes per second. It catches up in time if V >
+    /// W * (1 + data / limit):
+    ///
+    /// | situation | V / W must exceed |
+    /// |---|---|
+    /// | little data | 1 |
+    /// | 8 MiB of data, default settings | 1.7 |
+    /// | much data | 2.6 |
+    /// | much data, and nodes so busy that a snapshot takes as long as it may | 4.4 |
+    ///
+    /// A slower peer is sent one snapshot after another until the write rate drops. It costs only the longer log.
     fn patience(&self, bytes: u64) -> u64 {
         let least = self.log_bytes_min.saturating_add(self.log_bytes_min / 2);
         least.max(bytes / 8 * SNAPSHOT_PATIENCE_EIGHTHS)
@@ -140,8 +146,8 @@ impl Snapshots {
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// Goes on with the snapshot in the making, or begins one if it is due: about `budget` bytes, as soon as the disk has
-    /// done the last part. To be called in every turn.
+    /// Continues the snapshot in progress, or begins one if it is due. Writes about `budget` bytes once the disk has
+    /// finished the previous slice. Call it in every turn.
     ///
     /// # Errors
     /// When the storage fails.
@@ -166,13 +172,13 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// Whether [`Replica::prepare`] has more to do at once.
+    /// Whether [`Replica::prepare`] has more work to do immediately.
     #[must_use]
     pub fn has_snapshot_to_write(&self) -> bool {
         self.snapshots.making.is_some() && !self.snapshots.is_disk_at_it
     }
 
-    /// Does what is to be done now and then: see [`NodeStorage::maintain`].
+    /// Runs the periodic maintenance: see [`NodeStorage::maintain`].
     ///
     /// # Errors
     /// When the storage fails.
@@ -182,14 +188,14 @@ impl<S: NodeStorage> Replica<S> {
         }
         let has_all = match self.standing() {
             MemberStatus::Voter => true,
-            // It has everything as soon as it sees itself among the members.
+            // It has caught up once it sees itself in a committed configuration.
             MemberStatus::Spare | MemberStatus::ReadOnly => self.has_arrived(),
             MemberStatus::Learner | MemberStatus::New => false,
         };
         self.raft.storage_mut().maintain(has_all)
     }
 
-    /// The leader's snapshot has taken the place of this node's draft.
+    /// Drops the snapshot in progress if the leader's snapshot has replaced its draft.
     fn forget_lost_snapshot(&mut self) {
         let (draft, is_receiving) = (self.raft.storage().snapshot_draft(), self.raft.is_receiving_snapshot());
         let is_lost = |making: &mut Making| is_receiving || draft != Some(making.draft);
@@ -207,24 +213,24 @@ impl<S: NodeStorage> Replica<S> {
         if self.raft.is_receiving_snapshot() || !store.is_settled() || !has_news || !is_durable {
             return Ok(false);
         }
-        // One that found no space is wanted until it does: until then growth is refused.
+        // A failed snapshot stays due until it succeeds. If it found no space, growth is refused until then.
         if snapshots.failure.is_some() {
             return Ok(true);
         }
         let (bytes, log_bytes) = (store.snapshot_bytes(), storage.log_bytes());
         let share = snapshots.log_bytes_min.max(bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE);
         let wanted_at = if self.raft.is_sending_snapshot() { snapshots.patience(bytes) } else { share };
-        // The log may also hold much that is not committed. A snapshot that covers next to nothing is no help, but where
-        // that is in many files: ends of the log were removed again and again.
+        // Much of the log may be uncommitted. A snapshot that covers almost nothing is useless, unless that little is
+        // spread over many files because the log was truncated repeatedly.
         let frees_files =
             || log_bytes - storage.log_bytes_behind(store.applied_index()) >= share.saturating_mul(2);
         let is_long = log_bytes >= wanted_at && (snapshots.applied_bytes >= share / 4 || frees_files());
         let is_oversized = newest.bytes > (bytes + bytes / 2).saturating_add(snapshots.log_bytes_min);
-        // An oversized one is not waited for: a peer that starts over gets one that is much smaller.
+        // An oversized snapshot is replaced even while it is being sent: the peer starts again with a much smaller one.
         if is_long || is_oversized {
             return Ok(true);
         }
-        // On a full disk what is deleted must make room before the deletions have used up what is left. That may be little.
+        // On a full disk, deletes must free space before their own entries use up what is left, which may be little.
         let (usual, least) =
             (snapshots.log_bytes_min / 2, snapshots.log_bytes_min.min(SNAPSHOT_LOG_BYTES_MIN) / 2);
         Ok(storage.is_full()
@@ -234,8 +240,8 @@ impl<S: NodeStorage> Replica<S> {
 
     fn begin_snapshot(&mut self) -> Result<(), StorageError> {
         let (index, storage) = (self.store.applied_index(), self.raft.storage_mut());
-        let term = storage.term(index).expect("what is applied last is in the log, or right before it");
-        // Who belongs to the cluster comes first.
+        let term = storage.term(index).expect("the last applied entry is in the log, or directly before it");
+        // A snapshot begins with the configuration.
         let members = configuration_entry(storage, index)?.map_or_else(Vec::new, |it| it.bytes().to_vec());
         let last = EntryId::new(term, index);
         let bytes = members.len() as u64 + self.store.snapshot_bytes();
@@ -244,14 +250,14 @@ impl<S: NodeStorage> Replica<S> {
         if !has_space {
             if self.snapshots.failure.is_none() {
                 log::warn!(
-                    "there is no space for a snapshot of {bytes} bytes: what makes the data grow is refused"
+                    "there is no space for a snapshot of {bytes} bytes, so writes that add data are refused: free disk space"
                 );
             }
             self.snapshots.failure = Some(Failure::new(log_bytes, 0));
             return Ok(());
         }
         self.store.begin_snapshot();
-        log::debug!("taking a snapshot of everything up to {last}, {bytes} bytes");
+        log::debug!("taking a snapshot up to entry {last}, {bytes} bytes");
         self.snapshots.failure = None;
         self.snapshots.making = Some(Making {
             draft: SnapshotDraft { last, bytes, written: 0 },
@@ -265,9 +271,9 @@ impl<S: NodeStorage> Replica<S> {
 
     fn advance_snapshot(&mut self, budget: usize) -> Result<(), StorageError> {
         let (snapshots, storage) = (&mut self.snapshots, self.raft.storage_mut());
-        let making = snapshots.making.as_mut().expect("one is in the making");
+        let making = snapshots.making.as_mut().expect("a snapshot is in progress");
         if making.stored < making.buffer.len() || self.store.snapshot_index().is_some() {
-            // However fast the log grows, it does not run away from the snapshot that is to make it shorter.
+            // The slice grows with the log, so that the log cannot outrun the snapshot that will shorten it.
             let log_bytes = storage.log_bytes();
             let grown = log_bytes.saturating_sub(std::mem::replace(&mut making.log_bytes, log_bytes));
             let owed =
@@ -284,7 +290,7 @@ impl<S: NodeStorage> Replica<S> {
                 snapshots.applied_bytes -= making.applied_bytes;
                 snapshots.damaged = 0;
                 log::info!(
-                    "took a snapshot of everything up to {}, {} bytes; the log begins behind {}",
+                    "took a snapshot up to entry {}, {} bytes; the log now begins after {}",
                     meta.last,
                     meta.bytes,
                     storage.log_start()
@@ -292,8 +298,8 @@ impl<S: NodeStorage> Replica<S> {
             }
             SnapshotProgress::Damaged => {
                 log::error!(
-                    "the snapshot of everything up to {} was written, and reading it back gave something else: the \
-                     disk is not to be trusted. The snapshot before it and the log stay; another try follows",
+                    "the snapshot up to entry {} was written, but reading it back returned other data. The previous \
+                     snapshot and the log are kept, and the node will try again. Check the disk",
                     making.draft.last
                 );
                 snapshots.damaged = snapshots.damaged.saturating_add(1);

@@ -1,4 +1,4 @@
-//! What a replica says about itself.
+//! The status that a replica reports.
 
 use crate::raft::message::Trouble;
 use crate::raft::progress::Progress;
@@ -45,7 +45,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// The members that do not count, as the leader sees them. A leader of an older version tells of none.
+    /// The unhealthy members, as the leader sees them. A leader of an older version reports none.
     #[must_use]
     pub fn troubles(&self, now: Millis) -> Vec<Trouble> {
         if !self.raft.is_leader() {
@@ -59,7 +59,7 @@ impl<S: NodeStorage> Replica<S> {
         troubles
     }
 
-    /// What this node is to its cluster.
+    /// This node's part in its cluster.
     pub(super) fn standing(&self) -> MemberStatus {
         let members = self.raft.configuration();
         match members.get(self.raft.id()) {
@@ -71,7 +71,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// How much waits on this node.
+    /// The requests and bytes that wait on this node.
     #[must_use]
     pub fn in_flight(&self) -> InFlight {
         let (writes, write_bytes) = self.writes.in_flight();

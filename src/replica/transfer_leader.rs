@@ -1,15 +1,15 @@
-//! Handing leadership over because a client asks for it, on any node.
+//! Transfers leadership at a client's request, which any node accepts.
 //!
 //! ```text
-//!  the node that was asked                       the leader
-//!  who leads now?            ── as a read ────>  still this one
-//!  hand over, please         ── HandOver ─────>  begins
-//!  answers its client        <── as follower ──  another one leads
-//!  answers its client        <── Response ─────  or nothing comes of it: at once, or when it gives up
+//!  the node that was asked                                the leader
+//!  confirms the leader       ── ReadIndex ─────────────>  confirms that it still leads
+//!  requests the transfer     ── TransferLeader ────────>  starts the transfer
+//!  answers its client        <── as a follower ─────────  success: another node leads
+//!  answers its client        <── TransferLeaderResponse   failure: refused, or timed out
 //! ```
 //!
-//! The first question is there because a node may not know yet that leadership has just moved: it would say that all is
-//! done, or have the wrong one deposed. The leader's own clients take the same way, without the messages.
+//! The first step is needed because a node may not know yet that leadership has just moved. It would then report
+//! success wrongly, or depose the wrong leader. The leader's own clients take the same path, without the messages.
 
 use crate::raft::message::{Message, TransferError};
 use crate::raft::storage::NodeStorage;
@@ -93,8 +93,8 @@ impl<S: NodeStorage> Replica<S> {
         self.transfers.waiting.push(Waiting { ticket, to, leader, term, deadline, is_told: false });
     }
 
-    /// A client of `from` wants this node to hand over. Heeded only by the leader of the term in which that was said: a
-    /// message that comes late, or once more, deposes nobody who was elected since.
+    /// Handles a transfer that a client of node `from` has requested. Only the leader of `term` acts on it, so a late
+    /// or duplicate message cannot depose a later leader.
     pub(super) fn on_transfer_request(&mut self, from: NodeId, term: Term, to: Option<NodeId>) {
         let is_meant = self.raft.is_leader() && term == self.raft.term();
         let is_known = self.transfers.wishes.iter().any(|wish| (wish.from, wish.to) == (from, to));
@@ -137,7 +137,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Until the other one leads, or an election timeout is over, writes wait.
+    /// Starts a transfer. Writes wait until the successor leads or an election timeout has passed.
     fn begin_transfer(&mut self, now: Millis, to: Option<NodeId>) -> Result<(), TransferError> {
         self.raft.transfer_leadership(now, to);
         match self.raft.successor() {

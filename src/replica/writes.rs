@@ -1,9 +1,9 @@
-//! Writes of this node's clients that wait for their entry to be applied.
+//! The writes of this node's clients that wait for their entry to be applied.
 //!
-//! Every write gets the next number of this process and keeps it. The waiting ones are offered to the leader in the
-//! order of their numbers, and all of them again whenever the leader may have lost them: the state machine sees to it
-//! that none runs twice. Because it never runs a write after a later one of the same node, applying number 7 also
-//! decides every waiting number below it: those can never take effect.
+//! Every write gets the next sequence number of this process and keeps it. Waiting writes are offered to the leader in
+//! that order, and all of them again whenever the leader may have lost them. The state machine ensures that none is
+//! applied twice, and none after a later write of the same node. So applying number 7 also decides every waiting write
+//! below 7: those can never take effect.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,9 +21,9 @@ use crate::util::time::{LogicalTime, Millis};
 pub(crate) struct Writes {
     origin: NodeId,
     incarnation: Incarnation,
-    /// The number given last.
+    /// The last sequence number that was assigned.
     last_seq: u64,
-    /// Every waiting write up to this number was given to the current leader, over the current link.
+    /// Every waiting write up to this number was offered to the current leader, over the current link.
     offered_seq: u64,
     waiting: BTreeMap<u64, Write>,
     by_deadline: BTreeSet<(Millis, u64)>,
@@ -34,16 +34,16 @@ pub(crate) struct Writes {
 
 #[derive(Debug)]
 struct Write {
-    /// `None`: the client went away.
+    /// `None`: the client has gone.
     ticket: Option<Ticket>,
     deadline: Millis,
     payload: Vec<u8>,
-    /// It may be in some log. Until then it is certain that nobody but this node has seen it.
+    /// The write was proposed or forwarded, so it may be in some log. Otherwise only this node has seen it.
     handed_out: bool,
 }
 
-/// What a leader puts into its log under the number of a write that it refuses: a transaction that does nothing. Its form
-/// tells the origin why, and nodes of every version can carry it out.
+/// The command that a leader appends under the ID of a write that it refuses: an empty transaction. Its form tells the
+/// origin the reason, and nodes of every version can apply it.
 pub(crate) fn placeholder(reason: NotApplied) -> Command {
     let otherwise = (reason == NotApplied::OutOfMemory).then(Vec::new);
     Command::Transaction(Transaction { otherwise, ..Transaction::default() })
@@ -63,14 +63,14 @@ impl Writes {
         }
     }
 
-    /// Takes a write in, or refuses it when too much is waiting. A single one always finds room.
+    /// Queues a write, or refuses it when too much is waiting. A write always fits into an empty queue.
     ///
-    /// Of two writes with the same idempotency key, the second one goes into the log behind the first one, and has its
-    /// outcome there.
+    /// If two writes have the same idempotency key, both go into the log. The second gets the outcome of the first when
+    /// it is applied.
     pub(crate) fn add(&mut self, ticket: Ticket, write: Asked, deadline: Millis) -> Result<(), NotApplied> {
         let seq = self.last_seq + 1;
         let id = WriteId { origin: self.origin, incarnation: self.incarnation, seq };
-        // First without the cost of encoding: refusing has to be cheap.
+        // Check before encoding, because refusing must be cheap.
         let bytes_at_least = self.bytes + write.command.value_len();
         if self.waiting.len() >= WRITES_IN_FLIGHT_MAX || bytes_at_least > WRITES_IN_FLIGHT_BYTES_MAX {
             return Err(NotApplied::Overloaded);
@@ -88,24 +88,23 @@ impl Writes {
         Ok(())
     }
 
-    /// Says whose write it is, if this process has numbered it.
+    /// The sequence number of a write, if it came from a client of this process.
     pub(crate) fn own_seq(&self, id: WriteId) -> Option<u64> {
         (id.origin == self.origin && id.incarnation == self.incarnation && id.seq > 0).then_some(id.seq)
     }
 
-    /// The name of what this node does as the leader, and nobody waits for.
+    /// The ID for the leader's own commands, which no client waits for.
     pub(crate) fn id_of_leader(&self) -> WriteId {
         WriteId { origin: self.origin, incarnation: self.incarnation, seq: 0 }
     }
 
-    /// The leader, or the link to it, is another one, so any waiting write may have been lost: all are to be offered
-    /// again.
+    /// Marks all waiting writes to be offered again. Any of them may be lost when the leader or the link to it changes.
     pub(crate) fn offer_again(&mut self) {
         self.offered_seq = 0;
     }
 
-    /// The next write to offer. One whose time is up is passed over: it ends in this turn, and must not be sent
-    /// after its client was told that it never was.
+    /// The next write to offer. A write past its deadline is skipped: it ends in this turn, and must not be sent after
+    /// its client was told that it had no effect.
     pub(crate) fn next_to_offer(&self, now: Millis) -> Option<u64> {
         let mut rest = self.waiting.range(self.offered_seq + 1..);
         rest.find(|(_, write)| write.deadline > now).map(|(seq, _)| *seq)
@@ -116,8 +115,8 @@ impl Writes {
         &mut self.waiting.get_mut(&seq).expect("only waiting writes are offered").payload
     }
 
-    /// The write that is next to offer finds no space on this node's disk. One that nobody else has seen ends here: its
-    /// ticket is returned. Another one may be in some log, so its end is awaited.
+    /// Skips the next write because this node's disk has no space for it. If no other node has seen the write, it ends
+    /// here and its ticket is returned. Otherwise it may be in some log, and keeps waiting.
     pub(crate) fn refuse_offer(&mut self, seq: u64) -> Option<Ticket> {
         self.offered_seq = seq;
         if self.waiting[&seq].handed_out { None } else { self.remove(seq).ticket }
@@ -128,15 +127,15 @@ impl Writes {
         self.waiting.get(&seq).is_some_and(|write| write.handed_out)
     }
 
-    /// The write that is next to offer is in this node's log, or on its way to the leader.
+    /// Records that the next write is in this node's log, or was sent to the leader.
     pub(crate) fn mark_offered(&mut self, seq: u64) {
         self.offered_seq = seq;
         self.waiting.get_mut(&seq).expect("only waiting writes are offered").handed_out = true;
     }
 
-    /// The payloads of the next Forward message, empty when there is nothing to offer. At most [`FORWARD_BYTES_MAX`]
-    /// bytes, but at least one payload. `time`: what time it is for the leader, if that is known. The message may be long on its
-    /// way, so each payload says how long its client waits.
+    /// The payloads for the next `Forward` message: at most [`FORWARD_BYTES_MAX`] bytes, but at least one payload if
+    /// any is waiting. `time` is the leader's time, if known. Each payload carries its client's deadline, because the
+    /// message may be delayed.
     pub(crate) fn take_forward(&mut self, now: Millis, time: Option<LogicalTime>) -> Vec<Vec<u8>> {
         let (mut payloads, mut bytes) = (Vec::new(), 0);
         while let Some(seq) = self.next_to_offer(now) {
@@ -153,12 +152,11 @@ impl Writes {
         payloads
     }
 
-    /// The entry with this number and payload was applied. `outcome` is what came of it, `None` when the state machine
-    /// skipped it. Answers it, and every waiting write before it: those were overtaken for good.
+    /// Answers the write whose entry was applied, and fails every earlier waiting write: those can never take effect.
+    /// `outcome` is `None` when the state machine skipped the entry.
     ///
-    /// A node whose disk was lost, or replaced by an older copy, counts its starts and its writes from a number that it
-    /// has used before. Then the log holds other writes with the numbers of waiting ones. The payload tells them apart;
-    /// the waiting one is overtaken by its namesake.
+    /// A node whose disk was lost or rolled back may reuse incarnations and sequence numbers. The log can then hold
+    /// another write with the ID of a waiting one. The payloads tell them apart, and the waiting write fails.
     pub(crate) fn on_applied(
         &mut self,
         seq: u64,
@@ -175,14 +173,14 @@ impl Writes {
         };
         while let Some((&oldest, write)) = self.waiting.range(..=seq).next() {
             let is_applied = oldest == seq && is_same_write(&write.payload, payload);
-            // It may hold megabytes: it is not copied.
+            // The outcome may hold megabytes, so it is moved, not cloned.
             let outcome = outcome.take_if(|_| is_applied).unwrap_or_else(overtaken);
             replies.extend(self.remove(oldest).ticket.map(|ticket| Reply { ticket, revision, outcome }));
         }
     }
 
-    /// The state was replaced by one with this newest write of this node in it. What became of the waiting writes up to
-    /// that one cannot be learned any more: they took effect, or never will.
+    /// A snapshot replaced the state, and `newest` is this node's newest write in it. The outcomes of the waiting
+    /// writes up to that one are unknown: each has taken effect or never will.
     pub(crate) fn on_restored(
         &mut self,
         newest: (Incarnation, u64),
@@ -199,7 +197,7 @@ impl Writes {
         }
     }
 
-    /// Ends the writes that may be in some log: what became of them will not be learned here.
+    /// Ends the writes that may be in some log: this node will not learn their outcome.
     pub(crate) fn give_up(&mut self, revision: Index, replies: &mut Vec<Reply>) {
         let handed_out = self.waiting.iter().filter(|(_, write)| write.handed_out);
         for seq in handed_out.map(|(seq, _)| *seq).collect::<Vec<u64>>() {
@@ -207,7 +205,7 @@ impl Writes {
         }
     }
 
-    /// Ends the writes whose time is up.
+    /// Ends the writes whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Millis, revision: Index, replies: &mut Vec<Reply>) {
         while let Some(&(deadline, seq)) = self.by_deadline.first()
             && deadline <= now
@@ -216,16 +214,17 @@ impl Writes {
         }
     }
 
-    /// Ends a write whose outcome is not learned here. `reason` is for one that is surely in no log.
+    /// Ends a write without its result. `reason` is reported only if the write is certainly in no log.
     fn end(&mut self, seq: u64, reason: NotApplied, revision: Index, replies: &mut Vec<Reply>) {
         let Write { ticket, handed_out, .. } = self.remove(seq);
         let outcome = if handed_out { Outcome::OutcomeUnknown } else { Outcome::NotApplied(reason) };
         replies.extend(ticket.map(|ticket| Reply { ticket, revision, outcome }));
     }
 
-    /// The client went away. A write that nobody has seen is dropped: the gap in the numbers does no harm, since
-    /// only their order counts. One that may be in a log goes on being offered, so that it ends like any other.
-    /// Says whether the ticket was a write's.
+    /// Handles a client that has gone. Returns whether the ticket belonged to a write.
+    ///
+    /// A write that no other node has seen is dropped; the gap is harmless, because only the order of sequence numbers
+    /// matters. A write that may be in a log is still offered, and ends like any other.
     pub(crate) fn cancel(&mut self, ticket: Ticket) -> bool {
         let Some(seq) = self.by_ticket.remove(&ticket) else { return false };
         let write = self.waiting.get_mut(&seq).expect("every ticket has its write");

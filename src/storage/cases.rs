@@ -1,6 +1,6 @@
-//! What recovery does, as tables: each state in which a stop, a crash or a fault can leave the disk has a name and a
-//! decision. For every combination of facts exactly one row holds (a test walks through all of them), so there is no
-//! state that nobody thought of.
+//! The decisions of recovery, as tables. Every state in which a stop, a crash or a fault can leave the disk has a name
+//! and a decision. Exactly one row matches each combination of facts (a test tries them all), so no state is
+//! overlooked.
 
 /// A row: which facts must hold, must not hold, or do not matter.
 #[derive(Clone, Copy, Debug)]
@@ -13,24 +13,24 @@ pub(crate) struct Case<const N: usize, T> {
 /// What to do with a working directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DirectoryDecision {
-    /// Make what is missing.
+    /// Create the missing files.
     Start,
-    /// Read what is there.
+    /// Read the existing files.
     Recover,
-    /// All of the log is lost; the text completes "the working directory ...".
+    /// The whole log is lost. The text completes "the working directory ...".
     Damaged(&'static str),
-    /// Do not start; the text completes "the working directory ...".
+    /// Do not start. The text completes "the working directory ...".
     Refuse(&'static str),
 }
 
-/// What to do with a snapshot, with the log behind it, or with the end of a log.
+/// What to do with a snapshot, with the log after it, or with the tail of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Decision {
-    /// It is whole.
+    /// It is intact.
     Keep,
-    /// Do without it: nobody relies on what it lacks.
+    /// Discard it: nothing that was promised depends on it.
     GiveUp,
-    /// Something durable is gone.
+    /// Durable data is lost.
     Damaged,
 }
 
@@ -43,18 +43,20 @@ const fn row<const N: usize, T>(name: &'static str, facts: [Option<bool>; N], de
 }
 
 const ID_LOST: DirectoryDecision = DirectoryDecision::Refuse(
-    "holds a log but no keva.id, so it is unknown whose it is: put keva.id back, or use an empty working directory",
+    "holds a log but no keva.id, so its owner is unknown: put keva.id back, or use an empty working directory",
 );
 const HARD_STATE_LOST: DirectoryDecision = DirectoryDecision::Refuse(
-    "holds a log but no hard-state, so it is unknown how this node voted: put hard-state back; or, where the other \
-     nodes of a cluster work, empty the directory: the node gets everything from them, and votes again once it has",
+    "holds a log but no hard-state, so this node's vote is unknown: put hard-state back. Or, if the rest of the cluster \
+     works, empty the directory: the node gets all data from the other nodes, and then votes again",
 );
 const LOG_LOST: DirectoryDecision =
-    DirectoryDecision::Damaged("holds no segment of the log any more, though the node has used one");
+    DirectoryDecision::Damaged("holds no segment of the log, although the node has written one");
 
-/// Facts: `keva.id` is there; the hard state is there; a segment is there; there is a snapshot, or more than an empty
-/// first segment. Files appear in the order `keva.id`, first segment, hard state, each durable before the next; so a first
-/// start that was cut short has no hard state and no content.
+/// Facts: `keva.id` exists; the hard state exists; a segment exists; there is a snapshot, or more than an empty first
+/// segment.
+///
+/// Files are created in the order `keva.id`, first segment, hard state, and each is durable before the next. So an
+/// interrupted first start leaves no hard state and no content.
 pub(crate) const DIRECTORY_CASES: [Case<4, DirectoryDecision>; 8] = [
     row("first start", [NO, NO, NO, NO], DirectoryDecision::Start),
     row("id lost", [NO, NO, NO, YES], ID_LOST),
@@ -66,8 +68,7 @@ pub(crate) const DIRECTORY_CASES: [Case<4, DirectoryDecision>; 8] = [
     row("in use", [YES, YES, YES, ANY], DirectoryDecision::Recover),
 ];
 
-/// Facts: the first slot is whole; the second slot is whole; the second is newer. The decision is the place of the slot
-/// that holds.
+/// Facts: the first slot is intact; the second slot is intact; the second is newer. The decision is the slot to use.
 pub(crate) const HARD_STATE_CASES: [Case<3, Option<usize>>; 5] = [
     row("both slots", [YES, YES, NO], Some(0)),
     row("first is stale", [YES, YES, YES], Some(1)),
@@ -76,18 +77,18 @@ pub(crate) const HARD_STATE_CASES: [Case<3, Option<usize>>; 5] = [
     row("no slot", [NO, NO, ANY], None),
 ];
 
-/// Facts: a newer segment continues this one; the records reach it; the next index is known to be durable; nothing
-/// behind the records is known to be of this life of the file.
+/// Facts: a newer segment continues this one; the records reach that segment; the next index is known to be durable;
+/// nothing after the records is known to be from the current use of the file.
 ///
-/// The next index is held against the largest durable one that anything on disk speaks of: the hard state, and every
-/// undamaged record in the segment, also behind the damage. A crash can only tear what was not durable; so damage above
-/// that mark is a torn tail and never held a promise, and damage at or below it is a disk that lost data. Whether some sector
-/// is all zero says nothing: values may be. Damage in a segment whose every entry a sound snapshot covers is no loss: that
-/// segment and all before it are removed.
+/// The next index is compared with the highest durable index that anything on disk names: the hard state, and every
+/// intact record in the segment, even after the damage. A crash can only tear what was not durable. So damage above
+/// that index is a torn tail, which was never acknowledged. Damage at or below it means that the disk has lost data. A
+/// sector of zeros proves nothing, because values may be zeros. Damage in a segment that an intact snapshot covers
+/// completely is no loss: that segment and all earlier ones are removed.
 ///
-/// What is known of this life of the file: not all is zero, and, where an earlier life has left its bytes, a record there
-/// carries the salt of this one. A record that was cut short before its beginning reached the disk cannot be told from
-/// such bytes, and need not be: it was not durable, and can never become a record again.
+/// Bytes are known to be from the current use of the file if they are not zero. In the part that a reused file has from
+/// its previous use, only a record with the current salt counts. A torn record whose beginning never reached the disk
+/// looks like such old bytes. That is harmless: it was not durable, and can never become a valid record.
 pub(crate) const TAIL_CASES: [Case<4, Decision>; 5] = [
     row("continued", [YES, YES, ANY, ANY], Decision::Keep),
     row("broken", [YES, NO, ANY, ANY], Decision::Damaged),
@@ -96,19 +97,22 @@ pub(crate) const TAIL_CASES: [Case<4, Decision>; 5] = [
     row("lost tail", [NO, ANY, YES, ANY], Decision::Damaged),
 ];
 
-/// Facts: the newest snapshot is sound; the log reaches back to the sound one before, or to the first entry: it begins at the
-/// latest behind that one's last entry. A snapshot is replaced only by one that was read back, and its file and the log
-/// behind it go only when the new one is durable: so a log that does not reach back means that the newest was sound once.
+/// Facts: the newest snapshot is intact; the log reaches back to the previous intact snapshot, or to the first entry.
+///
+/// A snapshot is replaced only by one that was verified. Its file and the log after it are removed only when the new
+/// one is durable. So if the log does not reach back, the newest snapshot was intact once.
 pub(crate) const SNAPSHOT_CASES: [Case<2, Decision>; 3] = [
     row("sound", [YES, ANY], Decision::Keep),
     row("newest damaged", [NO, YES], Decision::GiveUp),
     row("snapshot lost", [NO, NO], Decision::Damaged),
 ];
 
-/// Facts: there is a snapshot; the log reaches back to it, or to the first entry; it has the last entry that the
-/// snapshot covers; that one is of the same term. A node's own snapshot covers only durable entries of its log. So a log
-/// that does not have the last covered entry was about to be replaced by one that begins behind a snapshot from the leader,
-/// and nothing in it is of use: none of its entries behind the snapshot can be committed.
+/// Facts: there is a snapshot; the log reaches back to it, or to the first entry; the log has the snapshot's last
+/// index; that entry has the snapshot's term.
+///
+/// A node's own snapshot covers only durable entries of its log. So a log without the snapshot's last entry was about
+/// to be replaced after a snapshot from the leader. It is useless: none of its entries after the snapshot can be
+/// committed.
 pub(crate) const LOG_CASES: [Case<4, Decision>; 6] = [
     row("no snapshot", [NO, YES, ANY, ANY], Decision::Keep),
     row("snapshot missing", [NO, NO, ANY, ANY], Decision::Damaged),
@@ -124,7 +128,7 @@ impl<const N: usize, T> Case<N, T> {
     }
 }
 
-/// The row that holds for `facts`.
+/// The row that matches `facts`.
 pub(crate) fn find_case<const N: usize, T: Copy>(cases: &[Case<N, T>], facts: [bool; N]) -> Case<N, T> {
     *cases.iter().find(|case| case.holds(facts)).expect("the tables cover every combination of facts")
 }
@@ -141,7 +145,7 @@ mod tests {
             assert_eq!(rows.len(), 1, "{facts:?} is in {} rows", rows.len());
             used[rows[0]] = true;
         }
-        assert!(used.iter().all(|used| *used), "a row that never holds is a mistake");
+        assert!(used.iter().all(|used| *used), "every row must match some combination");
     }
 
     /// Every state on disk has one decision.
@@ -154,8 +158,7 @@ mod tests {
         exactly_one_row_holds(&LOG_CASES);
     }
 
-    /// A log is given up only for a snapshot that it does not have the last entry of, and never when something
-    /// between the two is gone.
+    /// A log is discarded only for a snapshot whose last entry it lacks, and never when there is a gap between the two.
     #[test]
     fn a_log_is_given_up_only_for_a_snapshot() {
         for bits in 0..16_u32 {
@@ -168,7 +171,7 @@ mod tests {
         }
     }
 
-    /// What is known to be durable is never cut, and a segment with a successor is never cut at all.
+    /// Entries known to be durable are never cut off, and a segment with a successor is never cut at all.
     #[test]
     fn only_what_was_never_durable_is_cut() {
         for bits in 0..16_u32 {

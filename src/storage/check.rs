@@ -1,8 +1,7 @@
-//! `keva check`: reads everything in a working directory and says whether a node can be started on it. Nothing is
-//! changed.
+//! `keva check`: reads a whole working directory and reports whether a node can start on it. It changes nothing.
 //!
-//! First each file by itself, so that all damage is found and not just the first. Then the start is rehearsed, with the
-//! very code of a start, so that the verdict is the one that a start would come to.
+//! First each file is checked alone, so that all damage is found and not only the first. Then the real startup code
+//! runs as a dry run, so that the verdict is the one that a start would reach.
 
 use std::fmt;
 use std::path::Path;
@@ -24,14 +23,14 @@ use crate::storage::snapshot::{SnapshotFile, parse_snapshot_name};
 use crate::storage::write_behind::WriteBehind;
 use crate::util::rng::Rng;
 
-/// What is in a working directory, and whether it is sound. [`fmt::Display`] is for the operator.
+/// The content and health of a working directory. [`fmt::Display`] formats it for the operator.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CheckReport {
-    /// One line about each thing that was looked at.
+    /// One line for each thing that was checked.
     pub facts: Vec<String>,
     /// What is wrong; empty when the directory is sound.
     pub problems: Vec<String>,
-    /// What a start makes of it.
+    /// What a start would do.
     pub outcome: String,
 }
 
@@ -42,7 +41,7 @@ impl CheckReport {
         self.problems.is_empty()
     }
 
-    /// Adds a problem, once.
+    /// Adds a problem, unless it is listed already.
     fn blame(&mut self, problem: String) {
         if !self.problems.contains(&problem) {
             self.problems.push(problem);
@@ -68,13 +67,13 @@ impl fmt::Display for CheckReport {
 /// Checks the working directory at `path`; with `verbose` the report lists every record.
 ///
 /// # Errors
-/// [`StorageError::Refused`] when a node runs there, or nothing of Keva is there; [`StorageError::Io`] when the system
-/// refuses. What is wrong with the files is in the report.
+/// [`StorageError::Refused`] when a node runs there, or the directory has no files of Keva. [`StorageError::Io`] when a
+/// system call fails. Damage is not an error: it is in the report.
 pub fn check(path: &Path, verbose: bool) -> Result<CheckReport, StorageError> {
     check_files(DataDir::open_to_read(path)?, verbose)
 }
 
-/// Checks the files of a directory that nobody else uses.
+/// Checks the files of a directory that no other process uses.
 ///
 /// # Errors
 /// As [`check`].
@@ -92,7 +91,7 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
         Err(error) => {
             report.blame(error.to_string());
             report.outcome =
-                "without keva.id nobody knows whose files these are, so they were not read".into();
+                "without keva.id the owner of these files is unknown, so they were not read".into();
             return Ok(report);
         }
     };
@@ -100,7 +99,7 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
     let mut check = Check { directory, names, owner: NodeId(0), is_sole_voter: false, verbose, report };
     if !check.hard_state() {
         check.report.outcome =
-            "without hard-state nobody knows whose files these are, so they were not read".into();
+            "without hard-state the owner of these files is unknown, so they were not read".into();
         return Ok(check.report);
     }
     check.snapshots();
@@ -115,15 +114,15 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
 
 /// The error for a directory in which no node has run.
 pub(crate) fn no_files(path: &str) -> StorageError {
-    StorageError::Refused(format!("{path} holds no files of a node: give the working directory of one"))
+    StorageError::Refused(format!("{path} holds no files of a node: specify the working directory of a node"))
 }
 
-/// Whether a file has the name of a part of log or snapshots.
+/// Whether this is the name of a segment or a snapshot.
 pub(crate) fn is_log_name(name: &str) -> bool {
     parse_segment_name(name).is_some() || parse_snapshot_name(name).is_some()
 }
 
-/// The check of each file by itself.
+/// Checks each file alone.
 struct Check<D: Directory> {
     directory: WriteBehind<D>,
     names: Vec<String>,
@@ -135,9 +134,10 @@ struct Check<D: Directory> {
 }
 
 impl<D: Directory> Check<D> {
-    /// Both copies of the hard state. One bad copy is no problem: a power cut in the middle of a write leaves that. Says
-    /// whether the directory's number is known, which all other files must have: before the first start is complete there
-    /// is none, and nothing to compare.
+    /// Checks both copies of the hard state. One bad copy is not a problem: a power cut during a write leaves that.
+    ///
+    /// Returns whether the other files can be checked. They must carry the node ID from the hard state. Before the
+    /// first start is complete there is no ID, and nothing to compare.
     fn hard_state(&mut self) -> bool {
         if !self.names.iter().any(|name| name == HARD_STATE_NAME) {
             return !self.names.iter().any(|name| is_log_name(name));
@@ -150,8 +150,8 @@ impl<D: Directory> Check<D> {
                 self.report.facts.push(format!("{HARD_STATE_NAME}: {}", describe_slot(&slot)));
                 if let Some(damaged) = damaged {
                     self.report.facts.push(format!(
-                        "{HARD_STATE_NAME}: the {} of the two copies is damaged: its writing was cut short, or it rotted since; \
-                         the other one is used, and a start repairs both",
+                        "{HARD_STATE_NAME}: the {} of the two copies is damaged, by an interrupted write or by the disk; \
+                         the other copy is used, and the next start rewrites both",
                         ["first", "second"][damaged]
                     ));
                 }
@@ -164,7 +164,7 @@ impl<D: Directory> Check<D> {
         }
     }
 
-    /// The snapshots, all of them. A damaged one is a problem even when an older one and the log make up for it.
+    /// Checks all snapshots. A damaged one is a problem even if an older one and the log can replace it.
     fn snapshots(&mut self) {
         for name in &self.names {
             let Some(Ok(last)) = parse_snapshot_name(name) else { continue };
@@ -181,7 +181,7 @@ impl<D: Directory> Check<D> {
         }
     }
 
-    /// The headers of all segments, then their records.
+    /// Checks the headers of all segments, then their records.
     fn segments(&mut self) {
         let mut segments = Vec::new();
         for name in &self.names {
@@ -208,7 +208,7 @@ impl<D: Directory> Check<D> {
         }
     }
 
-    /// The records of one segment. Those from `void_from` on count for nothing: a later segment has declared them void.
+    /// Checks the records of one segment. Those from `void_from` on do not matter: a later segment has invalidated them.
     fn records(&mut self, segment: &mut Segment<D>, void_from: Option<Index>) {
         let mut lines = Vec::new();
         let mut durable = Index(0);
@@ -248,7 +248,7 @@ fn describe_slot(slot: &Slot) -> String {
     let voters = if slot.is_sole_voter { "the only voter" } else { "not the only voter" };
     let stop = if slot.clean { "last stop clean" } else { "no clean stop" };
     format!(
-        "number {}, term {}, {vote}, {voters}; log durable up to entry {} and committed up to {} when this was written; \
+        "node ID {}, term {}, {vote}, {voters}; log durable up to entry {} and committed up to {} when this was written; \
          started {} times, {stop}",
         slot.owner, slot.state.term, slot.durable.index, slot.state.commit_index, slot.incarnation
     )
@@ -269,12 +269,12 @@ fn describe_segment<D: Directory>(segment: &Segment<D>, used: usize) -> String {
         format!("entries {} to {}", segment.header.base_index, segment.next_index().prev())
     };
     let behind =
-        if used == 0 { String::new() } else { format!(", {used} bytes behind them that are no entry") };
+        if used == 0 { String::new() } else { format!(", {used} bytes after them that are no entry") };
     let (name, size) = (segment_name(segment.header.seq), segment.file.size());
     format!("{name}: {entries}, {} of {size} bytes used{behind}", segment.end)
 }
 
-/// Starts, without a trace.
+/// Starts the storage as a dry run, and adds the result to the report.
 fn rehearse<D: Directory>(
     dry_run: DryRun<D>,
     is_sole_voter: bool,
@@ -285,17 +285,17 @@ fn rehearse<D: Directory>(
             describe_log(&storage, &recovery, report);
             report.outcome = match report.is_sound() {
                 _ if storage.is_removed() => {
-                    "no node starts on it: the cluster has removed it, or went on without what is here"
+                    "no node starts on it: the cluster has removed this node, or continued without this data"
                 }
                 true => "a node can be started on it",
-                false => "a node can be started on it all the same: it does not need what is damaged",
+                false => "a node can be started on it anyway: it does not need the damaged files",
             }
             .into();
         }
         Err(error) => {
             report.outcome = match &error {
                 StorageError::Damaged { file, .. } if !is_sole_voter && !file.ends_with(HARD_STATE_NAME) => {
-                    "a start sets log and snapshots aside and gets them back from the other nodes"
+                    "a start sets log and snapshots aside and gets the data from the other nodes"
                 }
                 _ => "a node refuses to start on it",
             }
@@ -311,7 +311,7 @@ fn rehearse<D: Directory>(
 fn describe_log<D: Directory>(storage: &LogStorage<D>, recovery: &RecoveryReport, report: &mut CheckReport) {
     let first = storage.log_start().index.next();
     report.facts.push(if storage.last_index() < first {
-        format!("log: empty, behind {}", snapshot_id(storage))
+        format!("log: empty, begins after {}", snapshot_id(storage))
     } else {
         let last = storage.last_index();
         let term = storage.term(last).expect("the last term is known");
@@ -319,8 +319,8 @@ fn describe_log<D: Directory>(storage: &LogStorage<D>, recovery: &RecoveryReport
     });
     if let Some(torn) = &recovery.torn {
         report.facts.push(format!(
-            "{}: {} bytes from byte {} on are a torn tail: a crash cut a write short that nobody relied on; a start \
-             clears them",
+            "{}: {} bytes from byte {} on are a torn tail: a crash interrupted a write that was never acknowledged; the \
+             next start clears them",
             torn.file, torn.bytes, torn.offset
         ));
     }

@@ -19,11 +19,11 @@ use crate::storage::open::is_known_name;
 use crate::storage::region::{CHUNK_BYTES, MappedFile, chunks};
 use crate::util::files::sync_name;
 
-/// The file whose lock stands for the whole directory.
+/// The file whose lock protects the whole directory.
 const LOCK_NAME: &str = "LOCK";
 
-/// A locked working directory. Dropping the last clone gives the lock back; so does the end of the process, however it
-/// comes.
+/// A locked working directory. The lock is released when the last clone is dropped, or when the process ends for any
+/// reason.
 #[derive(Clone, Debug)]
 pub struct DataDir {
     path: PathBuf,
@@ -32,43 +32,43 @@ pub struct DataDir {
     /// Whether the files may be changed.
     is_writable: bool,
     opened: Instant,
-    /// Held, never used. `None` when there is no lock file and none may be made.
+    /// Only held. `None` when there is no lock file and none may be created.
     _lock: Option<Arc<Lock>>,
 }
 
-/// Given back when it is dropped: the file's end alone would not do, as long as a child process has it that has not begun its
-/// own program yet.
+/// Unlocks explicitly when dropped. Closing the file is not enough, because a child process shares it between fork and
+/// exec.
 #[derive(Debug)]
 struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // The process may be the last one that wants the lock.
+        // A failure is harmless: closing the file releases the lock a moment later.
         let _ = self.0.unlock();
     }
 }
 
 impl DataDir {
-    /// Makes the directory if it is missing, readable by this user only, and locks it.
+    /// Creates the directory if it is missing, readable by this user only, and locks it.
     ///
-    /// The lock belongs to the open file, not to the process number written in it: a number left by a process that
-    /// is gone, or reused, or counted in a container of its own, never blocks anyone.
+    /// The lock belongs to the open file, not to the PID written in it. So a PID that is stale, reused or from another
+    /// container never blocks a start.
     ///
     /// # Errors
-    /// [`StorageError::Refused`] with the holder's number when another process has the lock; otherwise what the
-    /// system says.
+    /// [`StorageError::Refused`] with the holder's PID when another process has the lock. [`StorageError::Io`] when a
+    /// system call fails.
     pub fn open(path: &Path) -> Result<DataDir, StorageError> {
         make_directory(path).map_err(io_error("make the working directory", path.display()))?;
         let handle = File::open(path).map_err(io_error("open the working directory", path.display()))?;
         refuse_strangers(path)?;
-        // Btrfs writes what it overwrites to another place, and a full disk has none. Files made from here on stay where they
-        // are. Other file systems do not know the flag, and do not need it.
+        // Btrfs copies on write, which fails on a full disk. With NOCOW, files created from now on are overwritten in
+        // place. Other file systems neither know nor need the flag.
         let _ = ioctl_getflags(&handle).and_then(|flags| ioctl_setflags(&handle, flags | IFlags::NOCOW));
         let lock = lock(path)?;
         Ok(DataDir::new(path, handle, true, Some(lock)))
     }
 
-    /// Locks an existing directory to read what is in it. Nothing is changed, not even the number in the lock file.
+    /// Locks an existing directory for reading. Nothing is changed, not even the PID in the lock file.
     ///
     /// # Errors
     /// As [`DataDir::open`].
@@ -76,28 +76,28 @@ impl DataDir {
         let handle = File::open(path).map_err(io_error("open", path.display()))?;
         let lock_path = path.join(LOCK_NAME);
         let lock = match File::open(&lock_path) {
-            // Over NFS only a file that is open to be written can be locked for oneself.
+            // A shared lock, because NFS gives an exclusive one only on a file that is open for writing.
             Ok(file) => Some(take_lock(file, path, false)?),
-            // Every node makes the file before anything else.
+            // A node creates the lock file first, so none has run here.
             Err(error) if error.kind() == NotFound => None,
             Err(error) => return Err(io_error("open", lock_path.display())(error)),
         };
         Ok(DataDir::new(path, handle, false, lock))
     }
 
-    /// Whether the node of this name may start in a directory, as far as that can be told without opening it.
+    /// Checks whether the node with this name may start in a directory, as far as that is possible without opening it.
     ///
     /// # Errors
-    /// [`StorageError::Refused`], as [`DataDir::open`] and the start say it.
+    /// [`StorageError::Refused`], with the same text as [`DataDir::open`] or the start would give.
     pub fn check(path: &Path, identity: &str) -> Result<(), StorageError> {
         match refuse_strangers(path) {
             Err(error @ StorageError::Refused(_)) => Err(error),
-            // It is not there yet, or only the node's own user may look into it.
+            // Other errors mean that the directory does not exist yet, or that only the node's user may read it.
             _ => check_owner(path, identity),
         }
     }
 
-    /// Whether anything of a node is in a directory, also if none could start there.
+    /// Whether the directory has any file of a node, even if no node could start there.
     #[must_use]
     pub fn has_data(path: &Path) -> bool {
         let is_data = |file: io::Result<fs::DirEntry>| {
@@ -106,10 +106,10 @@ impl DataDir {
         fs::read_dir(path).is_ok_and(|mut files| files.any(is_data))
     }
 
-    /// Removes everything of a node.
+    /// Removes all files of the node.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When a system call fails.
     pub fn clear(&mut self) -> io::Result<()> {
         let names = self.list()?;
         names.iter().filter(|name| is_known_name(name)).try_for_each(|name| self.remove(name))
@@ -121,12 +121,12 @@ impl DataDir {
     }
 
     fn assert_writable(&self) {
-        assert!(self.is_writable, "a directory that was opened to be read is not changed");
+        assert!(self.is_writable, "a directory that was opened for reading is never changed");
     }
 }
 
-/// A first start needs a directory for itself: a node gives names and removes files as it likes. Hidden files, and
-/// those that are named after Keva, as its configuration or its log, may be there.
+/// Refuses a first start in a directory with other files, because a node creates and removes files freely. Hidden files
+/// are allowed, and so are names that begin with `keva`, such as its configuration or its log.
 fn refuse_strangers(path: &Path) -> Result<(), StorageError> {
     if path.join(IDENTITY_NAME).exists() {
         return Ok(());
@@ -150,7 +150,7 @@ fn refuse_strangers(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Makes the directory with those above it, and makes the names of all that may be new durable.
+/// Creates the directory and its parents, and syncs every name that may be new.
 fn make_directory(path: &Path) -> io::Result<()> {
     if !path.is_dir() {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
@@ -158,8 +158,8 @@ fn make_directory(path: &Path) -> io::Result<()> {
     unsettled_names(path).into_iter().try_for_each(sync_name)
 }
 
-/// `path` and what is above it, as far as these names are perhaps not durable: until the first start is through, it may have
-/// been cut short right after it had made them.
+/// `path` and its parents, if their names may not be durable. That is the case until a first start has completed: an
+/// earlier attempt may have been interrupted right after creating them.
 fn unsettled_names(path: &Path) -> Vec<&Path> {
     let is_settled = path.join(IDENTITY_NAME).exists();
     path.ancestors().filter(|above| !is_settled && above.file_name().is_some()).collect()
@@ -171,19 +171,19 @@ fn lock(directory: &Path) -> Result<File, StorageError> {
     let mut file = take_lock(file, directory, true)?;
     let written = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
     match written.map_err(io_error("write", path.display())) {
-        // The number is a courtesy; a node on a full disk starts without it.
+        // The PID is only informational, so a node on a full disk starts without it.
         Err(error) if !error.is_disk_full() => Err(error),
         _ => Ok(file),
     }
 }
 
-/// `for_itself`: for a node, and not only to read while none runs.
+/// Locks the file: `exclusive` for a node, shared for a reader.
 fn take_lock(mut file: File, directory: &Path, for_itself: bool) -> Result<File, StorageError> {
     match if for_itself { file.try_lock() } else { file.try_lock_shared() } {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             let mut holder = String::new();
-            // Only for the message; an unreadable number is no reason to hide the real one.
+            // The PID is only for the message. A failure to read it must not hide the real error.
             let _ = file.read_to_string(&mut holder);
             let holder =
                 holder.trim().parse::<u32>().map_or("another process".into(), |pid| format!("process {pid}"));
@@ -199,22 +199,22 @@ fn take_lock(mut file: File, directory: &Path, for_itself: bool) -> Result<File,
     }
 }
 
-/// Read and write, made when missing, for this user only.
+/// Options to read and write a file, created if it is missing, for this user only.
 fn private_file() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(0o600);
     options
 }
 
-/// Gives a file that has `from` bytes its size with all space allocated, so that neither a later write nor a read
-/// through a map can run out of space.
+/// Grows a file from `from` to `size` bytes and allocates all of it, so that neither a later write nor a read through a
+/// map can run out of space.
 fn allocate(file: &File, from: usize, size: usize) -> io::Result<()> {
     if size == from {
         return Ok(());
     }
     match rustix::fs::fallocate(file, FallocateFlags::empty(), from as u64, (size - from) as u64) {
         Ok(()) => Ok(()),
-        // This file system cannot reserve space; writing zeros takes it for real.
+        // This file system cannot preallocate; writing zeros allocates the space.
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
             let zeros = vec![0; CHUNK_BYTES.min(size - from)];
             chunks(from, size).try_for_each(|(offset, len)| file.write_all_at(&zeros[..len], offset as u64))
@@ -234,7 +234,7 @@ impl Directory for DataDir {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)? {
-            // A name that is not UTF-8 is none of ours.
+            // Keva creates no names that are not UTF-8.
             if let Ok(name) = entry?.file_name().into_string() {
                 names.push(name);
             }
@@ -248,7 +248,7 @@ impl Directory for DataDir {
         let path = self.path.join(name);
         let file = private_file().truncate(true).open(&path)?;
         allocate(&file, 0, size).and_then(|()| MappedFile::map(file)).inspect_err(|_| {
-            // Space taken by half a file is space that nobody can use. The first error is the one that counts.
+            // A partly allocated file would waste space. Report the first error, not one from the cleanup.
             let _ = fs::remove_file(&path);
         })
     }
@@ -268,8 +268,8 @@ impl Directory for DataDir {
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.assert_writable();
-        // The thread that unmaps a removed file has to free its cached pages: 20 ms for a large snapshot. That is the event loop,
-        // so the disk's helper frees them here. It is only a hint.
+        // The thread that unmaps a removed file must free its cached pages, which takes 20 ms for a large snapshot.
+        // That would be the event loop, so the disk thread frees them here. It is only a hint.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         if let Ok(file) = rustix::fs::open(self.path.join(name), flags, Mode::empty()) {
             let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
@@ -289,7 +289,7 @@ impl Directory for DataDir {
             return file.set_len(size as u64);
         }
         allocate(&file, before, size).inspect_err(|_| {
-            // Some file systems keep what they have found so far. The first error is the one that counts.
+            // Some file systems keep what they have allocated so far. Report the first error, not one from the cleanup.
             let _ = file.set_len(before as u64);
         })
     }
@@ -302,7 +302,7 @@ impl Directory for DataDir {
         self.opened.elapsed()
     }
 
-    /// Local file systems have these numbers in memory: nobody waits for the disk.
+    /// Local file systems keep these numbers in memory, so this does not wait for the disk.
     fn space(&self) -> Option<DiskSpace> {
         let disk = rustix::fs::fstatvfs(&*self.handle).ok()?;
         Some(DiskSpace { bytes: disk.f_blocks * disk.f_frsize, free_bytes: disk.f_bavail * disk.f_frsize })
@@ -321,18 +321,18 @@ impl Directory for DataDir {
 mod tests {
     use super::*;
 
-    /// Readers open the lock file only to read it. NFS gives such a file no exclusive lock: flock(2).
+    /// Readers open the lock file read-only, and NFS gives such a file no exclusive lock: see flock(2).
     #[test]
     fn readers_share_the_lock() {
         let scratch = tempfile::tempdir().expect("there is space");
-        let node = DataDir::open(scratch.path()).expect("nobody else has it");
+        let node = DataDir::open(scratch.path()).expect("no other process has the lock");
         assert!(matches!(DataDir::open_to_read(scratch.path()), Err(StorageError::Refused(_))));
         drop(node);
         let [_one, _other] = [(); 2].map(|()| DataDir::open_to_read(scratch.path()).expect("no node runs"));
         assert!(matches!(DataDir::open(scratch.path()), Err(StorageError::Refused(_))));
     }
 
-    /// A first start that was cut short before the names above it were durable is made up for by the next one.
+    /// If a first start was interrupted before the parent directories were durable, the next start syncs them.
     #[test]
     fn names_are_synced_until_the_first_start_is_through() {
         assert_eq!(
@@ -345,9 +345,9 @@ mod tests {
         make_directory(&path).expect("it can be made");
         assert!(unsettled_names(&path).starts_with(&[path.as_path()]));
         make_directory(&path).expect("it is there");
-        fs::write(path.join(IDENTITY_NAME), "whoever").expect("there is space");
+        fs::write(path.join(IDENTITY_NAME), "a node").expect("there is space");
         assert!(unsettled_names(&path).is_empty());
-        // Linux syncs no directory in /proc.
+        // Linux cannot sync a directory in /proc.
         make_directory(Path::new("/proc/self")).expect("it is there");
     }
 }

@@ -1,4 +1,4 @@
-//! What the storage needs of the system: a directory, somebody who changes it, and how the errors say where they are.
+//! What the storage needs from the operating system: a directory, a helper that changes it, and errors that name the file.
 
 use std::fmt::Display;
 use std::io;
@@ -11,10 +11,10 @@ use crate::storage::region::{Region, Writer};
 /// A flat directory. Creating, renaming and removing are durable only after [`Directory::sync`]; before it, a crash
 /// may keep any of them and lose any other.
 pub trait Directory: Clone + 'static {
-    /// A file in it, to be read.
+    /// The reading side of a file.
     type Region: Region;
 
-    /// The same, to be written.
+    /// The writing side of a file.
     type Writer: Writer;
 
     /// The file's full path, for messages.
@@ -23,54 +23,52 @@ pub trait Directory: Clone + 'static {
     /// The names of all files, sorted.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When a system call fails.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Makes a file of `size` bytes that reads as zeros, with all its space allocated. A file that has the name
-    /// already is emptied first.
+    /// Creates a file of `size` bytes that reads as zeros, with all its space allocated. An existing file is emptied first.
     ///
     /// # Errors
-    /// When the system refuses; [`io::ErrorKind::StorageFull`] when the space is not there. The name is not taken then.
+    /// When a system call fails; [`io::ErrorKind::StorageFull`] when there is no space. No file has the name then.
     fn create(&mut self, name: &str, size: usize) -> io::Result<Self::Region>;
 
     /// Opens an existing file for reading and writing. A file is open at most once.
     ///
     /// # Errors
-    /// When it is not there, or a part of it cannot be read: then with an [`Unreadable`](super::region)
-    /// inside.
+    /// When the file is missing or a part of it cannot be read. In the second case the error contains an
+    /// [`Unreadable`](super::region).
     fn open(&mut self, name: &str) -> io::Result<Self::Region>;
 
-    /// Opens an existing file that is going to be overwritten: like [`Directory::open`], but what it holds is not read
-    /// and need not be readable.
+    /// Like [`Directory::open`], for a file that will be overwritten: its content is not read and need not be readable.
     ///
     /// # Errors
-    /// When it is not there.
+    /// When the file is missing.
     fn open_unread(&mut self, name: &str) -> io::Result<Self::Region> {
         self.open(name)
     }
 
-    /// Whether the files are only read to save what is in them: then those of the version before are read, too.
+    /// Whether the files are only read to salvage their data. Then the previous format version is accepted too.
     fn is_to_be_saved(&self) -> bool {
         false
     }
 
-    /// Gives a file another name; a file that has that name already is replaced.
+    /// Renames a file, replacing any file with the new name.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When a system call fails.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When a system call fails.
     fn remove(&mut self, name: &str) -> io::Result<()>;
 
-    /// Makes a file, which is not open, longer or shorter. What is new in it reads as zeros and has its space
-    /// allocated; what is cut off gives its space back. Not durable before the file is synced.
+    /// Grows or shrinks a file that is not open. New bytes read as zeros and are allocated; removed bytes are freed.
+    /// The change is not durable until the file is synced.
     ///
     /// # Errors
-    /// When the system refuses; [`io::ErrorKind::StorageFull`] when the space is not there. The file is as before then.
+    /// When a system call fails; [`io::ErrorKind::StorageFull`] when there is no space. The file is unchanged then.
     fn resize(&mut self, name: &str, size: usize) -> io::Result<()>;
 
     /// Makes all names durable.
@@ -79,71 +77,71 @@ pub trait Directory: Clone + 'static {
     /// When the disk fails.
     fn sync(&mut self) -> io::Result<()>;
 
-    /// How long the directory has been open, to measure how long its disk takes. A simulated one takes no time.
+    /// The time since the directory was opened, for measuring disk latency. Always zero on a simulated disk.
     fn elapsed(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// How large the disk is, and how much of it is free. A simulated one does not say.
+    /// The size and free space of the disk. `None` on a simulated disk.
     fn space(&self) -> Option<DiskSpace> {
         None
     }
 
-    /// The writing end of an open file. It may outlive the other one.
+    /// The writing side of an open file. It may outlive the reading side.
     ///
     /// # Panics
     /// After [`Region::seal`].
     fn writer(region: &Self::Region) -> Self::Writer;
 
-    /// These bytes were written through [`Directory::writer`]: they are to be read from here on.
+    /// Makes bytes that were written through [`Directory::writer`] visible to reads. A real file does that by itself.
     fn show(_region: &mut Self::Region, _offset: usize, _bytes: &[u8]) {}
 
-    /// Somebody who carries out changes of this directory.
+    /// Starts a helper that executes changes to this directory.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When a system call fails.
     fn helper(&self, wake: Wake) -> io::Result<Box<dyn Helper<Self>>>;
 }
 
-/// Carries out batches of changes, one at a time.
+/// Executes batches of changes in the background, one batch at a time. On a real disk it is a thread.
 pub trait Helper<D: Directory> {
-    /// Takes a batch; the one before has ended.
+    /// Starts a batch. The previous one must have finished.
     fn begin(&mut self, batch: Vec<Change<D>>);
 
-    /// How the batch ended, `None` while it has not: whether all checks were right, or which change failed. Nothing
-    /// behind that one was carried out.
+    /// The result of the batch, or `None` while it runs: whether all checks passed, or the error of the change that
+    /// failed. No change after a failed one is executed.
     fn poll(&mut self) -> Option<io::Result<bool>>;
 
-    /// Waits until it has ended.
+    /// Waits for the result of the batch.
     ///
     /// # Errors
     /// As [`Helper::poll`].
     fn wait(&mut self) -> io::Result<bool>;
 }
 
-/// Something that changes what is on the disk.
+/// An operation on the disk.
 pub enum Change<D: Directory> {
-    /// Bytes of a file, from an offset on.
+    /// Writes bytes to a file at an offset.
     Write(D::Writer, usize, Arc<Vec<u8>>),
-    /// What was written to a file becomes durable.
+    /// Makes the writes to a file durable.
     Sync(D::Writer),
-    /// So many bytes of a file become zeros.
+    /// Writes this many zeros from the start of a file.
     Fill(D::Writer, usize),
-    /// No change: a part of a file, its offset and its length, must have this CRC-32C.
+    /// Changes nothing: checks that a part of a file (offset, length) has this CRC-32C.
     Check(D::Writer, usize, usize, u32),
-    /// A file gets another name.
+    /// Renames a file.
     Rename(String, String),
-    /// A file goes.
+    /// Removes a file.
     Remove(String),
-    /// All names become durable.
+    /// Makes all names durable.
     SyncNames,
 }
 
 impl<D: Directory> Change<D> {
-    /// Makes changes one after the other. Says whether all checks among them were right.
+    /// Executes changes in order. Returns whether all checks among them passed.
     ///
     /// # Errors
-    /// When the system refuses one. Those behind it are not made.
+    /// When a change fails. The later ones are not executed.
     pub fn carry_out(changes: &[Change<D>], directory: &mut D) -> io::Result<bool> {
         let mut is_right = true;
         for change in changes {
@@ -151,7 +149,7 @@ impl<D: Directory> Change<D> {
                 Change::Write(file, offset, bytes) => file.write_at(*offset, bytes)?,
                 Change::Sync(file) => file.sync()?,
                 Change::Fill(file, size) => match file.fill(*size) {
-                    // The file was only made to be ready.
+                    // Not fatal: the file is only a spare.
                     Err(error) if is_full(&error) => is_right = false,
                     result => result?,
                 },
@@ -164,7 +162,7 @@ impl<D: Directory> Change<D> {
         Ok(is_right)
     }
 
-    /// The names that it takes or gives away.
+    /// The file names that this change creates or removes.
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
         let names = match self {
             Change::Rename(from, to) => [Some(from), Some(to)],
@@ -175,12 +173,12 @@ impl<D: Directory> Change<D> {
     }
 }
 
-/// The error for a file that holds, or lacks, what it should not.
+/// The error for a file with wrong or missing content.
 pub(crate) fn damaged(path: &str, offset: usize, detail: impl Into<String>) -> StorageError {
     StorageError::Damaged { file: path.to_owned(), offset: offset as u64, detail: detail.into() }
 }
 
-/// An error of the operating system, with what was tried: "cannot sync /var/lib/keva/hard-state".
+/// An error of the operating system, with the attempted action: "cannot sync /var/lib/keva/hard-state".
 pub(crate) fn io_error(action: &str, path: impl Display) -> impl FnOnce(io::Error) -> StorageError {
     move |source| StorageError::Io { action: format!("cannot {action} {path}"), source }
 }

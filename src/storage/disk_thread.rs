@@ -1,4 +1,4 @@
-//! The thread that waits for the disk: it has no state, and does one batch at a time.
+//! The thread that waits for the disk. It has no state, and executes one batch at a time.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
@@ -7,9 +7,9 @@ use std::thread::JoinHandle;
 use crate::raft::storage::Wake;
 use crate::storage::directory::{Change, Directory, Helper};
 
-/// The event loop's end of it.
+/// The event loop's handle to the thread.
 pub(crate) struct DiskThread<D: Directory> {
-    /// `None` only while it ends.
+    /// `None` only during `drop`.
     batches: Option<Sender<Vec<Change<D>>>>,
     results: Receiver<io::Result<bool>>,
     thread: Option<JoinHandle<()>>,
@@ -22,14 +22,14 @@ where
     /// Starts the thread.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When a system call fails.
     pub(crate) fn start(mut directory: D, wake: Wake) -> io::Result<DiskThread<D>> {
         let (batches, inbox) = channel::<Vec<Change<D>>>();
         let (outbox, results) = channel();
         let work = move || {
             for batch in inbox {
                 let result = Change::carry_out(&batch, &mut directory);
-                // Files are closed before anybody hears of the end.
+                // Close the files before the result is reported.
                 drop(batch);
                 if outbox.send(result).is_err() {
                     return;
@@ -44,8 +44,8 @@ where
 
 impl<D: Directory> Helper<D> for DiskThread<D> {
     fn begin(&mut self, batch: Vec<Change<D>>) {
-        let batches = self.batches.as_ref().expect("it has not ended");
-        batches.send(batch).expect("the thread lives as long as this");
+        let batches = self.batches.as_ref().expect("the sender exists until drop");
+        batches.send(batch).expect("the thread lives as long as its handle");
     }
 
     fn poll(&mut self) -> Option<io::Result<bool>> {
@@ -53,7 +53,7 @@ impl<D: Directory> Helper<D> for DiskThread<D> {
             Ok(result) => Some(result),
             Err(TryRecvError::Empty) => None,
             Err(TryRecvError::Disconnected) => {
-                Some(Err(io::Error::other("the thread for the disk has ended")))
+                Some(Err(io::Error::other("the disk thread has ended")))
             }
         }
     }
@@ -64,11 +64,11 @@ impl<D: Directory> Helper<D> for DiskThread<D> {
 }
 
 impl<D: Directory> Drop for DiskThread<D> {
-    /// The directory's lock goes with the thread.
+    /// Waits for the thread, because it holds the directory's lock.
     fn drop(&mut self) {
         self.batches = None;
         if let Some(thread) = self.thread.take() {
-            // A panic of the thread has ended the process.
+            // A panic in the thread has already ended the process.
             let _ = thread.join();
         }
     }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
     use crate::storage::data_dir::DataDir;
 
-    /// Otherwise the event loop looks too early and then sleeps, although a batch has ended.
+    /// Otherwise the event loop would poll too early and then sleep, although the batch has finished.
     #[test]
     fn the_result_is_there_when_the_event_loop_is_woken() {
         let scratch = tempfile::tempdir().expect("there is space");

@@ -1,5 +1,4 @@
-//! A directory that looks like another one and can be changed, while nothing happens to that other one: what a start
-//! would do is found out by starting.
+//! A copy-on-write view of a directory. The real startup code can run on it without changing any file.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,7 +9,7 @@ use crate::raft::storage::{StorageError, Wake};
 use crate::storage::directory::{Directory, Helper, io_error};
 use crate::storage::region::{Region, Writer};
 
-/// The directory, with changes that exist only in memory.
+/// A directory whose changes exist only in memory.
 pub struct DryRun<D>(Rc<RefCell<Stage<D>>>);
 
 #[derive(Clone)]
@@ -23,24 +22,24 @@ struct Stage<D> {
 /// Where a file's content is.
 #[derive(Clone)]
 enum Source {
-    /// In the directory, under this name.
+    /// In the real directory, under this name.
     File(String),
-    /// Here.
+    /// In memory.
     Bytes(Rc<[u8]>),
-    /// With those who have made it.
+    /// Only in the handle that `create` returned.
     Made,
 }
 
 /// A file, copied into memory before the first write to it.
 pub enum DryRunRegion<R> {
     File(R),
-    /// What it holds counts for nothing, and may not be readable.
+    /// A file whose content does not matter and may be unreadable.
     Unread(R),
     Copy(Vec<u8>),
 }
 
 impl<D: Directory> DryRun<D> {
-    /// What is done to it does not reach `directory`.
+    /// Creates a view of `directory`. Changes to the view do not reach it.
     ///
     /// # Errors
     /// When the files cannot be listed.
@@ -48,7 +47,7 @@ impl<D: Directory> DryRun<D> {
         DryRun::of(directory, false)
     }
 
-    /// The same for files that are only read to save what is in them.
+    /// Like [`DryRun::new`], for files that are only read to salvage their data.
     pub(crate) fn to_save(directory: D) -> Result<DryRun<D>, StorageError> {
         DryRun::of(directory, true)
     }
@@ -59,12 +58,12 @@ impl<D: Directory> DryRun<D> {
         Ok(DryRun(Rc::new(RefCell::new(Stage { directory, files, is_to_be_saved }))))
     }
 
-    /// Another one that begins as this one is now.
+    /// An independent copy of this view.
     pub(crate) fn fork(&self) -> DryRun<D> {
         DryRun(Rc::new(RefCell::new(self.0.borrow().clone())))
     }
 
-    /// Has a file hold this, in place of an earlier one.
+    /// Creates or replaces a file with this content.
     pub(crate) fn put(&self, name: &str, bytes: Vec<u8>) {
         self.0.borrow_mut().files.insert(name.to_owned(), Source::Bytes(bytes.into()));
     }
@@ -81,7 +80,7 @@ fn not_found(name: &str) -> io::Error {
 }
 
 impl<D: Directory> Stage<D> {
-    /// Opens a file; `open` does it with one of the directory.
+    /// Opens a file. `open` is used if the file is in the real directory.
     fn open(
         &mut self,
         name: &str,
@@ -136,7 +135,7 @@ impl<D: Directory> Directory for DryRun<D> {
         self.0.borrow_mut().files.remove(name).map(drop).ok_or_else(|| not_found(name))
     }
 
-    /// No start does that.
+    /// A start never resizes a file.
     fn resize(&mut self, _name: &str, _size: usize) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -158,13 +157,13 @@ impl<D: Directory> Directory for DryRun<D> {
         }
     }
 
-    /// No start needs one.
+    /// A start needs no helper.
     fn helper(&self, _wake: Wake) -> io::Result<Box<dyn Helper<Self>>> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }
 
-/// Nothing that is written reaches a disk.
+/// Discards all writes.
 impl Writer for () {
     fn write_at(&self, _offset: usize, _bytes: &[u8]) -> io::Result<()> {
         Ok(())

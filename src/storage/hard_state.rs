@@ -8,16 +8,19 @@
 //!        | sole voter | setting aside | removed | processes | zeros |
 //! ```
 //!
-//! A change is written to the first slot and synced; from then on it holds. Then it is copied to the second slot, and
-//! that copy is synced by the storage's next sync, which is due at once, and before the first slot is written again. So
-//! at any moment one whole copy is durable; and a slot that rots once both are does not take a vote back: the other one
-//! says the same. `durable seq` and `durable index` say how far the log was durable when the slot was written, and in
-//! which segment. `sole voter` is 1 where nobody else is sure to have what this node may lose. `setting aside` is not 0
-//! while the files are being moved out of the way, or are to be: see [`set_aside`](crate::storage::set_aside). `processes` are
-//! the numbers of the last ones that ran on the directory, each in the place of its start: so a directory can tell that
-//! others have met a process that it has never had.
+//! A change is written to the first slot and synced; from then on it is in effect. It is then copied to the second
+//! slot. The storage's next sync, which is due immediately, syncs that copy, always before the first slot is written
+//! again. So one intact copy is durable at every moment. Once both are durable, damage to one cannot undo a vote.
 //!
-//! The owner in the stamp is where the working directory's number stands: every other file is held against it.
+//! | field | meaning |
+//! |---|---|
+//! | owner (in the stamp) | the node ID of this working directory; every other file must carry the same |
+//! | `durable seq`, `durable index` | the segment and index up to which the log was durable when the slot was written |
+//! | `sole voter` | 1 if no other node is certain to have what this node may lose |
+//! | `setting aside` | not 0 while the files are being [set aside](crate::storage::set_aside), or must be |
+//! | `processes` | the random IDs of the last processes that ran here, indexed by incarnation |
+//!
+//! With `processes`, a node can detect that others have met a process that never ran on this directory.
 
 use crate::limits::COUNTER_MAX;
 use crate::raft::storage::StorageError;
@@ -30,15 +33,15 @@ use crate::util::bytes::u64_at;
 
 /// The file's name.
 pub(crate) const HARD_STATE_NAME: &str = "hard-state";
-/// What it is called until it is whole.
+/// The file's name until it is complete.
 pub(crate) const HARD_STATE_TEMPORARY: &str = "hard-state.tmp";
 const MAGIC: [u8; 8] = *b"KEVAHARD";
-/// Where the slots lie: a block apart, so that a torn write cannot reach both.
+/// The slots are a block apart, so that a torn write cannot reach both.
 const SLOT_OFFSETS: [usize; 2] = [0, 4096];
-/// A slot fills one sector: most disks write that whole or not at all.
+/// A slot fills one sector, which most disks write atomically.
 const SLOT_BYTES: usize = 512;
 const FILE_BYTES: usize = 8192;
-/// So many processes are remembered.
+/// How many processes are remembered.
 const PROCESSES: usize = 32;
 
 /// How far the log is durable.
@@ -50,44 +53,44 @@ pub(crate) struct DurableMark {
     pub(crate) index: Index,
 }
 
-/// One copy of the hard state, with what storage itself must remember.
+/// One copy of the hard state, with the storage's own persistent state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Slot {
-    /// The working directory's number.
+    /// The node ID of the working directory.
     pub(crate) owner: NodeId,
     /// Counts the changes.
     pub(crate) seq: u64,
     /// Counts the starts.
     pub(crate) incarnation: Incarnation,
-    /// What the protocol asked to keep.
+    /// Raft's persistent state.
     pub(crate) state: HardState,
-    /// How far the log was durable then.
+    /// How far the log was durable when the slot was written.
     pub(crate) durable: DurableMark,
-    /// Written by a stop in good order, with nothing written after it.
+    /// Written by a clean stop, with nothing written after it.
     pub(crate) clean: bool,
-    /// Nobody else votes.
+    /// No other node votes.
     pub(crate) is_sole_voter: bool,
-    /// The cluster has removed this node, or went on without what is here.
+    /// The cluster has removed this node, or continued without this data.
     pub(crate) is_removed: bool,
-    /// The number under which log and snapshots are being set aside, 0 when they are not.
+    /// The number in the names of the files that are being set aside. 0 when none are.
     pub(crate) setting_aside: u64,
-    /// See the module's text; 0 where nothing is known.
+    /// The random IDs of the last processes, at incarnation modulo [`PROCESSES`]. 0: unknown.
     pub(crate) processes: [u64; PROCESSES],
 }
 
-/// What the two copies say.
+/// The result of reading both copies.
 pub(crate) struct FoundSlots {
-    /// The copy that holds.
+    /// The copy to use.
     pub(crate) slot: Slot,
-    /// Which of the two it is.
+    /// Its position: 0 or 1.
     chosen: usize,
     /// Which of the two is damaged, if one is.
     pub(crate) damaged: Option<usize>,
-    /// The name of the case.
+    /// The name of the row in [`HARD_STATE_CASES`].
     case: &'static str,
 }
 
-/// The open file.
+/// The open hard state file.
 #[derive(Debug)]
 pub(crate) struct HardStateFile<D: Directory> {
     file: OpenFile<D>,
@@ -98,7 +101,7 @@ pub(crate) struct HardStateFile<D: Directory> {
 }
 
 impl Slot {
-    /// Of a working directory that nobody has used.
+    /// The slot of an unused working directory.
     pub(crate) fn new(owner: NodeId) -> Slot {
         Slot {
             owner,
@@ -114,19 +117,19 @@ impl Slot {
         }
     }
 
-    /// The same with another process.
+    /// This slot after the start of another process.
     pub(crate) fn begun(mut self, process_id: ProcessId) -> Slot {
         self.incarnation = process_id.incarnation;
         self.processes[place(process_id.incarnation)] = process_id.process;
         self
     }
 
-    /// The process that was begun last.
+    /// The process that started last.
     pub(crate) fn process_id(&self) -> ProcessId {
         ProcessId { incarnation: self.incarnation, process: self.processes[place(self.incarnation)] }
     }
 
-    /// Whether this process may have run on the directory: it did, or that was too long ago.
+    /// Whether this process may have run on the directory: it is recorded, or too old to be remembered.
     pub(crate) fn may_have_had(&self, process_id: ProcessId) -> bool {
         let is_old = process_id.incarnation.0 + (PROCESSES as u64) <= self.incarnation.0;
         let known = self.processes[place(process_id.incarnation)];
@@ -153,7 +156,7 @@ impl Slot {
         block
     }
 
-    /// The whole file, with this in both copies.
+    /// The content of a file with this slot in both copies.
     pub(crate) fn to_file(self) -> Vec<u8> {
         let mut file = vec![0; FILE_BYTES];
         SLOT_OFFSETS.iter().for_each(|offset| put(&mut file, *offset, &self.encode()));
@@ -163,7 +166,7 @@ impl Slot {
     /// Reads a slot, `None` when it is damaged.
     fn read<D: Directory>(file: &OpenFile<D>, offset: usize) -> Result<Option<Slot>, StorageError> {
         let block = file.read(offset, SLOT_BYTES);
-        // Every number but the vote, which may be any.
+        // Checks every counter. The vote is a node ID and may have any value.
         let is_possible =
             [48, 56, 64, 80, 88, 96, 120].iter().all(|field| u64_at(block, *field) <= COUNTER_MAX);
         let Some(owner) = read_stamp(block, MAGIC, file)?.filter(|_| is_possible) else {
@@ -180,7 +183,7 @@ impl Slot {
             },
             durable: DurableMark { segment_seq: u64_at(block, 88), index: Index(u64_at(block, 96)) },
             clean: u64_at(block, 104) != 0,
-            // Something else stood there before.
+            // The field had another meaning in the previous format.
             is_sole_voter: u64_at(block, 112) != 0 && version_of(block) == FORMAT_VERSION,
             setting_aside: u64_at(block, 120),
             is_removed: u64_at(block, 128) != 0,
@@ -189,17 +192,17 @@ impl Slot {
     }
 }
 
-/// Where the process of a start is remembered.
+/// The position of an incarnation in [`Slot::processes`].
 fn place(incarnation: Incarnation) -> usize {
     (incarnation.0 % PROCESSES as u64) as usize
 }
 
 impl FoundSlots {
-    /// Reads both copies and decides which one holds.
+    /// Reads both copies and chooses the one to use.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when neither does, or the file has another size: starting without a vote that was
-    /// given would be worse than not starting. [`StorageError::Refused`] when it is of another version of Keva.
+    /// [`StorageError::Damaged`] when neither is intact, or the file has the wrong size: forgetting a vote would be
+    /// worse than not starting. [`StorageError::Refused`] when the file is from another version of Keva.
     pub(crate) fn read<D: Directory>(file: &OpenFile<D>) -> Result<FoundSlots, StorageError> {
         let bytes = file.size();
         if bytes != FILE_BYTES {
@@ -220,7 +223,7 @@ impl FoundSlots {
 }
 
 impl<D: Directory> HardStateFile<D> {
-    /// Makes the file with `slot` in both copies, durably.
+    /// Creates the file with `slot` in both copies, durably.
     pub(crate) fn create(directory: &WriteBehind<D>, slot: Slot) -> Result<HardStateFile<D>, StorageError> {
         let mut file = directory.create(HARD_STATE_TEMPORARY, FILE_BYTES)?;
         for offset in SLOT_OFFSETS {
@@ -230,7 +233,7 @@ impl<D: Directory> HardStateFile<D> {
         Ok(HardStateFile { file, slot, is_copy_dirty: false })
     }
 
-    /// Opens the file and decides which copy holds. Returns the name of the case, too.
+    /// Opens the file and chooses the copy to use. Also returns the name of the case.
     ///
     /// # Errors
     /// As [`FoundSlots::read`].
@@ -244,8 +247,10 @@ impl<D: Directory> HardStateFile<D> {
     }
 
     /// Writes the chosen copy over itself and then over the other one, durably. What was read may exist only in the
-    /// cache of a kernel that failed to write it. The copy's own place comes first: if the disk has it, the same bytes
-    /// do no harm; if not, the other place still has the state before it, which is then the last one promised.
+    /// cache of a kernel that failed to write it.
+    ///
+    /// The chosen slot comes first. If the disk has it, writing the same bytes is harmless. If not, the other slot
+    /// still has the previous state, which is then the last one that was promised.
     fn restore(&mut self, chosen: usize) -> Result<(), StorageError> {
         for copy in [chosen, 1 - chosen] {
             self.file.write_at(SLOT_OFFSETS[copy], &self.slot.encode())?;
@@ -254,7 +259,7 @@ impl<D: Directory> HardStateFile<D> {
         Ok(())
     }
 
-    /// Replaces the state, durably. The number of changes is counted here.
+    /// Replaces the state, durably, and increments `seq`.
     pub(crate) fn replace(&mut self, slot: Slot) -> Result<(), StorageError> {
         self.sync_copy()?;
         let slot = Slot { seq: self.slot.seq + 1, ..slot };
@@ -267,7 +272,7 @@ impl<D: Directory> HardStateFile<D> {
         Ok(())
     }
 
-    /// Looks whether both copies still say what was written.
+    /// Checks that both copies still hold what was written.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] when one does not.
@@ -275,7 +280,7 @@ impl<D: Directory> HardStateFile<D> {
         let block = self.slot.encode();
         match SLOT_OFFSETS.into_iter().find(|offset| self.file.read(*offset, SLOT_BYTES) != block) {
             Some(offset) => {
-                let detail = "one of the two copies of term and vote is not what was written there";
+                let detail = "one of the two copies of term and vote differs from what was written";
                 Err(self.file.damaged(offset, detail))
             }
             None => Ok(()),

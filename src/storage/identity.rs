@@ -1,5 +1,5 @@
-//! `keva.id`: the name of the node whose working directory this is. Written at the first start, and compared at every later one.
-//! Only a node that is alone can get another name.
+//! `keva.id`: the name of the node that owns this working directory. It is written at the first start and compared at
+//! every later one. Only a single node can be renamed.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -13,16 +13,16 @@ use crate::storage::write_behind::WriteBehind;
 
 /// The file's name.
 pub(crate) const IDENTITY_NAME: &str = "keva.id";
-/// What it is called until it is whole.
+/// The file's name until it is complete.
 pub(crate) const IDENTITY_TEMPORARY: &str = "keva.id.tmp";
 
-/// What the file says.
+/// The content of the file.
 #[derive(Deserialize)]
 struct IdFile {
     identity: String,
 }
 
-/// The one field that is read before the version is known to be ours.
+/// The only field that is read before the version is checked.
 #[derive(Deserialize)]
 struct IdVersion {
     format_version: u16,
@@ -47,7 +47,7 @@ pub(crate) fn check_identity<D: Directory>(
     compare(&read_identity(directory)?, identity, &directory.path(IDENTITY_NAME))
 }
 
-/// The same for a directory that nobody has opened. One without a readable name passes.
+/// Like [`check_identity`], for a directory that is not open. A directory without a readable name passes.
 pub(crate) fn check_owner(working_directory: &Path, identity: &str) -> Result<(), StorageError> {
     let path = working_directory.join(IDENTITY_NAME);
     owner(working_directory).map_or(Ok(()), |found| compare(&found, identity, &path.to_string_lossy()))
@@ -58,24 +58,24 @@ fn compare(found: &str, identity: &str, path: &str) -> Result<(), StorageError> 
         return Ok(());
     }
     Err(StorageError::Refused(format!(
-        "this working directory belongs to the node \"{found}\", the configuration says \"{identity}\": give each node a \
-         directory of its own, or set the identity back ({path} was written at this node's first start)"
+        "this working directory belongs to the node \"{found}\", but the configuration says \"{identity}\": give each node \
+         a directory of its own, or change the identity back ({path} was written at this node's first start)"
     )))
 }
 
-/// Whose the working directory is, if that can be read. Whoever opens it is told why not.
+/// The name of the node that owns the working directory, if it can be read. Opening the directory reports why not.
 #[must_use]
 pub fn owner(working_directory: &Path) -> Option<String> {
     let path = working_directory.join(IDENTITY_NAME);
     parse(&std::fs::read(&path).ok()?, &path.to_string_lossy()).ok()
 }
 
-/// Reads the file: whose the directory is.
+/// Reads the name of the node that owns the directory.
 pub(crate) fn read_identity<D: Directory>(directory: &WriteBehind<D>) -> Result<String, StorageError> {
     let path = directory.path(IDENTITY_NAME);
     let file = directory.try_open(IDENTITY_NAME).map_err(|error| match error.kind() {
         ErrorKind::NotFound => {
-            StorageError::Refused(format!("{path} is missing: give the working directory of a node"))
+            StorageError::Refused(format!("{path} is missing: specify the working directory of a node"))
         }
         _ => io_error("open", &path)(error),
     })?;
@@ -84,7 +84,7 @@ pub(crate) fn read_identity<D: Directory>(directory: &WriteBehind<D>) -> Result<
 
 fn parse(bytes: &[u8], path: &str) -> Result<String, StorageError> {
     let unreadable = |detail: &str| {
-        StorageError::Refused(format!("{path} cannot be read: {detail}. Put the file back as it was"))
+        StorageError::Refused(format!("{path} cannot be read: {detail}. Put the original file back"))
     };
     let text = std::str::from_utf8(bytes).map_err(|_| unreadable("it is not text"))?;
     let version: IdVersion = toml::from_str(text).map_err(|error| unreadable(error.message()))?;
@@ -93,7 +93,7 @@ fn parse(bytes: &[u8], path: &str) -> Result<String, StorageError> {
     Ok(file.identity)
 }
 
-/// The file's text. A name has nothing in it that TOML reads in another way: see [`StorageOptions`](super::StorageOptions).
+/// The file's text. A node name needs no escaping in TOML: see [`StorageOptions`](super::StorageOptions).
 pub(crate) fn render(identity: &str) -> String {
     format!(
         "# Whose working directory this is. Keva wrote this.\n\
@@ -115,7 +115,7 @@ mod tests {
         }
     }
 
-    /// The directories of earlier versions are refused before anything else of them is looked at, with the way out.
+    /// A directory of an earlier version is refused before anything else is read. The message says how to migrate.
     #[test]
     fn earlier_formats_are_named() {
         let error = parse(b"format_version = 1\ncluster_id = \"0\"\n", "keva.id").unwrap_err().to_string();

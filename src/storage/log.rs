@@ -1,4 +1,4 @@
-//! The log: its segments in order, and how a new one is begun.
+//! The log: its segments in order, and how a new segment is started.
 //!
 //! In memory there is one `u32` per entry and one pair per run of equal terms; the entries themselves are read from
 //! the segments' maps.
@@ -15,14 +15,14 @@ use crate::storage::spare::{NewFile, Spare};
 use crate::storage::term_index::TermIndex;
 use crate::util::rng::Rng;
 
-/// What every new segment needs to know.
+/// The settings for creating segments.
 #[derive(Debug)]
 pub(crate) struct SegmentMaker {
     pub(crate) owner: NodeId,
     pub(crate) incarnation: Incarnation,
     /// Size of a usual segment.
     pub(crate) segment_bytes: usize,
-    /// Bytes of entries under the newest snapshot that stay.
+    /// Bytes of entries that stay in the log although the newest snapshot covers them.
     pub(crate) log_margin_bytes: u64,
     /// For the salts.
     pub(crate) rng: Rng,
@@ -35,7 +35,7 @@ struct SegmentStart {
     /// The entry before its first one.
     last: EntryId,
     chain_crc: u32,
-    /// Entries from here on are void in all older segments.
+    /// Entries from this index on are invalid in all older segments.
     valid_from: Index,
 }
 
@@ -49,13 +49,13 @@ pub(crate) struct Log<D: Directory> {
     /// Oldest first. The last one takes the appends.
     pub(crate) segments: Vec<Segment<D>>,
     term_index: TermIndex,
-    /// Everything up to here survives a crash.
+    /// Everything up to here survives a crash, once the helper has executed the queued changes.
     durable_index: Index,
     pub(crate) spare: Spare<D>,
 }
 
 impl SegmentMaker {
-    /// Makes a segment of a file that has space for an entry of `entry_bytes`, durably.
+    /// Turns a spare file with space for an entry of `entry_bytes` into a segment, durably.
     fn make<D: Directory>(
         &mut self,
         spare: &mut Spare<D>,
@@ -80,7 +80,7 @@ impl SegmentMaker {
         Ok(Segment::new(header, file))
     }
 
-    /// The first segment of an empty log, with this number, in one of these files.
+    /// Creates the first segment of an empty log, with the number `seq`.
     pub(crate) fn make_first<D: Directory>(
         &mut self,
         spare: &mut Spare<D>,
@@ -92,7 +92,7 @@ impl SegmentMaker {
 }
 
 impl<D: Directory> Log<D> {
-    /// The log over what recovery found, all of it durable, and over the files for segments to come.
+    /// Builds the log from the recovered segments, which are all durable, and the spare files.
     pub(crate) fn new(maker: SegmentMaker, recovered: RecoveredLog<D>, spare: Spare<D>) -> Log<D> {
         let RecoveredLog { segments, term_index } = recovered;
         let durable_index = Index(0);
@@ -111,7 +111,7 @@ impl<D: Directory> Log<D> {
         self.active().next_index().prev()
     }
 
-    /// Bytes of space that the entries behind `covered` take.
+    /// Disk space of the entries after `covered`, in bytes.
     pub(crate) fn bytes_behind(&self, covered: Index) -> u64 {
         let sealed = self.segments.iter().rev().skip(1);
         let sealed = sealed.take_while(|segment| segment.next_index() > covered.next());
@@ -119,7 +119,7 @@ impl<D: Directory> Log<D> {
         sealed.sum::<u64>() + self.active().bytes_behind(covered, false) as u64
     }
 
-    /// Whether the log has this entry, or begins behind it.
+    /// Whether the log has this entry, or begins directly after it.
     pub(crate) fn has(&self, id: EntryId) -> bool {
         self.term(id.index) == Some(id.term)
     }
@@ -133,7 +133,7 @@ impl<D: Directory> Log<D> {
         self.durable_index < self.last_index()
     }
 
-    /// The term at `index`, from the start to the last.
+    /// The term at `index`. `None` outside the range from [`Log::start`] to the last entry.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
         let start = self.start();
         if index == start.index {
@@ -145,7 +145,7 @@ impl<D: Directory> Log<D> {
         self.term_index.term(index)
     }
 
-    /// The last entry up to `up_to` that lists the members.
+    /// The index of the last configuration entry at or before `up_to`.
     pub(crate) fn configuration_index(&self, up_to: Index) -> Option<Index> {
         self.term_index.configurations.iter().rev().copied().find(|index| *index <= up_to)
     }
@@ -178,11 +178,11 @@ impl<D: Directory> Log<D> {
         segment.filter(|_| holds).unwrap_or_else(|| panic!("entry {index} is not in the log"))
     }
 
-    /// Adds an entry behind the last one.
+    /// Adds an entry after the last one.
     pub(crate) fn append(&mut self, entry: Entry<'_>) -> Result<(), StorageError> {
         assert_eq!(entry.index(), self.last_index().next(), "appends leave no gap");
         let last_term = self.term(self.last_index()).expect("the last term is known");
-        assert!(entry.term() >= last_term, "terms never go back: {} behind term {last_term}", entry.id());
+        assert!(entry.term() >= last_term, "terms never go back: {} after term {last_term}", entry.id());
         if record_bytes(entry.bytes().len()) > self.active().room() {
             let last = EntryId::new(last_term, self.last_index());
             self.begin_segment(last, self.active().last_crc, entry.bytes().len())?;
@@ -204,19 +204,19 @@ impl<D: Directory> Log<D> {
         Ok(())
     }
 
-    /// Gives back what was needed for what a helper has written meanwhile. The newest segments may still wait for it.
+    /// Frees the buffers of writes that the helper has finished. The newest segments may still have pending writes.
     pub(crate) fn catch_up(&mut self) {
         self.segments.iter_mut().for_each(|segment| segment.file.catch_up());
     }
 
-    /// Removes every entry behind `last_kept`, durably. Nothing is changed in place: a new segment declares them void.
-    /// So at any moment of a crash either all of them are there or none, and none below them is touched.
+    /// Removes every entry after `last_kept`, durably. Nothing is overwritten: a new segment invalidates them. So after
+    /// a crash either all of them exist or none, and no earlier entry is touched.
     pub(crate) fn truncate_suffix(&mut self, last_kept: Index) -> Result<(), StorageError> {
         assert!(last_kept >= self.start().index, "what is removed was in the log");
         if last_kept >= self.last_index() {
             return Ok(());
         }
-        // Damage must not be chained to: the crc is that of a record that was just checked. It must be in the file.
+        // The new segment must not chain to a damaged record. So the record is read and checked, and must be in the file.
         self.sync()?;
         let chain_crc = self.chain_crc(last_kept)?;
         let last_term = self.term(last_kept).expect("kept entries have a term");
@@ -241,8 +241,8 @@ impl<D: Directory> Log<D> {
         }
     }
 
-    /// Begins a segment behind `last`, large enough for an entry of `entry_bytes`. Everything older is durable first;
-    /// entries behind `last` are forgotten after.
+    /// Starts a segment after `last`, large enough for an entry of `entry_bytes`. All older entries are made durable
+    /// first; those after `last` are then forgotten.
     fn begin_segment(
         &mut self,
         last: EntryId,
@@ -257,26 +257,26 @@ impl<D: Directory> Log<D> {
             older.forget_behind(last.index);
         }
         self.active_mut().seal();
-        // The one before it may still have been read since it was sealed.
+        // Two segments, because the previous one may have been read since it was sealed.
         self.segments.iter().rev().take(2).for_each(|segment| segment.file.release());
         while let Some(empty) = self.segments.pop_if(|segment| segment.is_empty()) {
-            // Not synced: should the file come back after a crash, it is void.
+            // Not synced: if the file reappears after a crash, the new segment invalidates it.
             self.spare.directory.remove(&empty.file.name)?;
         }
         self.segments.push(segment);
         Ok(())
     }
 
-    /// Has the log go on from the newest snapshot: from behind its last entry, if it has that one, else as a new log.
-    /// The files of the segments that leave it go to [`Spare::retire`].
+    /// Compacts the log to the newest snapshot. If the log lacks the snapshot's last entry, a new log replaces it. The
+    /// files of the dropped segments go to [`Spare::retire`].
     pub(crate) fn follow(&mut self, snapshot: SnapshotMeta, has_last: bool) -> Result<(), StorageError> {
         let old =
             if has_last { self.remove_covered(snapshot.last.index) } else { self.start_over(snapshot.last)? };
         self.spare.retire(old, snapshot.bytes)
     }
 
-    /// Begins a log behind `last`, durably, and returns the segments of the old one. They are void as soon as the new
-    /// one has its name; so they need not be durable, and none of them comes back.
+    /// Starts a new log after `last`, durably, and returns the old segments. They are invalid as soon as the new
+    /// segment has its name, so they need not be durable, and none of them can come back.
     fn start_over(&mut self, last: EntryId) -> Result<Vec<Segment<D>>, StorageError> {
         let seq = self.active().header.seq + 1;
         let start = SegmentStart { seq, last, chain_crc: 0, valid_from: Index(0) };
@@ -286,7 +286,7 @@ impl<D: Directory> Log<D> {
         Ok(std::mem::replace(&mut self.segments, vec![segment]))
     }
 
-    /// Removes the whole segments that hold only entries up to `covered`, but for the margin, and returns them.
+    /// Removes and returns the segments that hold only entries up to `covered`, except for the margin.
     fn remove_covered(&mut self, covered: Index) -> Vec<Segment<D>> {
         let mut first_kept = self.segments.len() - 1;
         let mut margin = self.active().bytes_up_to(covered) as u64;
@@ -296,8 +296,7 @@ impl<D: Directory> Log<D> {
             if is_covered && margin >= self.maker.log_margin_bytes {
                 break;
             }
-            // With its unused rest: where ends of the log were removed again and again, there are many files with next
-            // to nothing in them.
+            // A covered file counts with its unused space: repeated truncation leaves many files that are almost empty.
             margin += if is_covered { segment.file.size() } else { segment.bytes_up_to(covered) } as u64;
             first_kept = before;
         }

@@ -1,4 +1,4 @@
-//! The working directory of a node that is alone: no other node knows its name, so it can still get another one.
+//! The working directory of a single node. No other node knows its name, so it can still be renamed.
 
 use std::path::Path;
 
@@ -11,17 +11,17 @@ use crate::storage::log_storage::LogStorage;
 use crate::storage::write_behind::WriteBehind;
 use crate::util::rng::Rng;
 
-/// Opens the files of a stopped node to look at them, if it votes alone. `None` also when they cannot be read. Changes nothing.
+/// Opens the files of a stopped node for reading, if it is the only voter. `None` otherwise, or when they cannot be read.
 #[must_use]
 pub fn open_lone(path: &Path) -> Option<LogStorage<DryRun<DataDir>>> {
     let files = DryRun::new(DataDir::open_to_read(path).ok()?).ok()?;
-    // Most nodes have others. Then the log need not be read.
+    // Most nodes are not the only voter. Their log need not be read.
     let (hard_state, _) = HardStateFile::open(&WriteBehind::new(files.fork())).ok()?;
     let opened = hard_state.slot.is_sole_voter.then(|| LogStorage::open_as_it_is(files, Rng::new(0)));
     opened?.ok().map(|(storage, _)| storage)
 }
 
-/// Gives the working directory of such a node another name.
+/// Changes the node name in the working directory of a single node.
 ///
 /// # Errors
 /// When the disk fails, or a node runs there.

@@ -1,4 +1,4 @@
-//! Opening a working directory: made at the first start, recovered at every other.
+//! Opens a working directory: creates its files at the first start, and recovers them at every later one.
 
 use crate::limits::{LOG_MARGIN_BYTES, SEGMENT_BYTES};
 use crate::raft::storage::StorageError;
@@ -21,11 +21,10 @@ use crate::storage::stamp::{REPLACE, with_advice};
 use crate::storage::write_behind::{OpenFile, WriteBehind};
 use crate::util::rng::Rng;
 
-/// Names of files that are not whole yet. What a crash left of them is worth nothing. The last one is what
-/// earlier versions called a larger segment.
+/// Names of incomplete files, which are useless after a crash. Earlier versions used the last one for an oversized segment.
 const TEMPORARIES: [&str; 3] = [IDENTITY_TEMPORARY, HARD_STATE_TEMPORARY, "segment.tmp"];
 
-/// Whether a file may have been made by a node. Only names are looked at.
+/// Whether a node may have created a file with this name.
 pub(crate) fn is_known_name(name: &str) -> bool {
     [IDENTITY_NAME, HARD_STATE_NAME].contains(&name)
         || SNAPSHOT_TEMPORARIES.contains(&name)
@@ -40,12 +39,12 @@ fn is_temporary(name: &str) -> bool {
 }
 
 impl<D: Directory> LogStorage<D> {
-    /// Opens the storage in `directory`: makes it at the first start, recovers it at every other. Counts the start.
-    /// Everything that the storage shows afterwards is durable.
+    /// Opens the storage in `directory`, creating or recovering it, and records the start. Everything that the storage
+    /// shows afterwards is durable.
     ///
     /// # Errors
-    /// [`StorageError::Refused`] when the files are not this node's, or a newer Keva's;
-    /// [`StorageError::Damaged`] when something is lost that was durable; [`StorageError::Io`] when the disk fails.
+    /// [`StorageError::Refused`] when the files belong to another node or a newer Keva. [`StorageError::Damaged`] when
+    /// durable data is lost. [`StorageError::Io`] when the disk fails.
     ///
     /// # Panics
     /// When `segment_bytes` is out of range.
@@ -57,8 +56,7 @@ impl<D: Directory> LogStorage<D> {
             .map_err(|error| with_advice(error, REPLACE))
     }
 
-    /// Opens the storage of a stopped node that others may have to do without: what is damaged is an error, and not set
-    /// aside.
+    /// Opens the storage of a stopped node whose data no other node may have. Damage is an error; nothing is set aside.
     ///
     /// # Errors
     /// As [`LogStorage::open`], and when the directory holds nothing of a node.
@@ -73,8 +71,8 @@ impl<D: Directory> LogStorage<D> {
         LogStorage::open_files(directory, options, false)
     }
 
-    /// The work of [`LogStorage::open`]; its errors say what is wrong, and not what to do. `may_set_aside`: a node that is
-    /// not alone starts over when something is damaged.
+    /// Implements [`LogStorage::open`], without the advice in its errors. With `may_set_aside`, a node that is not the
+    /// only voter sets damaged files aside and starts empty.
     fn open_files(
         directory: WriteBehind<D>,
         options: StorageOptions,
@@ -87,7 +85,7 @@ impl<D: Directory> LogStorage<D> {
         let mut start = Start::look(directory)?;
         let decision = start.decide()?;
         start.report.first_start = decision == DirectoryDecision::Start;
-        // A name that is seen may still not be durable, if the last run ended between the two.
+        // A visible name may not be durable yet, if the last process ended between a rename and its sync.
         start.directory.sync_names()?;
         if start.has(IDENTITY_NAME) {
             check_identity(&start.directory, &identity)?;
@@ -100,7 +98,7 @@ impl<D: Directory> LogStorage<D> {
             start.report.hard_state = Some(case).filter(|case| *case != "both slots");
             opened = Some(file);
         } else {
-            // A first start that was cut short may have made a segment, for a number that nobody knows any more.
+            // An interrupted first start may have created a segment, with a node ID that was never recorded.
             let Start { directory, segments, .. } = &mut start;
             segments.drain(..).try_for_each(|(_, file)| directory.remove(&file.name))?;
         }
@@ -129,18 +127,18 @@ impl<D: Directory> LogStorage<D> {
     }
 }
 
-/// A start on its way: what lies in the working directory, and what is believed of it.
+/// A start in progress: the files in the working directory, and what is known about them so far.
 struct Start<D: Directory> {
     directory: WriteBehind<D>,
-    /// Of all files, at first.
+    /// The names of all files when the start began.
     names: Vec<String>,
-    /// Those that can be read, with the numbers in their names.
+    /// The readable segments, with the numbers in their names.
     segments: Vec<(u64, OpenFile<D>)>,
-    /// The number of the newest segment that cannot be read, and what is wrong with it.
+    /// The number and error of the newest unreadable segment.
     unreadable: Option<(u64, StorageError)>,
     /// The newest snapshot, once it is chosen.
     snapshot: Option<SnapshotFile<D>>,
-    /// The last entries of all, until then.
+    /// The last entry of each snapshot, until one is chosen.
     snapshots: Vec<EntryId>,
     report: RecoveryReport,
 }
@@ -172,14 +170,14 @@ impl<D: Directory> Start<D> {
 
     fn not_ours(&self, name: &str) -> StorageError {
         StorageError::Refused(format!(
-            "{} is not a name that Keva gives: move the file out of the directory",
+            "{} is not a name that Keva gives its files: move the file out of the directory",
             self.directory.path(name)
         ))
     }
 
-    /// Opens all segments that can be read, and notes what is wrong with the newest of the others. Only the newest can
-    /// be written: recovery changes nothing in the others, and a long log must not need a descriptor for each of them,
-    /// not even while it is opened.
+    /// Opens all readable segments, and records the error of the newest unreadable one. Only the newest segment stays
+    /// writable: recovery changes no other, and a long log must not need one file descriptor per segment, even at
+    /// startup.
     fn open_segments(&mut self) -> Result<(), StorageError> {
         let mut numbered = Vec::new();
         for name in &self.names {
@@ -232,7 +230,8 @@ impl<D: Directory> Start<D> {
         }
     }
 
-    /// Why there is no use in recovering the log: all of it is gone, or the last start had begun to set it aside.
+    /// Why the log cannot be recovered, if that is known already: all of it is gone, or the last process began to set
+    /// it aside.
     fn interrupted_or_lost(&self, slot: &Slot, decision: DirectoryDecision) -> Option<StorageError> {
         let detail = if slot.setting_aside != 0 {
             "the last start has begun to set the files aside".to_owned()
@@ -244,14 +243,14 @@ impl<D: Directory> Start<D> {
         Some(damaged(&self.directory.path(&segment_name(slot.durable.segment_seq)), 0, detail))
     }
 
-    /// Recovers snapshot and log, or makes the log's first segment.
+    /// Recovers snapshot and log, or creates the log's first segment.
     fn recover(&mut self, maker: &mut SegmentMaker, slot: &Slot) -> Result<RecoveredLog<D>, StorageError> {
         let (segments, unreadable) = (std::mem::take(&mut self.segments), self.unreadable.take());
         if segments.is_empty() {
             if let Some((_, damage)) = unreadable {
                 return Err(damage);
             }
-            // In a new file: an empty segment that a first start left is known by its zeros.
+            // Use a new file: an empty segment from an interrupted first start is recognized by its zeros.
             let mut none = Spare::none(&self.directory, maker.segment_bytes);
             return Ok(RecoveredLog::empty(maker.make_first(&mut none, 1)?));
         }
@@ -259,20 +258,20 @@ impl<D: Directory> Start<D> {
         let (lasts, begins) = (std::mem::take(&mut self.snapshots), found[0].header.base_index);
         self.snapshot = find_snapshot(&self.directory, maker.owner, lasts, begins, &mut self.report)?;
         if let Some((seq, damage)) = unreadable {
-            // Where a newer segment begins, the entries of older ones are void; the snapshot must have all before it.
+            // No loss if a newer segment has invalidated its entries, and the snapshot covers everything before that one.
             let next = self.report.snapshot.unwrap_or_default().index.next();
             if !found.iter().any(|it| it.header.seq > seq && it.header.base_index <= next) {
                 return Err(damage);
             }
             log::warn!(
-                "{damage}; that is no loss, as newer files have all that counts, but look after the disk"
+                "{damage}; no data is lost, because newer files replace this one. Check the disk"
             );
         }
         recover_log(&self.directory, found, slot.durable, &mut self.report)
     }
 
-    /// Puts a damaged log out of the way and begins an empty one, in a file that is there if there is one: the disk may
-    /// be full.
+    /// Sets a damaged log aside and starts an empty one. It uses a spare file if there is one, because the disk may be
+    /// full.
     fn set_aside(
         &mut self,
         maker: &mut SegmentMaker,
@@ -281,7 +280,7 @@ impl<D: Directory> Start<D> {
     ) -> Result<RecoveredLog<D>, StorageError> {
         let reason = match hard_state.slot.setting_aside {
             0 => damage.to_string(),
-            _ => String::from("the last run has found that these data are out of date or damaged"),
+            _ => String::from("the last run has found that this data is out of date or damaged"),
         };
         let (done, newest) = set_aside(&self.directory, hard_state, maker.incarnation, reason)?;
         self.report.set_aside = Some(done);
@@ -290,8 +289,7 @@ impl<D: Directory> Start<D> {
         Ok(RecoveredLog::empty(maker.make_first(&mut spare, newest + 1)?))
     }
 
-    /// Takes over the files for segments to come that the last run made and did not use, so that they still have their
-    /// space when the disk is full.
+    /// Adopts the unused spare files of the last process, so that their space is still reserved if the disk is full.
     fn open_spares(&self, segment_bytes: usize) -> Result<Spare<D>, StorageError> {
         let mut spare = Spare::none(&self.directory, segment_bytes);
         let names = self.directory.list()?;
@@ -306,7 +304,7 @@ impl<D: Directory> Start<D> {
         Ok(spare)
     }
 
-    /// Removes what nothing needs, and takes what was found into use.
+    /// Removes unneeded files, and builds the log and the snapshots from what was found.
     fn settle(
         mut self,
         maker: SegmentMaker,
@@ -320,7 +318,7 @@ impl<D: Directory> Start<D> {
         drafts.into_iter().try_for_each(|name| snapshots.keep(name))?;
         let mut log = Log::new(maker, recovered, spare);
         if let Some(snapshot) = snapshots.meta() {
-            // What was left to do when a crash followed the publication of a snapshot.
+            // A crash may have come between the publication of a snapshot and the compaction of the log.
             log.follow(snapshot, report.started_over.is_none())?;
         }
         directory.sync_names()?;
@@ -329,7 +327,7 @@ impl<D: Directory> Start<D> {
         Ok((log, snapshots, report))
     }
 
-    /// Removes what nothing needs. Only when all that is needed has been found.
+    /// Removes unneeded files. Call it only after all needed files have been found.
     fn remove_leftovers(&mut self, spare: &Spare<D>) -> Result<(), StorageError> {
         let present = self.directory.list()?.into_iter();
         self.report.removed.extend(present.filter(|name| is_temporary(name) && !spare.has(name)));

@@ -1,18 +1,21 @@
-//! A record: an entry's bytes as they lie in a segment.
+//! A record: an entry as it is stored in a segment.
 //!
 //! ```text
 //!  0            4          8             16                                        padded to 16
 //!  | record crc | prev crc | synced upto | entry: 32-byte header, then its payload | zeros |
 //! ```
 //!
-//! All numbers are little-endian. The entry's bytes are those that travel between nodes, with a checksum of their own
-//! over header and payload. `record crc` is CRC-32C over the segment's salt, the record's offset in its file, the two
-//! fields behind it and the entry's header; the entry's own checksum is in that header, so the payload is covered
-//! without a second pass over it. Salt and offset make sure that bytes of another file, of the file's earlier life or
-//! of another place never pass for a record here, whatever a client puts into its values. `prev crc` is the record
-//! crc of the record before, in this segment or the one before it: a hole or a changed order breaks this chain.
-//! `synced upto` is the last index that was known to be durable when the record was written: what is damaged at or
-//! below the largest one found was lost, not torn.
+//! All numbers are little-endian. The entry has the same bytes as on the wire, with its own checksum over header and
+//! payload.
+//!
+//! - `record crc` is CRC-32C over the segment's salt, the record's offset in the file, the next two fields and the
+//!   entry's header. That header contains the entry's checksum, so the payload is covered without a second pass. Salt
+//!   and offset ensure that bytes from another file, from a previous use of this file or from another offset never pass
+//!   as a record, whatever a client puts into its values.
+//! - `prev crc` is the record crc of the previous record, in this segment or the one before. A hole or a changed order
+//!   breaks this chain.
+//! - `synced upto` is the last index known to be durable when the record was written. Damage at or below the highest
+//!   such index is data loss, not a torn write.
 
 use crate::limits::COUNTER_MAX;
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entry, EntryError};
@@ -22,23 +25,23 @@ use crate::util::bytes::{u32_at, u64_at};
 
 /// Records begin at multiples of this.
 pub(crate) const RECORD_ALIGN_BYTES: usize = 16;
-/// Bytes in front of the entry.
+/// Bytes before the entry.
 pub(crate) const RECORD_PREFIX_BYTES: usize = 16;
 
-/// What record checksums of one segment start from.
+/// The seed of all record checksums in one segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Salt(pub(crate) u64);
 
 impl Salt {
-    /// The salt of segment `seq`. No other segment of the directory has it, because numbers are never used twice,
-    /// however bad the random half is: so no record of a file's earlier life passes for one of its new life. The random
-    /// half keeps what clients put into their values from passing for a record.
+    /// The salt of segment `seq`. Segment numbers are never reused, so it is unique in the directory even if the random
+    /// half is poor: no record from a file's previous use can pass as current. The random half keeps client values from
+    /// passing as records.
     pub(crate) fn new(seq: u64, random: u64) -> Salt {
         Salt((random << 32) | (seq & u64::from(u32::MAX)))
     }
 }
 
-/// A checked record.
+/// A verified record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Record<'a> {
     pub(crate) crc: u32,
@@ -47,12 +50,12 @@ pub(crate) struct Record<'a> {
     pub(crate) entry: Entry<'a>,
 }
 
-/// What lies at a place.
+/// What is found at an offset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Probe<'a> {
-    /// An undamaged record that was written to this place in this life of the segment.
+    /// An intact record that was written to this offset in the current use of the file.
     Valid(Record<'a>),
-    /// The same, with an entry of a kind or version that only a newer Keva knows.
+    /// An intact record whose entry has a kind or version that only a newer Keva knows.
     Newer,
     /// Anything else.
     Invalid,
@@ -92,8 +95,8 @@ pub(crate) fn encode_record(
     crc
 }
 
-/// The record whose first part lies at `offset` of its segment undamaged, whatever is behind that: what is in front of
-/// the entry, and the rest of `bytes`. The write of a record that was cut short leaves this.
+/// Checks only the prefix and entry header of the record at `offset`; an interrupted write can leave just these.
+/// Returns the prefix, and the rest of `bytes`.
 fn begun_record(salt: Salt, offset: usize, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (prefix, rest) = bytes.split_at_checked(RECORD_PREFIX_BYTES)?;
     let is_sound = rest.len() >= ENTRY_HEADER_BYTES
@@ -101,15 +104,15 @@ fn begun_record(salt: Salt, offset: usize, bytes: &[u8]) -> Option<(&[u8], &[u8]
     is_sound.then_some((prefix, rest))
 }
 
-/// Bytes of the record that was begun at `offset` of its segment, if there is one.
+/// The full size of the record that begins at `offset`, if its beginning is intact.
 pub(crate) fn begun_record_bytes(salt: Salt, offset: usize, bytes: &[u8]) -> Option<usize> {
     let (_, rest) = begun_record(salt, offset, bytes)?;
     // The entry's length, which the record's checksum covers.
     Some(record_bytes(ENTRY_HEADER_BYTES.saturating_add(u32_at(rest, 4) as usize)))
 }
 
-/// Looks for a record at `offset` of its segment; `bytes` is the rest of the segment from there. No length is
-/// believed before it is known to stay inside `bytes`.
+/// Looks for a record at `offset` of its segment. `bytes` is the rest of the segment from there. No length is trusted
+/// before it is checked against `bytes`.
 pub(crate) fn probe_record(salt: Salt, offset: usize, bytes: &[u8]) -> Probe<'_> {
     let Some((prefix, rest)) = begun_record(salt, offset, bytes) else { return Probe::Invalid };
     let (crc, prev_crc, synced_upto) = (u32_at(prefix, 0), u32_at(prefix, 4), u64_at(prefix, 8));
@@ -146,20 +149,20 @@ mod tests {
         );
     }
 
-    /// Only at its own place, under its own salt, is a record a record; zeros never are.
+    /// A record is valid only at its own offset and with its own salt. Zeros are never a record.
     #[test]
     fn a_record_is_bound_to_its_place() {
         let bytes = sample(b"hello");
         assert!(
             matches!(probe_record(Salt(98), 4096, &bytes), Probe::Invalid),
-            "another life of the segment"
+            "another use of the file"
         );
-        assert!(matches!(probe_record(Salt(99), 4112, &bytes), Probe::Invalid), "another place");
+        assert!(matches!(probe_record(Salt(99), 4112, &bytes), Probe::Invalid), "another offset");
         assert!(matches!(probe_record(Salt(0), 0, &[0; 128]), Probe::Invalid), "zeros");
     }
 
-    /// Two segments of a directory never have the same salt, though a machine that is started from an image may
-    /// draw the same numbers again; and two of the same number hardly ever.
+    /// Two segments of a directory never have the same salt, even if a machine started from an image draws the same
+    /// random numbers again. Two segments with the same number almost never do.
     #[test]
     fn salts_are_never_used_twice() {
         let salts = [(7, 1), (8, 1), (9, 1), (7, 2)].map(|(seq, random)| Salt::new(seq, random).0);
@@ -171,7 +174,7 @@ mod tests {
         assert!(crcs[0] != crcs[1] && crcs[1] != crcs[2] && crcs[0] != crcs[2], "{crcs:?}");
     }
 
-    /// Of a write that was cut short, the beginning tells how long it was.
+    /// The beginning of an interrupted write tells its length.
     #[test]
     fn a_begun_record_is_noticed() {
         let mut bytes = sample(b"hello, world, and much more");
@@ -185,7 +188,7 @@ mod tests {
         assert_eq!(begun_record_bytes(Salt(99), 4096, &bytes), None);
     }
 
-    /// No flipped bit and no cut passes, and none reads outside the bytes.
+    /// No flipped bit and no truncation passes, and none causes a read out of bounds.
     #[test]
     fn every_flipped_bit_and_every_cut_is_found() {
         let bytes = sample(b"hello, world");

@@ -1,5 +1,4 @@
-//! Reading log and snapshots back after a stop or a crash. The decisions are the tables in
-//! [`cases`](crate::storage::cases).
+//! Reads log and snapshots back after a stop or a crash. The decisions are the tables in [`cases`](crate::storage::cases).
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -16,32 +15,32 @@ use crate::storage::snapshot::{SnapshotFile, snapshot_name};
 use crate::storage::term_index::TermIndex;
 use crate::storage::write_behind::{OpenFile, WriteBehind};
 
-/// What was found when the working directory was opened, for the log.
+/// What was found when the working directory was opened. It is logged at startup.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RecoveryReport {
-    /// The working directory was empty, or its first start had been cut short.
+    /// The working directory was empty, or its first start had been interrupted.
     pub first_start: bool,
-    /// The last stop was in good order.
+    /// The last stop was clean.
     pub clean: bool,
     /// Entries in the log.
     pub entries: u64,
     /// Segment files that hold them.
     pub segments: usize,
-    /// What was damaged and is out of the way.
+    /// The damaged files that were set aside.
     pub set_aside: Option<SetAside>,
     /// The last entry that the newest snapshot covers.
     pub snapshot: Option<EntryId>,
-    /// Why that snapshot is used, when it is not simply the newest.
+    /// Why that snapshot is used, if it is not the newest.
     pub snapshot_case: Option<&'static str>,
-    /// Why the log was given up and begins behind the snapshot, if it does.
+    /// Why the log was discarded and restarts after the snapshot, if it was.
     pub started_over: Option<&'static str>,
-    /// Which copy of the hard state was used, when it was not the usual one.
+    /// Which copy of the hard state was used, if not the usual one.
     pub hard_state: Option<&'static str>,
-    /// Bytes at the end of a file that a crash had left half written; they were cleared.
+    /// Half-written bytes that a crash left at the end of the log. They were cleared.
     pub torn: Option<TornTail>,
-    /// Bytes at the end of the log that were written once more, because it was not certain that the disk has them.
+    /// Bytes at the end of the log that were written again, because they were not known to be durable.
     pub rewritten_bytes: usize,
-    /// Files that nothing needs any more. They are removed when all that is needed has been found.
+    /// Unneeded files. They are removed after all needed files have been found.
     pub removed: Vec<String>,
 }
 
@@ -52,7 +51,7 @@ pub struct TornTail {
     pub file: String,
     /// Where the cut is, in bytes.
     pub offset: usize,
-    /// Bytes behind it, up to the last one that a write which was cut short is known to have left.
+    /// Bytes from there to the last byte that is known to be from the interrupted write.
     pub bytes: usize,
 }
 
@@ -65,8 +64,8 @@ impl fmt::Display for RecoveryReport {
             let files = if *files == 1 { "1 file".to_owned() } else { format!("{files} files") };
             return write!(
                 f,
-                "{damage}. Log and snapshots are set aside ({files}, {prefix}*). The node gets everything again from \
-                 the other nodes; it does not vote before it has, and removes those files then"
+                "{damage}. Log and snapshots are set aside ({files}, {prefix}*). The node gets all data again from the \
+                 other nodes. It does not vote before it has caught up, and then removes those files"
             );
         }
         write!(f, "recovered {} entries in {} segments", self.entries, self.segments)?;
@@ -85,10 +84,10 @@ impl fmt::Display for RecoveryReport {
             )?;
         }
         if let Some(case) = self.snapshot_case {
-            write!(f, "; snapshot: {case}, so the one before it and the log are used")?;
+            write!(f, "; snapshot: {case}, so the previous one and the log are used")?;
         }
         if let Some(case) = self.started_over {
-            write!(f, "; the log begins behind the snapshot: {case}, cut short")?;
+            write!(f, "; the log restarts after the snapshot: {case}, interrupted")?;
         }
         if let Some(case) = self.hard_state {
             write!(f, "; hard state: {case}")?;
@@ -106,8 +105,8 @@ pub(crate) struct RecoveredLog<D: Directory> {
     pub(crate) term_index: TermIndex,
 }
 
-/// Reads the headers of segment files, which come with the numbers in their names. Returns those that count, in order; at
-/// least one.
+/// Reads the headers of the segment files, which come with the numbers in their names. Returns the valid segments in
+/// order: at least one.
 ///
 /// # Errors
 /// [`StorageError::Damaged`] when one cannot be read. [`StorageError::Refused`] when a file does not belong here.
@@ -143,15 +142,15 @@ pub(crate) fn read_headers<D: Directory>(
     Ok(live)
 }
 
-/// Reads the records of all segments, cuts a torn tail, and makes sure that the disk has what is left.
+/// Reads the records of all segments, cuts off a torn tail, and makes the rest durable.
 ///
-/// What the log must contain: it begins at the latest behind the last entry of the newest snapshot, and reaches the
-/// durable mark of the hard state. That speaks of one segment: in older ones a successor says more, and entries of a
-/// segment that was cut short by a successor may be gone rightly.
+/// The log must begin no later than directly after the newest snapshot, and must reach the durable mark of the hard
+/// state. The mark applies only to the segment that it names. For an older segment the successor tells where it ends,
+/// and it may have been truncated on purpose.
 ///
 /// # Errors
-/// [`StorageError::Damaged`] when something durable is missing: nothing is changed on disk then.
-/// [`StorageError::Refused`] when a record is a newer Keva's.
+/// [`StorageError::Damaged`] when durable data is missing; nothing on disk is changed then. [`StorageError::Refused`]
+/// when a record is from a newer Keva.
 pub(crate) fn recover_log<D: Directory>(
     directory: &WriteBehind<D>,
     found: Vec<Segment<D>>,
@@ -168,7 +167,7 @@ pub(crate) fn recover_log<D: Directory>(
     let mut log = RecoveredLog { segments: Vec::new(), term_index: TermIndex::default() };
     for (position, mut segment) in found.into_iter().enumerate() {
         match log.check_chain(&segment) {
-            // What is before it was about to be removed, or is damaged: the snapshot has it.
+            // The earlier segments were about to be removed, or are damaged. The snapshot covers them.
             Err(_) if segment.header.base_index <= covered.next() => log.forget(report),
             result => result?,
         }
@@ -197,7 +196,7 @@ impl<D: Directory> RecoveredLog<D> {
         RecoveredLog { segments: vec![first], term_index: TermIndex::default() }
     }
 
-    /// Gives up what was read so far: the snapshot makes up for it.
+    /// Discards the segments read so far. The snapshot covers them.
     fn forget(&mut self, report: &mut RecoveryReport) {
         report.removed.extend(self.segments.drain(..).map(|segment| segment.file.name));
         self.term_index = TermIndex::default();
@@ -215,7 +214,7 @@ impl<D: Directory> RecoveredLog<D> {
         Err(segment.file.damaged(0, detail))
     }
 
-    /// Takes in the records of one segment; `successor` is the first index of the next one.
+    /// Reads the records of one segment. `successor` is the first index of the next segment.
     fn read_segment(
         &mut self,
         segment: &mut Segment<D>,
@@ -234,8 +233,8 @@ impl<D: Directory> RecoveredLog<D> {
         Ok(())
     }
 
-    /// Takes in the records up to the successor's first index, or to the first one that does not continue the chain.
-    /// Returns the largest `synced upto` among them.
+    /// Reads records up to the successor's first index, or until the chain breaks. Returns the highest `synced upto`
+    /// among them.
     fn read_records(
         &mut self,
         segment: &mut Segment<D>,
@@ -263,7 +262,7 @@ impl<D: Directory> RecoveredLog<D> {
         Ok(synced_upto)
     }
 
-    /// Why a log behind `snapshot` must take the place of this one, if it must.
+    /// Why this log must be replaced by one that starts after `snapshot`, if it must.
     fn must_start_over(&self, snapshot: Option<EntryId>) -> Option<&'static str> {
         let last = snapshot.unwrap_or_default();
         let end = self.segments.last().map_or(last.index, |segment| segment.next_index().prev());
@@ -273,21 +272,21 @@ impl<D: Directory> RecoveredLog<D> {
     }
 }
 
-/// Checks that the log begins at the latest behind the snapshot.
+/// Checks that there is no gap between the snapshot and the log.
 fn check_beginning<D: Directory>(first: &Segment<D>, snapshot: Option<EntryId>) -> Result<(), StorageError> {
     let base = first.header.base_index;
     let start = EntryId::new(first.header.base_term, base.prev());
     let last = snapshot.unwrap_or_default();
     let reaches_back = start.index < last.index || start == last;
-    // The other facts do not matter then.
+    // The last two facts do not affect whether the log is damaged.
     let case = find_case(&LOG_CASES, [snapshot.is_some(), reaches_back, true, true]);
     if case.decision != Decision::Damaged {
         return Ok(());
     }
     let detail = match snapshot {
         Some(last) => format!(
-            "the log begins with entry {base} behind {start}, and the newest snapshot, {}, ends with {last}: \
-             a newer snapshot or older segments are missing",
+            "the log begins with entry {base} after {start}, but the newest snapshot, {}, ends with {last}: a newer \
+             snapshot or older segments are missing",
             snapshot_name(last)
         ),
         None => format!(
@@ -297,8 +296,7 @@ fn check_beginning<D: Directory>(first: &Segment<D>, snapshot: Option<EntryId>) 
     Err(damaged(&first.file.path, 0, detail))
 }
 
-/// Decides what the end of the records means, and repairs it. Entries up to `synced_upto` are known to have been
-/// durable.
+/// Classifies the end of the records, and repairs a torn tail. Entries up to `synced_upto` are known to have been durable.
 fn settle_tail<D: Directory>(
     segment: &mut Segment<D>,
     successor: Option<Index>,
@@ -331,11 +329,11 @@ fn settle_tail<D: Directory>(
     Ok(())
 }
 
-/// Chooses among the snapshots with these last entries. Nothing needs the others: older ones, and a damaged newest that the
-/// log makes up for. `log_begins` is the index of the log's first entry.
+/// Chooses among the snapshots with these last entries. The others are marked for removal: older ones, and a damaged
+/// newest one that the log can replace. `log_begins` is the index of the log's first entry.
 ///
 /// # Errors
-/// [`StorageError::Damaged`] when the newest is, and the log does not make up for it.
+/// [`StorageError::Damaged`] when the newest snapshot is damaged and the log cannot replace it.
 /// [`StorageError::Refused`] when a file does not belong here.
 pub(crate) fn find_snapshot<D: Directory>(
     directory: &WriteBehind<D>,

@@ -1,16 +1,15 @@
-//! One file of fixed size as the log sees it: bytes that are read in place, written by position and made durable.
+//! A file of fixed size as the log sees it: read in place, written by offset, and synced.
 //!
-//! [`Region`] is where the outside world begins: everything above it (records, segments, recovery) runs unchanged on
-//! a simulated disk. [`MappedFile`] is the real one. It writes with `pwrite`, makes durable with `fdatasync`, and
-//! reads through a read-only memory map of the same file. Writing through the map instead would turn a full disk or
-//! a failing one into a signal, and on file systems with large pages in the cache it writes a mebibyte to the disk
-//! for every small record.
+//! [`Region`] is the boundary to the operating system. Everything above it (records, segments, recovery) runs unchanged
+//! on a simulated disk. [`MappedFile`] is the real implementation. It writes with `pwrite`, syncs with `fdatasync`, and
+//! reads through a read-only memory map. Writing through the map would turn a full or failing disk into a signal. On
+//! file systems that cache large pages, it would also write a mebibyte for every small record.
 //!
-//! A read-only map still raises SIGBUS when somebody else shortens the file or when a sector cannot be read. The first
-//! is prevented by the lock on the working directory; for the second, [`MappedFile::open`] reads the whole file once
-//! the ordinary way, and [`Writer::check`] what was just written, so that an unreadable sector is an error with a name
-//! and not a signal. A sector that fails later ends the process with a line that says so ([`watch_for_bus_errors`]),
-//! and the next start names the file.
+//! A read-only map still raises SIGBUS in two cases:
+//! - Another process shortens the file. The lock on the working directory prevents that.
+//! - A sector cannot be read. So [`MappedFile::open`] reads the whole file once with `pread`, and [`Writer::check`]
+//!   reads what was just written: a bad sector is then an error that names the file. If a sector fails later, the
+//!   process ends with a message ([`watch_for_bus_errors`]), and the next start names the file.
 
 use std::fs::File;
 use std::io;
@@ -28,15 +27,15 @@ use signal_hook::low_level;
 
 /// A page of the page cache.
 const PAGE_BYTES: usize = 4096;
-/// Bytes that are read or written at a time when a whole file is gone through.
+/// Bytes per read or write when a whole file is processed.
 pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 
-/// The chunks of a part of a file: where each begins, and its length.
+/// Splits a range of a file into chunks: the offset and length of each.
 pub(crate) fn chunks(start: usize, end: usize) -> impl Iterator<Item = (usize, usize)> {
     (start..end).step_by(CHUNK_BYTES).map(move |offset| (offset, CHUNK_BYTES.min(end - offset)))
 }
 
-/// A file of fixed size, to be read.
+/// The reading side of a file of fixed size.
 pub trait Region {
     /// The file's size in bytes. It never changes.
     fn size(&self) -> usize;
@@ -47,25 +46,25 @@ pub trait Region {
     /// When the range is not inside the file.
     fn read(&self, offset: usize, len: usize) -> &[u8];
 
-    /// Says that the bytes at `offset` are read soon. Nobody waits for that; what is not in the file is left out.
+    /// Hints that these bytes will be read soon. Does not block. A range outside the file is ignored.
     fn will_read(&self, _offset: usize, _len: usize) {}
 
-    /// Says that what was read so far is not needed soon. It stays readable.
+    /// Hints that the bytes read so far are not needed soon. They stay readable.
     fn release(&self) {}
 
-    /// Says that no write follows; what is only needed for writing may be given back. Everything must be synced.
+    /// Declares that no write follows, so the resources for writing can be released. Everything must be synced.
     fn seal(&mut self);
 }
 
-/// The writing end of a file. It may be used beside its [`Region`], from another thread.
+/// The writing side of a file. Another thread may use it while the [`Region`] is read.
 ///
-/// What is written is durable after [`Writer::sync`]. Between two syncs nothing is promised: after a crash each block may
+/// Writes are durable after [`Writer::sync`]. Nothing is guaranteed between two syncs: after a crash each block may
 /// hold its old or its new bytes, in any combination.
 pub trait Writer {
     /// Writes at `offset`, inside the file.
     ///
     /// # Errors
-    /// When the system refuses. Nobody knows then which of the bytes are written.
+    /// When the system call fails. It is then unknown which of the bytes were written.
     fn write_at(&self, offset: usize, bytes: &[u8]) -> io::Result<()>;
 
     /// Makes everything written durable.
@@ -74,17 +73,17 @@ pub trait Writer {
     /// When the disk fails. Trying again is useless: the kernel may have dropped what it could not write.
     fn sync(&self) -> io::Result<()>;
 
-    /// Has the disk give synced bytes back, and says whether they have this CRC-32C.
+    /// Reads synced bytes back from the disk, and returns whether they have this CRC-32C.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When a system call fails.
     fn check(&self, offset: usize, len: usize, crc: u32) -> io::Result<bool>;
 
-    /// Makes `size` bytes zeros, page by page. A large write makes Linux keep the file in large folios, and then every
-    /// small append counts, and on some paths is written, as a whole folio.
+    /// Writes `size` zeros, page by page. After a large write Linux caches the file in large folios. Every small append
+    /// would then be accounted, and on some paths written, as a whole folio.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When a system call fails.
     fn fill(&self, size: usize) -> io::Result<()> {
         let zeros = [0; PAGE_BYTES];
         (0..size).step_by(PAGE_BYTES).try_for_each(|offset| {
@@ -105,13 +104,13 @@ pub struct MappedFile {
     size: usize,
 }
 
-/// A part of a file that the disk cannot give back any more. Inside an [`io::Error`].
+/// A part of a file that the disk cannot read. It is carried inside an [`io::Error`].
 #[derive(Debug, thiserror::Error)]
 #[error("it cannot be read from byte {offset} on: {source}")]
 pub struct Unreadable {
-    /// Where the part begins that was asked for, in bytes.
+    /// The offset of the failed read, in bytes.
     pub offset: u64,
-    /// The system's answer.
+    /// The error of the operating system.
     pub source: io::Error,
 }
 
@@ -122,7 +121,7 @@ impl Unreadable {
         io::Error::other(Unreadable { offset: offset as u64, source })
     }
 
-    /// The part that `error` is about, if the disk has lost what was there, so that reading again is useless.
+    /// The unreadable part, if `error` means that the disk has lost the data, so that a retry is useless.
     pub(crate) fn damage(error: &io::Error) -> Option<&Unreadable> {
         let unreadable: &Unreadable = error.get_ref()?.downcast_ref()?;
         let errno = Errno::from_raw_os_error(unreadable.source.raw_os_error()?);
@@ -130,26 +129,25 @@ impl Unreadable {
     }
 }
 
-/// What the signal handler says: one write, no allocation.
+/// The message of the signal handler: one write, no allocation.
 const BUS_ERROR: &[u8] =
-    b"keva: a file in the working directory could not be read (SIGBUS): the disk has failed, or \
-    the file was shortened from outside. The process ends; start it again, and it says which file it is\n";
+    b"keva: a file in the working directory could not be read (SIGBUS): the disk has failed, or another program has \
+     shortened the file. The node stops. Start it again to see which file it is\n";
 
-/// Has the process say what happened and end when a mapped file cannot be read (SIGBUS). To be called once, at the
-/// start.
+/// Makes the process print a message and abort when a mapped file cannot be read (SIGBUS). Call it once, at startup.
 ///
 /// # Errors
-/// When the system refuses the handler.
+/// When the handler cannot be installed.
 #[allow(
     unsafe_code,
-    reason = "a signal handler may do little, which only its author can check; see the SAFETY comments"
+    reason = "the compiler cannot check that a signal handler is safe; see the SAFETY comments"
 )]
 pub fn watch_for_bus_errors() -> io::Result<()> {
     let report = || {
-        // SAFETY: descriptor 2 is open for as long as the process lives: nothing here closes it. Should something
-        // outside have closed it, poll and write fail, which does no harm.
+        // SAFETY: descriptor 2 is open as long as the process lives, because Keva never closes it. If something else
+        // has closed it, poll and write fail, which is harmless.
         let stderr = unsafe { BorrowedFd::borrow_raw(2) };
-        // A reader that has stopped reading must not keep a process that holds the lock from ending.
+        // A blocked stderr must not keep alive a process that holds the directory's lock.
         let mut waiting = [PollFd::from_borrowed_fd(stderr, PollFlags::OUT)];
         if poll(&mut waiting, Some(&Timespec::default())) == Ok(1) {
             // The process ends either way.
@@ -157,14 +155,14 @@ pub fn watch_for_bus_errors() -> io::Result<()> {
         }
         low_level::abort();
     };
-    // SAFETY: a handler may only call what is safe while any other code of the process is interrupted. This one makes
-    // the system calls poll and write, directly and without locks or memory of the heap, and then aborts, which POSIX
-    // lists as async-signal-safe; it never returns to the code that it interrupted.
+    // SAFETY: a handler may call only async-signal-safe functions. This one calls poll and write directly, without
+    // locks or heap memory, and then abort, which POSIX lists as async-signal-safe. It never returns to the interrupted
+    // code.
     unsafe { low_level::register(SIGBUS, report) }.map(drop)
 }
 
 impl MappedFile {
-    /// Takes an existing file with the size that it has.
+    /// Maps an existing file at its current size, and checks that all of it is readable.
     ///
     /// # Errors
     /// When a part of it cannot be read (an [`Unreadable`] inside the error), or it cannot be mapped.
@@ -174,15 +172,16 @@ impl MappedFile {
         Ok(region)
     }
 
-    /// Takes a file that was just made and has its final size.
+    /// Maps a file that has its final size, without reading it.
     ///
     /// # Errors
     /// When it cannot be mapped.
     pub fn map(file: File) -> io::Result<MappedFile> {
         let size = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
         let map = || MmapOptions::new().len(size).map_raw_read_only(&file);
-        // Where addresses are few, as many again must be free: memory and log grow until the next snapshot. Else it would be
-        // memory that fails, and with it the process, and not a new file, which can wait.
+        // Map twice, to check that as much address space again is free: memory and log grow until the next snapshot.
+        // Where address space is scarce, a new file should fail, which can wait, and not an allocation, which ends the
+        // process.
         let map = if size == 0 { None } else { Some((map()?, map()?).0) };
         Ok(MappedFile { file: Some(Arc::new(file)), map, size })
     }
@@ -196,7 +195,7 @@ impl MappedFile {
     }
 }
 
-/// Reads a part the ordinary way, because an error is better than a signal.
+/// Reads a range with `pread`, which reports a bad sector as an error and not as a signal.
 fn read_through(file: &File, offset: usize, len: usize, mut give: impl FnMut(&[u8])) -> io::Result<()> {
     let mut chunk = vec![0; CHUNK_BYTES.min(len)];
     for (offset, len) in chunks(offset, offset + len) {
@@ -217,8 +216,8 @@ impl Writer for Arc<File> {
     }
 
     fn check(&self, offset: usize, len: usize, crc: u32) -> io::Result<bool> {
-        // They are to come from the disk and not from the cache above it, as far as the system allows. A length of 0
-        // would mean everything up to the end.
+        // Drop the cached pages, so that the bytes come from the disk as far as the system allows. For `fadvise`, a
+        // length of 0 would mean the rest of the file.
         let Some(bytes) = NonZeroU64::new(len as u64) else { return Ok(true) };
         rustix::fs::fadvise(self, offset as u64, Some(bytes), Advice::DontNeed)?;
         let mut found = 0;
@@ -236,24 +235,25 @@ impl Region for MappedFile {
 
     #[allow(
         unsafe_code,
-        reason = "a file map is memory that the compiler cannot watch; see the SAFETY comment"
+        reason = "the compiler cannot track changes to a mapped file; see the SAFETY comment"
     )]
     fn read(&self, offset: usize, len: usize) -> &[u8] {
         let is_inside = offset.checked_add(len).is_some_and(|end| end <= self.size);
         assert!(is_inside, "only what is in the file can be read");
         let Some(map) = &self.map else { return &[] };
-        // SAFETY: the part is inside the map, whose length is the file's. A slice of it is only sound while its bytes do
-        // not change and do not vanish. Change: this process writes the file through `OpenFile::write_at`, which borrows
-        // it mutably, so that no slice is alive then, or through a helper, and then `OpenFile::read` gives out what is
-        // on its way from memory, and only the rest from here. Other processes are kept out by the exclusive lock on
-        // the working directory. Vanish: no file is shortened while it is open.
+        // SAFETY: the range is inside the map, which is as long as the file. The slice is sound only while its bytes
+        // neither change nor vanish.
+        // - Change: this process writes through `OpenFile::write_at`, which borrows the file mutably, so no slice is
+        //   alive. While a helper executes that write, `OpenFile::read` serves its bytes from memory and only the rest
+        //   from here. The exclusive lock on the working directory keeps other processes out.
+        // - Vanish: no file is shortened while it is open.
         unsafe { std::slice::from_raw_parts(map.as_ptr().add(offset), len) }
     }
 
     fn will_read(&self, offset: usize, len: usize) {
         let len = len.min(self.size.saturating_sub(offset));
         if let Some(map) = self.map.as_ref().filter(|_| len > 0) {
-            // It is a hint.
+            // Only a hint, so errors are ignored.
             let _ = map.advise_range(memmap2::Advice::WillNeed, offset, len);
         }
     }

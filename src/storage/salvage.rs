@@ -1,15 +1,15 @@
-//! What can be saved from a stopped node's files, also where no node starts: `keva backup --working-directory`.
+//! Saves what it can from a stopped node's files, even if no node can start on them: `keva backup --working-directory`.
 //!
-//! A start is rehearsed. What keeps it from succeeding is changed in the rehearsal, never on the disk:
+//! It runs a start as a dry run. Whatever makes that start fail is changed in memory, never on the disk:
 //!
-//! | in the way | what is done |
+//! | obstacle | what is done |
 //! |---|---|
 //! | `keva.id` | it is not needed |
-//! | `hard-state` is missing or damaged | the newest file that is there counts as the newest that there was |
-//! | files of the format version before | they are read: only their stamps differ, and the meaning of one number |
-//! | a damaged file that others make up for | it is left out |
-//! | the node knew that it has lost writes | only if that is allowed: they are read as they are |
-//! | damage with which writes are lost | only if that is allowed: the data end before it |
+//! | `hard-state` is missing or damaged | the newest existing file is taken as the newest ever written |
+//! | files of the previous format version | they are read: only their stamps and the meaning of one field differ |
+//! | a damaged file that other files can replace | it is skipped |
+//! | the node knew that it had lost writes | only with `--stale`: the files are read as they are |
+//! | damage that loses writes | only with `--stale`: the data ends before the damage |
 
 use crate::limits::COUNTER_MAX;
 use crate::raft::storage::{Storage as _, StorageError};
@@ -28,26 +28,26 @@ use crate::storage::stamp::owner_of;
 use crate::storage::write_behind::WriteBehind;
 use crate::util::rng::Rng;
 
-/// What there is.
+/// The data that could be salvaged.
 pub struct Salvage<D: Directory> {
-    /// To be read. Nothing that is done to it reaches the disk.
+    /// The storage, for reading. Changes to it do not reach the disk.
     pub storage: LogStorage<DryRun<D>>,
-    /// No other node voted: what is in the log was committed.
+    /// No other node voted, so everything in the log was committed.
     pub votes_alone: bool,
-    /// Why there may have been more.
+    /// Reasons why newer writes may have existed.
     pub doubts: Vec<String>,
-    /// What is damaged or missing. Without that, nothing is.
+    /// The damaged or missing files. Empty if there are none.
     pub damage: Vec<String>,
-    /// Nothing is lost with it: other files make up for it.
+    /// The damage loses no data, because other files replace the damaged ones.
     pub is_whole: bool,
 }
 
-/// Opens the files of a stopped node to save what is in them. `may_lack`: also when newer writes are lost.
+/// Opens the files of a stopped node to save their data. With `may_lack`, it succeeds even if newer writes are lost.
 ///
 /// # Errors
-/// [`StorageError::Damaged`] with the first damage when writes are lost and must not be, or nothing is left.
-/// [`StorageError::Refused`] when there is nothing of a cluster, when the node knew that writes were missing and they must not
-/// be, or when the files are a newer Keva's.
+/// [`StorageError::Damaged`] with the first damage, when nothing is left, or writes are lost without `may_lack`.
+/// [`StorageError::Refused`] when there is no data of a cluster, the files are from a newer Keva, or the node knew of
+/// missing writes and `may_lack` is not set.
 pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>, StorageError> {
     let trial = DryRun::to_save(directory)?;
     let files = WriteBehind::new(trial.clone());
@@ -55,7 +55,7 @@ pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>,
     if !names.iter().any(|name| is_log_name(name)) {
         return Err(no_files(&files.path("")));
     }
-    // Others may have put them there.
+    // Ignore files that only resemble Keva's: another program may have put them there.
     let is_strange = |name: &&String| {
         matches!(parse_segment_name(name), Some(Err(())))
             || matches!(parse_snapshot_name(name), Some(Err(())))
@@ -79,8 +79,8 @@ pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>,
         trial.put(HARD_STATE_NAME, slot.to_file());
         let error = match LogStorage::open_as_it_is(trial.fork(), Rng::new(0)) {
             Ok((storage, _)) if storage.last_index() == Index(0) => {
-                // With what is damaged, it would not be empty.
-                let nothing = "no data of a cluster are here; look for files that were set aside, and at the other nodes";
+                // If there was damage, that is why the log is empty.
+                let nothing = "there is no data of a cluster here; look for files that were set aside, and on the other nodes";
                 let refusal = StorageError::Refused(format!("{}: {nothing}", files.path("")));
                 return Err(damage.into_iter().next().unwrap_or(refusal));
             }
@@ -98,14 +98,14 @@ pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>,
         let name = names.iter().find(|name| files.path(name) == *file);
         let offset = usize::try_from(*offset).unwrap_or_default();
         let is_loss = match name.map(|name| parse_segment_name(name)) {
-            // The snapshot may make up for an earlier one. If not, the next one does not continue what is there.
+            // The snapshot may cover an older segment. If it does not, the next round finds the gap.
             Some(Some(number)) => number == Ok(newest) || offset > SEGMENT_HEADER_BYTES,
-            // The log makes up for a snapshot.
+            // The log may replace a snapshot.
             Some(None) => false,
             None => true,
         };
         damage.push(error);
-        // Each time a file goes, or ends earlier.
+        // Each round removes or shortens a file, which bounds the number of rounds.
         if is_loss && !may_lack || damage.len() > 2 * names.len() + 2 {
             return Err(damage.swap_remove(0));
         }
@@ -124,7 +124,7 @@ pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>,
     }
 }
 
-/// Whether anything is left. If that is only the snapshot, an empty log is put behind it.
+/// Whether any segment or snapshot is left. If no segment is, this adds an empty one.
 fn has_log<D: Directory>(
     trial: &DryRun<D>,
     files: &WriteBehind<DryRun<D>>,
@@ -138,7 +138,7 @@ fn has_log<D: Directory>(
     Ok(has_segments || names.iter().any(|name| is_log_name(name)))
 }
 
-/// What the hard state says, or what takes its place, and why there may be more than it says.
+/// Reads the hard state, or builds a substitute. Also returns the reasons why newer writes may have existed.
 fn read_hard_state<D: Directory>(
     files: &WriteBehind<DryRun<D>>,
     names: &[String],
@@ -152,46 +152,46 @@ fn read_hard_state<D: Directory>(
     let mut slot = match found {
         Ok(FoundSlots { slot, .. }) => slot,
         Err(damage @ StorageError::Damaged { .. }) => {
-            doubts.push(format!("{damage}, which would tell whether newer files are missing"));
+            doubts.push(format!("{damage}, so it is unknown whether newer files are missing"));
             let log = names.iter().rev().filter(|name| is_log_name(name));
             let owner = log.filter_map(|name| owner_of(&files.open(name).ok()?, SEGMENT_HEADER_BYTES)).next();
             Slot::new(owner.unwrap_or(NodeId(1)))
         }
         Err(error) => return Err(error),
     };
-    // The newest file that is there counts.
+    // The newest existing segment is taken as the end of the log.
     let newest = newest_segment(names);
     if newest > slot.durable.segment_seq {
         slot.durable = DurableMark { segment_seq: newest, index: Index(0) };
     }
-    // No log is of a later term than this one. Votes do not matter any more.
+    // The highest possible term fits any log. The vote no longer matters.
     slot.state = HardState { term: Term(COUNTER_MAX), vote: None, ..slot.state };
     Ok((slot, doubts))
 }
 
-/// What the node itself knew to be missing.
+/// Why the node itself knew its data to be incomplete, if it did.
 fn outdated(slot: &Slot, names: &[String]) -> Option<String> {
     if let Some(first) = set_aside_names(names).first() {
-        // They are removed when the others have given back everything.
+        // Files that were set aside are removed once the node has caught up.
         return Some(format!(
-            "{first} and other files were damaged or out of date, and the node has not got everything from the others yet. To save \
-             what is in these files, copy them to another directory, without \"damaged-...-\" in their names"
+            "{first} and other files were damaged or out of date, and the node has not caught up with the other nodes yet. \
+             To save the data in these files, copy them to another directory, without \"damaged-...-\" in their names"
         ));
     }
     let reason = match slot {
-        Slot { setting_aside: 1.., .. } => "the node has found that these data are damaged or out of date",
-        Slot { is_removed: true, .. } => "the cluster has removed this node, or went on without what is here",
+        Slot { setting_aside: 1.., .. } => "the node has found that this data is damaged or out of date",
+        Slot { is_removed: true, .. } => "the cluster has removed this node, or continued without this data",
         _ => return None,
     };
     Some(reason.to_owned())
 }
 
-/// The largest number of a segment, 0 if there is none.
+/// The highest segment number, or 0 if there is no segment.
 fn newest_segment(names: &[String]) -> u64 {
     names.iter().filter_map(|name| parse_segment_name(name)?.ok()).max().unwrap_or_default()
 }
 
-/// Has the log end before this place of a segment.
+/// Truncates the log at this offset of a segment.
 fn end_before<D: Directory>(
     trial: &DryRun<D>,
     files: &WriteBehind<DryRun<D>>,
@@ -212,7 +212,7 @@ fn end_before<D: Directory>(
     Ok(())
 }
 
-/// The first one of a log.
+/// The content of an empty first segment.
 fn empty_segment(owner: NodeId) -> Vec<u8> {
     let size = 2 * SEGMENT_HEADER_BYTES;
     let header = SegmentHeader {

@@ -1,12 +1,12 @@
-//! Reading everything now and then, to find damage while the other nodes can still mend it.
+//! Verifies all files periodically, to find damage while the other nodes can still repair it.
 //!
-//! One pass goes through the segments, oldest first, up to the last record that is durable: each header, each record's
-//! checksums, and the chain from one to the next. Then come the newest snapshot's chunks and both copies of the hard
-//! state. Then it rests. Nothing is written.
+//! One pass reads the segments, oldest first, up to the last durable record, and checks each header and each record.
+//! Then it checks the chunks of the newest snapshot and both copies of the hard state. Then it pauses. Nothing is
+//! written.
 //!
-//! What the kernel holds in its cache is read from there: a pass finds what rots in memory, and what rots on the disk
-//! as soon as the cache has let go of it. What the cache still has is undamaged for everyone who reads it, and is read
-//! from the disk at the next start, all of it, before the node says a word.
+//! Cached pages are read from the cache. So a pass finds corruption in memory, and corruption on the disk once the page
+//! has left the cache. Until then every reader sees the intact cached data. The next start reads all files again before
+//! the node sends anything.
 
 use crate::limits::SCRUB_PAUSE_CALLS;
 use crate::raft::storage::StorageError;
@@ -19,14 +19,14 @@ use crate::storage::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
 use crate::storage::snapshot::chunk_bytes;
 use crate::storage::snapshots::Snapshots;
 
-/// How far the pass is.
+/// The position of the pass.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Scrub {
-    /// Before this entry of the log, or the first one when it is gone.
+    /// At this entry of the log, or at the first one if this one was compacted.
     Log { next: Index },
-    /// Before this byte of the content of the snapshot up to this entry.
+    /// At this offset in the content of the snapshot that ends with `last`.
     Snapshot { last: EntryId, offset: u64 },
-    /// After a pass, with so many calls left until the next one.
+    /// Between passes, with this many calls left until the next one.
     Rest { calls: u32 },
 }
 
@@ -68,7 +68,7 @@ impl Scrub {
         Ok(())
     }
 
-    /// Checks one record, and in front of the first one of a segment that one's header. Returns the bytes read.
+    /// Checks one record, and the segment's header if it is the first record. Returns the bytes read.
     fn read_record<D: Directory>(&mut self, log: &Log<D>, next: Index) -> Result<usize, StorageError> {
         let next = next.max(log.start().index.next());
         let after = log.segments.partition_point(|segment| segment.header.base_index <= next);
@@ -76,7 +76,7 @@ impl Scrub {
         let (header, mut used) = (segment.header, 0);
         if header.base_index == next {
             if !SegmentHeader::read(&segment.file, log.maker.owner).is_ok_and(|found| found == header) {
-                return Err(segment.file.damaged(0, "its header is not what was written there"));
+                return Err(segment.file.damaged(0, "its header differs from what was written"));
             }
             used = SEGMENT_HEADER_BYTES;
         }
@@ -87,21 +87,21 @@ impl Scrub {
             return Ok(used);
         }
         match segment.record(next) {
-            // Its checksum covers where it is, and nothing else was ever written there in this life of the file.
+            // The checksum covers the offset, and nothing else was written there in the current use of the file.
             Probe::Valid(record) if record.entry.index() == next => {
                 *self = Scrub::Log { next: next.next() };
                 Ok(used + record_bytes(record.entry.bytes().len()))
             }
             _ => {
                 let last = last_damaged(segment, next, end);
-                let what = format!("the entries {next} to {last} are not what was written there any more");
+                let what = format!("the entries {next} to {last} differ from what was written");
                 Err(segment.file.damaged(segment.offset(next), what))
             }
         }
     }
 
-    /// Checks one chunk of the newest snapshot; the first one of it when there is a newer one than before. Returns the
-    /// bytes read, 0 at the end.
+    /// Checks one chunk of the newest snapshot, restarting if the snapshot was replaced. Returns the bytes read, 0 at
+    /// the end.
     fn read_chunk<D: Directory>(
         &mut self,
         snapshots: &Snapshots<D>,
@@ -120,7 +120,7 @@ impl Scrub {
     }
 }
 
-/// The last of the damaged records from `first` on; `end` is behind the last record.
+/// The last record of the damaged run that starts at `first`. `end` is the index after the last record.
 fn last_damaged<D: Directory>(segment: &Segment<D>, first: Index, end: Index) -> Index {
     let rest = (first.0 + 1..end.0).map(Index);
     rest.take_while(|index| !matches!(segment.record(*index), Probe::Valid(_))).last().unwrap_or(first)

@@ -1,4 +1,4 @@
-//! A segment: one file of the log, made whole before its first use and only ever appended to.
+//! A segment: one file of the log. It is fully allocated before its first use, and append-only.
 //!
 //! ```text
 //!  0                      48    56            64           72          80           88     96          100
@@ -9,15 +9,18 @@
 //!  | record | record | ... | anything up to the stale end, then zeros |
 //! ```
 //!
-//! `seq` orders the segments and is never used twice. `base index` is the index of the first record, `base term` the
-//! term of the entry before it, and `chain crc` the crc of that entry's record. `valid from` is how entries are
-//! removed: everything at or above it in older segments is void. It equals the base index, or is 0 when the log starts
-//! over behind a snapshot. A segment that has a successor was wholly durable before the successor was made.
+//! - `seq` orders the segments and is never reused.
+//! - `base index` is the index of the first record. `base term` and `chain crc` are the term and the record crc of the
+//!   entry before it.
+//! - `valid from` removes entries: everything at or above it in older segments is invalid. It equals the base index, or
+//!   is 0 when the log restarts after a snapshot.
 //!
-//! A file that was a segment before is used again as it is: writing zeros over it would cost as much as the log itself.
-//! Up to `stale end` it holds what that life left. Nothing of it passes for a record, because no two segments have the
-//! same salt. So behind the last record only what carries this segment's salt says anything; in a file that was made of
-//! zeros, where the stale end is 0, every other byte does.
+//! A segment is fully durable before its successor is created.
+//!
+//! The file of an old segment is reused as it is, because zeroing it would cost as much as writing the log. Up to
+//! `stale end` it holds bytes from its previous use. They never pass as records, because no two segments have the same
+//! salt. So in that part, only bytes with this segment's salt are evidence of a write. After `stale end`, which is 0 in
+//! a new file, every non-zero byte is.
 
 use crate::limits::{COUNTER_MAX, LOG_BUFFER_BYTES_MAX};
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entry};
@@ -33,46 +36,46 @@ use crate::storage::stamp::{put, read_header, stamp};
 use crate::storage::write_behind::OpenFile;
 use crate::util::bytes::{u32_at, u64_at};
 
-/// Bytes in front of the first record.
+/// Bytes before the first record.
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 4096;
 const SMALLEST_RECORD_BYTES: usize = RECORD_PREFIX_BYTES + ENTRY_HEADER_BYTES;
 const MAGIC: [u8; 8] = *b"KEVASEG\n";
 const NAME_PREFIX: &str = "seg-";
 const NAME_SUFFIX: &str = ".log";
 
-/// What a segment says about itself, besides its owner.
+/// The fields of a segment's header, apart from the owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SegmentHeader {
     /// The segment's number; also in its name.
     pub(crate) seq: u64,
-    /// The start of the node that made it.
+    /// The incarnation of the process that created it.
     pub(crate) incarnation: Incarnation,
     /// The first record's index.
     pub(crate) base_index: Index,
     /// The term of the entry before it, 0 at the start of the log.
     pub(crate) base_term: Term,
-    /// Entries at or above this in older segments are void.
+    /// Entries at or above this index in older segments are invalid.
     pub(crate) valid_from: Index,
-    /// What the checksums of its records start from.
+    /// The seed of its record checksums.
     pub(crate) salt: Salt,
     /// The crc of the record before the first one, 0 at the start of the log.
     pub(crate) chain_crc: u32,
     /// The file's size in bytes.
     pub(crate) size: u32,
-    /// Up to here the file may hold bytes of an earlier life of it; behind, it was all zeros.
+    /// Up to this offset the file may hold bytes from its previous use. The rest was all zeros.
     pub(crate) stale_end: u32,
 }
 
-/// What lies behind the last record and belongs to this life of the segment.
+/// The bytes after the last record that are from the current use of the file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Leftover {
-    /// Bytes from the end of the records to the end of all that is known to be of this life.
+    /// Bytes from the end of the records to the last byte known to be from the current use.
     pub(crate) bytes: usize,
     /// The largest `synced upto` of the undamaged records among them.
     pub(crate) synced_upto: Index,
 }
 
-/// An open segment with the places of its records.
+/// An open segment with the offsets of its records.
 #[derive(Debug)]
 pub(crate) struct Segment<D: Directory> {
     pub(crate) header: SegmentHeader,
@@ -83,7 +86,7 @@ pub(crate) struct Segment<D: Directory> {
     pub(crate) end: usize,
     /// The crc of the record pushed or accepted last, or of the one before the first.
     pub(crate) last_crc: u32,
-    /// The newest records, up to `end`, that are not yet handed to the kernel.
+    /// The newest records, up to `end`, which are not written to the file yet.
     unwritten: Vec<u8>,
 }
 
@@ -118,13 +121,13 @@ impl SegmentHeader {
     /// Reads the header of a whole segment file.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when it is not what was written there. [`StorageError::Refused`] when it is somebody
-    /// else's or a newer Keva's.
+    /// [`StorageError::Damaged`] when the header is damaged. [`StorageError::Refused`] when the file belongs to another
+    /// node or a newer Keva.
     pub(crate) fn read<D: Directory>(
         file: &OpenFile<D>,
         owner: NodeId,
     ) -> Result<SegmentHeader, StorageError> {
-        let damaged = || file.damaged(0, "the segment's header or size is not what was written there");
+        let damaged = || file.damaged(0, "the segment's header or size differs from what was written");
         let Some(block) = read_header(file, SEGMENT_HEADER_BYTES, MAGIC, owner)? else {
             return Err(damaged());
         };
@@ -176,7 +179,7 @@ impl<D: Directory> Segment<D> {
         self.file.size() - self.end
     }
 
-    /// Adds an entry behind the last one, in memory. The caller knows that there is room.
+    /// Adds an entry after the last one, in memory. The caller ensures that it fits.
     pub(crate) fn push(&mut self, entry: Entry<'_>, synced_upto: Index) {
         assert!(record_bytes(entry.bytes().len()) <= self.room(), "a record never leaves its segment");
         assert_eq!(entry.index(), self.next_index(), "records of a segment leave no gap");
@@ -197,7 +200,7 @@ impl<D: Directory> Segment<D> {
         }
     }
 
-    /// Takes in a record behind the last one: one that was pushed, or that [`Segment::probe_next`] found.
+    /// Registers the next record: one that was pushed, or that [`Segment::probe_next`] found.
     pub(crate) fn accept(&mut self, crc: u32, entry_bytes: usize) {
         self.last_crc = crc;
         let place = u32::try_from(self.end / RECORD_ALIGN_BYTES).expect("the size of a segment is a u32");
@@ -210,8 +213,8 @@ impl<D: Directory> Segment<D> {
         probe_record(self.header.salt, offset, rest)
     }
 
-    /// What is behind the end. Each place where a record can begin is looked at, because lengths behind damage are
-    /// worth nothing.
+    /// Scans the bytes after the last record. Every aligned offset is probed, because lengths after damage cannot be
+    /// trusted.
     pub(crate) fn leftover(&self) -> Leftover {
         let size = self.file.size();
         let stale_end = self.end.max(self.header.stale_end as usize);
@@ -225,7 +228,7 @@ impl<D: Directory> Segment<D> {
         for offset in (self.end..used.unwrap_or(stale_end)).step_by(RECORD_ALIGN_BYTES) {
             let behind = offset - self.end;
             match self.probe(offset) {
-                // The records before it, which are damaged, have smaller numbers.
+                // The damaged records before this one have lower indexes.
                 Probe::Valid(record) if record.entry.index() >= self.next_index() => {
                     leftover.synced_upto = leftover.synced_upto.max(record.synced_upto);
                     leftover.bytes = leftover.bytes.max(behind + record_bytes(record.entry.bytes().len()));
@@ -238,7 +241,7 @@ impl<D: Directory> Segment<D> {
         leftover
     }
 
-    /// Writes zeros from the end over the next `bytes`, so that nothing there is taken for a record once more.
+    /// Zeros the `bytes` after the last record, so that they can never pass as records again.
     pub(crate) fn clear_behind_end(&mut self, bytes: usize) -> Result<(), StorageError> {
         let zeros = vec![0; CHUNK_BYTES.min(bytes)];
         for (offset, len) in chunks(self.end, self.end + bytes) {
@@ -247,8 +250,8 @@ impl<D: Directory> Segment<D> {
         Ok(())
     }
 
-    /// Writes the records from `index` to the end once more, and returns how many bytes that is. What is read may come
-    /// from the cache of a kernel that failed to write it to the disk; only writing it again makes a sync reach it.
+    /// Writes the records from `index` on again, and returns their size in bytes. What was read may come from the cache
+    /// of a kernel that failed to write it to the disk. Only a new write makes a sync cover it.
     pub(crate) fn rewrite_from(&mut self, index: Index) -> Result<usize, StorageError> {
         let start = self.place(index).unwrap_or(self.end);
         for (offset, len) in chunks(start, self.end) {
@@ -258,13 +261,13 @@ impl<D: Directory> Segment<D> {
         Ok(self.end - start)
     }
 
-    /// Where the record of `index` begins, or the first one if that is behind it; `None` when there is none yet.
+    /// The offset of the record of `index`, or of the first record if `index` is before it. `None` when there is none yet.
     fn place(&self, index: Index) -> Option<usize> {
         let position = usize::try_from(index.0.saturating_sub(self.header.base_index.0)).ok()?;
         self.places.get(position).map(|place| *place as usize * RECORD_ALIGN_BYTES)
     }
 
-    /// Where the record of `index` begins. The caller knows that it is here.
+    /// The offset of the record of `index`, which must be in this segment.
     pub(crate) fn offset(&self, index: Index) -> usize {
         self.place(index).expect("the segment has this entry")
     }
@@ -290,8 +293,8 @@ impl<D: Directory> Segment<D> {
         self.end_of(last) - SEGMENT_HEADER_BYTES
     }
 
-    /// Bytes of space that the records of entries behind `covered` take: those of a sealed segment without any other
-    /// entry count as the whole file.
+    /// Disk space of the entries after `covered`, in bytes. A sealed segment with no covered entry counts with its
+    /// whole file.
     pub(crate) fn bytes_behind(&self, covered: Index, is_sealed: bool) -> usize {
         if is_sealed && self.header.base_index > covered {
             return self.file.size();
@@ -299,23 +302,23 @@ impl<D: Directory> Segment<D> {
         self.end - self.end_of(covered)
     }
 
-    /// What lies at the place of the written record of `index`.
+    /// Reads and verifies the record of `index`, which must be written to the file.
     pub(crate) fn record(&self, index: Index) -> Probe<'_> {
         let offset = self.offset(index);
         probe_record(self.header.salt, offset, self.file.read(offset, self.end_of(index) - offset))
     }
 
-    /// Forgets the entries behind `last_kept`. Nothing is changed on disk, and no record follows in this segment.
+    /// Forgets the entries after `last_kept`. The disk is not changed, and no record may follow in this segment.
     pub(crate) fn forget_behind(&mut self, last_kept: Index) {
         assert!(self.unwritten.is_empty(), "entries are removed from synced segments only");
         self.end = self.end_of(last_kept);
         let kept = (last_kept.0 + 1).saturating_sub(self.header.base_index.0);
-        self.places.truncate(usize::try_from(kept).expect("places fit in memory"));
+        self.places.truncate(usize::try_from(kept).expect("the offsets fit in memory"));
     }
 
-    /// Hands the newest records to the kernel.
+    /// Writes the buffered records to the file.
     pub(crate) fn write(&mut self) -> Result<(), StorageError> {
-        /// A buffer that has to grow is copied, so there is room for a batch this many times as large as the last one.
+        /// Growing a buffer copies it, so the next one has capacity for a batch this many times as large as the last.
         const HEADROOM: usize = 4;
         /// A full batch is one record over the limit.
         const CAPACITY_MAX: usize = LOG_BUFFER_BYTES_MAX + LOG_BUFFER_BYTES_MAX / 8;
@@ -324,12 +327,12 @@ impl<D: Directory> Segment<D> {
         self.file.write_owned(self.end - records.len(), records)
     }
 
-    /// Whether the next record should wait until those before it are handed to the kernel.
+    /// Whether the buffer should be written before the next record is added.
     pub(crate) fn has_much_unwritten(&self) -> bool {
         self.unwritten.len() >= LOG_BUFFER_BYTES_MAX
     }
 
-    /// Says that no record follows; everything is synced.
+    /// Declares that no record follows. Everything must be synced.
     pub(crate) fn seal(&mut self) {
         assert!(self.unwritten.is_empty(), "a sealed segment is wholly durable");
         self.unwritten = Vec::new();
@@ -338,7 +341,7 @@ impl<D: Directory> Segment<D> {
     }
 }
 
-/// The size of a file that holds one record for an entry of `entry_bytes`, if that is more than `usual`.
+/// The size of a segment for an entry of `entry_bytes`: `usual`, or more if the entry needs it.
 pub(crate) fn segment_size_for(entry_bytes: usize, usual: usize) -> usize {
     usual.max((SEGMENT_HEADER_BYTES + record_bytes(entry_bytes)).next_multiple_of(SEGMENT_HEADER_BYTES))
 }

@@ -1,19 +1,18 @@
-//! Files that lack something are put out of the way: a log or snapshot that is damaged, or all of a working directory that
-//! is an older copy. The node starts over, as a new one that has promised nothing, and gets everything from the others.
+//! Sets unusable files aside: a damaged log or snapshot, or all data of a working directory that is an outdated copy.
+//! The node restarts as a new node that has promised nothing, and gets all data from the others.
 //!
-//! All segments and snapshots are renamed to `damaged-<number>-<old name>`: nothing that the disk still holds is thrown
-//! away before the cluster has given back what was lost.
+//! All segments and snapshots are renamed to `damaged-<number>-<old name>`. So nothing that the disk still holds is
+//! deleted before the cluster has replaced it.
 //!
-//! The order, so that a crash at any point leaves a node that knows what it is:
+//! The steps are ordered so that a crash at any point leaves a node that knows its state:
 //!
-//! 1. The hard state says, durably, that the move has begun, and under which number: nobody speaks for the directory's old
-//!    number any more.
-//! 2. What an earlier move left is removed.
-//! 3. The files are renamed, and the names synced.
-//! 4. The first segment of an empty log is made, with a number that no segment had before.
-//! 5. The hard state gets the directory's new number, and with that the move is over.
+//! 1. The hard state records durably that the move has begun, and its number. The old node ID is never used again.
+//! 2. Files from an earlier move are removed.
+//! 3. The files are renamed, and the names are synced.
+//! 4. The first segment of an empty log is created, with a number that no segment had before.
+//! 5. The hard state gets the new node ID. This completes the move.
 //!
-//! A start that finds a move begun carries it out again from step 2, whatever files are there.
+//! A start that finds an unfinished move repeats it from step 2, whichever files exist.
 
 use crate::raft::storage::StorageError;
 use crate::raft::types::{Incarnation, Index};
@@ -25,24 +24,24 @@ use crate::storage::write_behind::WriteBehind;
 
 const PREFIX: &str = "damaged-";
 
-/// A log that was put out of the way.
+/// A log that was set aside.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SetAside {
-    /// What was wrong: the file, the place, and the entries concerned.
+    /// What was wrong: the file, the offset and the affected entries.
     pub damage: String,
-    /// What the names of the files begin with.
+    /// The prefix of the new file names.
     pub prefix: String,
-    /// How many files there are.
+    /// The number of files.
     pub files: usize,
 }
 
-/// The number in the name of a file that was set aside, and its name before; `None` for other files.
+/// The number and the original name of a file that was set aside. `None` for other files.
 pub(crate) fn parse_set_aside_name(name: &str) -> Option<(u64, &str)> {
     let (number, old) = name.strip_prefix(PREFIX)?.split_once('-')?;
     Some((number.parse().ok()?, old)).filter(|(_, old)| belongs_to_the_log(old))
 }
 
-/// Whether a file is set aside: a segment or a snapshot. Names that only resemble theirs are left alone.
+/// Whether a file is a segment or a snapshot. Files whose names only resemble those are left alone.
 fn belongs_to_the_log(name: &str) -> bool {
     matches!(parse_segment_name(name), Some(Ok(_))) || matches!(parse_snapshot_name(name), Some(Ok(_)))
 }
@@ -52,11 +51,10 @@ pub(crate) fn set_aside_names(names: &[String]) -> Vec<String> {
     names.iter().filter(|name| parse_set_aside_name(name).is_some()).cloned().collect()
 }
 
-/// Puts all segments and snapshots out of the way, or goes on with that. Returns what happened, and the largest number
-/// that a segment ever had.
+/// Sets all segments and snapshots aside, or resumes doing so. Returns a report, and the highest segment number ever used.
 ///
 /// # Errors
-/// When the disk fails. The next start goes on.
+/// When the disk fails. The next start resumes the move.
 pub(crate) fn set_aside<D: Directory>(
     directory: &WriteBehind<D>,
     hard_state: &mut HardStateFile<D>,
@@ -84,7 +82,7 @@ pub(crate) fn set_aside<D: Directory>(
     Ok((done, hard_state.slot.durable.segment_seq))
 }
 
-/// Notes durably that the files are being moved.
+/// Records durably that the files are being moved.
 fn announce<D: Directory>(
     hard_state: &mut HardStateFile<D>,
     names: &[String],

@@ -1,4 +1,4 @@
-//! A snapshot file: what all entries up to one come to, in a form that storage does not look into.
+//! A snapshot file: the state after all entries up to some index. The storage does not interpret the content.
 //!
 //! ```text
 //!  0                  48           56          64              72            76          80
@@ -7,10 +7,10 @@
 //!  | content | zeros to a multiple of 8 | table: the crc of each chunk of the content | anything |
 //! ```
 //!
-//! All numbers are little-endian, all checksums CRC-32C. The file may be longer than it needs to be, and behind the
-//! table there may be bytes of an earlier life of it: nothing looks there. Within the content and the table no such
-//! byte passes, because the header covers the table and the table the content. The header is written last, and the
-//! file has its name only afterwards.
+//! All numbers are little-endian, and all checksums are CRC-32C. The file may be longer than needed. Bytes from its
+//! previous use may follow the table, where they are never read. Inside the content or the table they would be
+//! detected, because the header covers the table and the table covers the content. The header is written last, and only
+//! then is the file renamed.
 
 use crate::limits::{COUNTER_MAX, SCRUB_BYTES_PER_SECOND, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 use crate::raft::storage::{SnapshotMeta, StorageError};
@@ -20,7 +20,7 @@ use crate::storage::stamp::{put, read_header, stamp};
 use crate::storage::write_behind::OpenFile;
 use crate::util::bytes::{u32_at, u64_at};
 
-/// Bytes in front of the content.
+/// Bytes before the content.
 pub(crate) const SNAPSHOT_HEADER_BYTES: usize = 4096;
 const MAGIC: [u8; 8] = *b"KEVASNAP";
 const NAME_PREFIX: &str = "snap-";
@@ -29,7 +29,7 @@ const NAME_SUFFIX: &str = ".snap";
 const TABLE_ALIGN_BYTES: usize = 8;
 const CRC_BYTES: usize = 4;
 
-/// What a snapshot file says about itself, besides its owner.
+/// The fields of a snapshot's header, apart from the owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SnapshotHeader {
     pub(crate) meta: SnapshotMeta,
@@ -37,7 +37,7 @@ pub(crate) struct SnapshotHeader {
     pub(crate) table_crc: u32,
 }
 
-/// A whole snapshot, checked once from beginning to end, and again wherever it is read.
+/// A complete snapshot. It was verified once in full, and each chunk is verified again when it is read.
 #[derive(Debug)]
 pub(crate) struct SnapshotFile<D: Directory> {
     pub(crate) meta: SnapshotMeta,
@@ -58,7 +58,7 @@ pub(crate) fn parse_snapshot_name(name: &str) -> Option<Result<EntryId, ()>> {
     Some(last.filter(|last| snapshot_name(*last) == name).ok_or(()))
 }
 
-/// Where the table of crcs begins, behind a content of `bytes`.
+/// The offset of the table of crcs, after a content of `bytes`.
 fn table_offset(bytes: u64) -> usize {
     assert!(bytes <= SNAPSHOT_BYTES_MAX, "sizes are checked where they come in");
     let content = usize::try_from(bytes).expect("a file that is mapped fits in the address space");
@@ -81,12 +81,12 @@ pub(crate) fn snapshot_file_bytes(bytes: u64) -> usize {
     table_offset(bytes) + chunks(bytes) * CRC_BYTES
 }
 
-/// Where a part of the content lies in its file.
+/// The file offset of an offset in the content.
 pub(crate) fn content_offset(offset: u64) -> usize {
     SNAPSHOT_HEADER_BYTES + usize::try_from(offset).expect("a file that is mapped fits in the address space")
 }
 
-/// The table of these crcs, and where it goes behind a content of `bytes`.
+/// The offset and the bytes of the table of these crcs, for a content of `bytes`.
 pub(crate) fn encode_table(crcs: &[u32], bytes: u64) -> (usize, Vec<u8>) {
     (table_offset(bytes), crcs.iter().flat_map(|crc| crc.to_le_bytes()).collect())
 }
@@ -106,13 +106,13 @@ impl SnapshotHeader {
     /// Reads the header of a whole snapshot file.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when it is not what was written there. [`StorageError::Refused`] when it is somebody
-    /// else's or a newer Keva's.
+    /// [`StorageError::Damaged`] when the header is damaged. [`StorageError::Refused`] when the file belongs to another
+    /// node or a newer Keva.
     pub(crate) fn read<D: Directory>(
         file: &OpenFile<D>,
         owner: NodeId,
     ) -> Result<SnapshotHeader, StorageError> {
-        let damaged = || file.damaged(0, "the snapshot's header is not what was written there");
+        let damaged = || file.damaged(0, "the snapshot's header differs from what was written");
         let Some(block) = read_header(file, SNAPSHOT_HEADER_BYTES, MAGIC, owner)? else {
             return Err(damaged());
         };
@@ -129,11 +129,11 @@ impl SnapshotHeader {
 }
 
 impl<D: Directory> SnapshotFile<D> {
-    /// Reads the whole file. Nothing follows in it, so what is needed for writing is given back.
+    /// Seals the file and verifies all of it.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when it is not what was written. [`StorageError::Refused`] when it is somebody else's,
-    /// a newer Keva's, or has the name of another one.
+    /// [`StorageError::Damaged`] when it is damaged. [`StorageError::Refused`] when it belongs to another node or a
+    /// newer Keva, or has the name of another snapshot.
     pub(crate) fn open(
         mut file: OpenFile<D>,
         last: EntryId,
@@ -157,7 +157,7 @@ impl<D: Directory> SnapshotFile<D> {
         Ok(snapshot)
     }
 
-    /// A part of the content, from the beginning of a chunk on, checked.
+    /// Reads and verifies a part of the content. `offset` must be the start of a chunk.
     ///
     /// # Panics
     /// When there is no such part.
@@ -168,7 +168,7 @@ impl<D: Directory> SnapshotFile<D> {
             inside && offset.is_multiple_of(SNAPSHOT_CHUNK_BYTES as u64),
             "{len} bytes at {offset} are no part of a chunk of a snapshot of {bytes} bytes"
         );
-        // It may have left the memory long ago. Whoever reads one chunk soon wants the next ones.
+        // Read ahead: the file may have left the cache, and the caller will want the next chunks soon.
         self.file.will_read(content_offset(offset) + SNAPSHOT_CHUNK_BYTES, SCRUB_BYTES_PER_SECOND);
         self.chunk(offset).map(|chunk| &chunk[..len])
     }
@@ -181,14 +181,14 @@ impl<D: Directory> SnapshotFile<D> {
         if crc32c::crc32c(chunk) == u32_at(crc, 0) {
             Ok(chunk)
         } else {
-            Err(self.damaged(place, &format!("the chunk from byte {offset} on of its content")))
+            Err(self.damaged(place, &format!("the chunk at byte {offset} of the content")))
         }
     }
 
     fn damaged(&self, offset: usize, what: &str) -> StorageError {
         let last = self.meta.last.index;
         let detail =
-            format!("{what} is not what was written there, in the snapshot of everything up to entry {last}");
+            format!("{what} differs from what was written, in the snapshot up to entry {last}");
         self.file.damaged(offset, detail)
     }
 }

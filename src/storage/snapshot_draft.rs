@@ -1,5 +1,5 @@
-//! A snapshot in the making: written from front to back, made durable piece by piece, and read back from the disk behind
-//! that. All of it is done by a helper, so that nobody waits.
+//! A snapshot in progress. It is written from front to back, synced piece by piece, and each piece is read back from
+//! the disk. A helper does all of that, so the event loop does not wait.
 
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::raft::storage::{SnapshotDraft, SnapshotMeta, StorageError};
@@ -14,31 +14,31 @@ pub(crate) struct Draft<D: Directory> {
     pub(crate) file: OpenFile<D>,
     pub(crate) state: SnapshotDraft,
     pub(crate) stage: Stage,
-    /// Of everything written.
+    /// The crc of all content written so far.
     crc: u32,
-    /// Of each chunk written, the last one perhaps in part.
+    /// The crc of each chunk written so far. The last chunk may be incomplete.
     chunk_crcs: Vec<u32>,
 }
 
-/// What the helper was given last. The next stage begins when it has done that, and what was read back was right.
+/// What the helper was last given. The next stage begins when the helper has finished and its checks have passed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stage {
-    /// Content.
+    /// The content.
     Content,
-    /// The table of checksums and the header: all that is missing then is the name.
+    /// The table of checksums and the header. Only the rename is missing after that.
     Header,
-    /// The name.
+    /// The rename.
     Name,
 }
 
 impl<D: Directory> Draft<D> {
-    /// An empty draft of `bytes` in a file that is large enough, whatever it holds.
+    /// An empty draft of `bytes`, in a file that is large enough. The file's old content does not matter.
     pub(crate) fn new(file: OpenFile<D>, last: EntryId, bytes: u64) -> Draft<D> {
         let state = SnapshotDraft { last, bytes, written: 0 };
         Draft { file, state, stage: Stage::Content, crc: 0, chunk_crcs: Vec::new() }
     }
 
-    /// What the snapshot will be; only of a draft that is whole.
+    /// The metadata of the future snapshot. The draft must be complete.
     pub(crate) fn meta(&self) -> SnapshotMeta {
         let SnapshotDraft { last, bytes, written } = self.state;
         assert_eq!(written, bytes, "only a whole draft is finished");
@@ -48,7 +48,7 @@ impl<D: Directory> Draft<D> {
     /// Writes the next part. The chunks that it completes are synced and read back.
     pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         let room = self.state.bytes - self.state.written;
-        assert!(bytes.len() as u64 <= room, "{} bytes for a draft with room for {room}", bytes.len());
+        assert!(bytes.len() as u64 <= room, "{} bytes for a draft with space for {room}", bytes.len());
         let (mut rest, mut whole) = (bytes, Vec::new());
         while !rest.is_empty() {
             let filled = self.filled();
@@ -72,12 +72,12 @@ impl<D: Directory> Draft<D> {
         whole.into_iter().try_for_each(|(place, crc)| self.file.check(place, SNAPSHOT_CHUNK_BYTES, crc))
     }
 
-    /// Bytes of the chunk that is not whole yet.
+    /// Bytes written to the incomplete last chunk.
     fn filled(&self) -> usize {
         usize::try_from(self.state.written % SNAPSHOT_CHUNK_BYTES as u64).expect("less than a chunk")
     }
 
-    /// Writes what follows the content, and then the header.
+    /// Writes the table of checksums and the header, and verifies them.
     pub(crate) fn finish(&mut self, owner: NodeId) -> Result<(), StorageError> {
         let (place, table) = encode_table(&self.chunk_crcs, self.state.bytes);
         let header = SnapshotHeader { meta: self.meta(), table_crc: crc32c::crc32c(&table) };

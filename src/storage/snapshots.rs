@@ -1,10 +1,12 @@
-//! A node's snapshots: the newest whole one, the draft of the next, and the file that the next draft goes into.
+//! A node's snapshot files: the newest complete snapshot, the draft of the next, and the file reserved for the next draft.
 //!
-//! When a snapshot is replaced, its file stays as the reserve of the next draft, under the name of a temporary file: so
-//! there is space for a snapshot even when the disk is full, and the file system need not free and allocate it. It is
-//! made longer when the data has grown, and removed when there is much less. So there are never more than two files for
-//! snapshots, of about the data's size each, but for one whose blocks are bad: it keeps them until the next draft has
-//! others.
+//! When a snapshot is replaced, its file gets a temporary name and becomes the reserve. So there is space for a
+//! snapshot even on a full disk, and the file system need not free and allocate it. The reserve is extended when the
+//! data has grown, and removed when the data has shrunk a lot. There are at most two snapshot files, each about the
+//! size of the data.
+//!
+//! The exception is a draft that failed verification. Its file is kept until the next draft has a file, so that the bad
+//! blocks are not allocated again.
 
 use std::io::ErrorKind;
 
@@ -16,31 +18,30 @@ use crate::storage::snapshot::{SnapshotFile, snapshot_file_bytes, snapshot_name}
 use crate::storage::snapshot_draft::{Draft, Stage};
 use crate::storage::write_behind::WriteBehind;
 
-/// What the file of a draft is called, and the reserve. One is enough, but for the time until a former one is gone.
+/// The names for the draft or the reserve. The second is needed only while a corrupt draft keeps the first.
 pub(crate) const SNAPSHOT_TEMPORARIES: [&str; 2] = ["snapshot.tmp", "snapshot-2.tmp"];
 
-/// The snapshots. Their files are the business of a helper of their own.
+/// The snapshot files. The background helper executes all changes to them.
 #[derive(Debug)]
 pub(crate) struct Snapshots<D: Directory> {
     house: WriteBehind<D>,
     newest: Option<SnapshotFile<D>>,
     pub(crate) draft: Option<Draft<D>>,
     reserve: Option<Reserve>,
-    /// The disk does not give the draft back as it was written.
+    /// The current draft has failed verification.
     pub(crate) is_spoilt: bool,
-    /// The file of such a draft.
+    /// The file of an earlier draft that failed verification.
     spoilt: Option<String>,
 }
 
-/// A file that is not open.
+/// The closed file that the next draft will use.
 #[derive(Debug)]
 struct Reserve {
     name: String,
     size: usize,
 }
 
-/// The size of the file for a content of `bytes`: a bit more than needed, so that it serves again when there is a bit
-/// more data.
+/// The file size for a content of `bytes`, with some slack, so that the file can be reused when the data grows a little.
 fn roomy(bytes: u64) -> usize {
     let needed = snapshot_file_bytes(bytes);
     needed + needed / 16
@@ -52,12 +53,12 @@ fn is_oversized(size: usize, bytes: u64) -> bool {
 }
 
 impl<D: Directory> Snapshots<D> {
-    /// Only what recovery found.
+    /// Starts with the snapshot that recovery found.
     pub(crate) fn new(house: WriteBehind<D>, newest: Option<SnapshotFile<D>>) -> Snapshots<D> {
         Snapshots { house, newest, draft: None, reserve: None, is_spoilt: false, spoilt: None }
     }
 
-    /// Takes a file that the last run left as the reserve, or removes it.
+    /// Adopts a file from the last process as the reserve, or removes it.
     pub(crate) fn keep(&mut self, name: &str) -> Result<(), StorageError> {
         match self.house.open_unread(name) {
             Err(error) if is_no_space(&error) => self.house.remove(name),
@@ -81,7 +82,7 @@ impl<D: Directory> Snapshots<D> {
         self.newest.as_ref().map(|newest| newest.meta)
     }
 
-    /// What was read of the newest one is not needed soon.
+    /// Hints that the cached parts of the newest snapshot are not needed soon.
     pub(crate) fn release(&self) {
         self.newest.iter().for_each(|newest| newest.file.release());
     }
@@ -91,7 +92,7 @@ impl<D: Directory> Snapshots<D> {
         self.meta().map_or(EntryId::default(), |meta| meta.last)
     }
 
-    /// A checked part of the newest snapshot.
+    /// Reads and verifies a part of the newest snapshot.
     ///
     /// # Panics
     /// When there is no such part.
@@ -99,8 +100,7 @@ impl<D: Directory> Snapshots<D> {
         self.newest.as_ref().expect("only a node with a snapshot is asked for it").read(offset, len)
     }
 
-    /// Begins a draft. `false`: there is no space for it. Then the file kept for it stays, for when there is less to
-    /// write.
+    /// Begins a draft. Returns `false` if there is no space; the reserve is then kept for a smaller snapshot.
     pub(crate) fn begin(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
         assert!(
             bytes > 0 && last.index > self.last().index,
@@ -115,8 +115,8 @@ impl<D: Directory> Snapshots<D> {
             return Ok(false);
         }
         self.remove_spoilt()?;
-        let reserve = self.reserve.as_ref().expect("there is place");
-        // It was not mapped when it was made longer.
+        let reserve = self.reserve.as_ref().expect("a file was just reserved");
+        // Mapping can still fail for lack of space: the file was not mapped when it was extended.
         let file = match self.house.open_unread(&reserve.name) {
             Err(error) if is_no_space(&error) => return Ok(false),
             file => file?,
@@ -125,13 +125,13 @@ impl<D: Directory> Snapshots<D> {
         Ok(true)
     }
 
-    /// Gives up what was begun for a draft of `bytes`. Its file is the reserve, unless that is a waste of space: then it
-    /// goes, and the answer is true.
+    /// Drops the current draft and makes its file the reserve. Removes the reserve if it is far too large for `bytes`,
+    /// and returns whether it did.
     pub(crate) fn make_way(&mut self, bytes: u64) -> Result<bool, StorageError> {
         if let Some(draft) = self.draft.take() {
             self.reserve = Some(Reserve { size: draft.file.size(), name: draft.file.name });
         }
-        // What no snapshot can have is asked about, too, where addresses are short.
+        // The caller may pass more than any snapshot can have, which matters where the address space is small.
         let bytes = bytes.min(SNAPSHOT_BYTES_MAX);
         let Some(oversized) = self.reserve.take_if(|reserve| is_oversized(reserve.size, bytes)) else {
             return Ok(false);
@@ -140,13 +140,13 @@ impl<D: Directory> Snapshots<D> {
         Ok(true)
     }
 
-    /// A name for another file.
+    /// A temporary name that is not in use.
     fn free_name(&self) -> String {
         let is_free = |name: &&&str| self.spoilt.as_deref() != Some(**name);
         (*SNAPSHOT_TEMPORARIES.iter().find(is_free).expect("one of two is free")).to_owned()
     }
 
-    /// Has the reserve have at least this size, and says whether it has.
+    /// Creates or extends the reserve to at least `size`. Returns `false` if there is no space.
     fn make_place(&mut self, size: usize) -> Result<bool, StorageError> {
         let (name, made) = match &self.reserve {
             Some(reserve) if reserve.size >= size => return Ok(true),
@@ -165,7 +165,7 @@ impl<D: Directory> Snapshots<D> {
         Ok(true)
     }
 
-    /// Removes what the disk has spoilt, for the space, and says whether there was anything.
+    /// Removes the file of a corrupt draft to free its space. Returns whether there was one.
     pub(crate) fn remove_spoilt(&mut self) -> Result<bool, StorageError> {
         let Some(name) = self.spoilt.take() else { return Ok(false) };
         self.house.remove(&name)?;
@@ -182,8 +182,8 @@ impl<D: Directory> Snapshots<D> {
         self.draft.as_mut().expect("a part of a snapshot follows its beginning").append(bytes)
     }
 
-    /// Begins the next stage of finishing the draft; the helper has done what it was given. `expected` is what others
-    /// say of it. When it is done, the draft is the newest snapshot, durably.
+    /// Begins the next stage of finishing the draft. The helper must be idle. `expected` is the sender's metadata for a
+    /// received snapshot. After the last stage the draft is the newest snapshot, durably.
     pub(crate) fn advance_finish(
         &mut self,
         owner: NodeId,
@@ -203,7 +203,7 @@ impl<D: Directory> Snapshots<D> {
                 self.retire_newest(meta.bytes)?;
             }
             Stage::Name => {
-                let mut file = self.draft.take().expect("looked at above").file;
+                let mut file = self.draft.take().expect("checked above").file;
                 file.seal();
                 self.newest = Some(SnapshotFile { meta, file });
                 return Ok(SnapshotProgress::Done(meta));
@@ -212,8 +212,8 @@ impl<D: Directory> Snapshots<D> {
         Ok(SnapshotProgress::More)
     }
 
-    /// The newest snapshot is about to be replaced by one with a content of `bytes`, which has its name. The old file
-    /// becomes the reserve, or is removed.
+    /// Makes the file of the newest snapshot the reserve, or removes it. Its successor has `bytes` of content, and has
+    /// been renamed already.
     fn retire_newest(&mut self, bytes: u64) -> Result<(), StorageError> {
         let Some(newest) = &self.newest else { return Ok(()) };
         let (old_name, size) = (&newest.file.name, newest.file.size());
@@ -223,17 +223,17 @@ impl<D: Directory> Snapshots<D> {
         let name = self.free_name();
         self.house.rename(old_name, &name)?;
         self.reserve = Some(Reserve { name, size });
-        // What is used again must not come back under its old name with its new content.
+        // After a crash, a reused file must not reappear with its old name and new content.
         self.house.sync_names()
     }
 
-    /// Forgets a draft that the disk did not give back. The blocks of its file are kept from the next one.
+    /// Drops a draft that failed verification. Its file is kept, so that the next draft does not get the same blocks.
     pub(crate) fn drop_spoilt(&mut self) {
         self.is_spoilt = false;
         self.spoilt = self.draft.take().map(|draft| draft.file.name);
     }
 
-    /// Forgets the draft. Its file stays as the reserve, if it is of use.
+    /// Drops the draft. Its file becomes the reserve if it is useful.
     pub(crate) fn drop_draft(&mut self) -> Result<(), StorageError> {
         let Some(draft) = self.draft.take() else { return Ok(()) };
         let size = draft.file.size();

@@ -1,19 +1,19 @@
-//! Files of segments to come, made ahead of time: so that a segment that is full has its successor at once, and so that
-//! a full disk is known before anything is promised.
+//! Preallocated files for future segments. With them a full segment has its successor immediately, and a full disk is
+//! detected before anything is promised.
 //!
-//! At least one file of the usual size lies ready at all times, if the disk has room. The last one is also the reserve:
-//! entries that make the data grow are refused when a new segment for them would leave none behind, so that there is
-//! always a place for the entries that make it smaller, for those of a new leader, and for the removal of a suffix.
+//! At least one file of the usual size is always ready, if the disk has space. The last one is the reserve: an entry
+//! that grows the data is refused if no spare file would be left after it. So there is always space for entries that
+//! shrink the data, for those of a new leader, and for truncating the log.
 //!
-//! Making a file takes its space and no more; a helper then fills it with zeros. The first write to merely allocated
-//! blocks makes the file system note that they are in use, which doubles the time of a sync. A file that is not filled
-//! serves as well.
+//! Creating a file only allocates its space; a helper then fills it with zeros. The first write to an allocated but
+//! unwritten block makes the file system update its metadata, which doubles the time of a sync. An unfilled file still
+//! works.
 //!
-//! Segments that leave the log become the files of segments to come, as many as the log is likely to need until the next
-//! snapshot. They are taken as they are: their blocks are in use, and what is in them passes for nothing (see
-//! [`segment`](crate::storage::segment)). Filling them would double the bytes that the log writes. The oldest leaves
-//! first. So what a crash leaves is the end of the old log, in front of the new one: recovery finds a log that begins
-//! earlier, or, where the new log has declared the old one void, files that count for nothing.
+//! Segments that leave the log become spare files, as many as the log is likely to need until the next snapshot. They
+//! are not filled, which would double the bytes that the log writes: their blocks are written already, and their old
+//! content never passes as valid (see [`segment`](crate::storage::segment)). The oldest segment leaves first, so a
+//! crash leaves the end of the old log before the new one. Recovery then finds a log that begins earlier, or files that
+//! the new log has invalidated.
 
 use std::collections::VecDeque;
 
@@ -28,35 +28,34 @@ use crate::storage::write_behind::{OpenFile, WriteBehind};
 
 const NAME_PREFIX: &str = "spare-";
 const NAME_SUFFIX: &str = ".tmp";
-/// So many files are there at least while the disk is known to have room.
+/// A full disk counts as having space again once this many spare files exist.
 const FILES_WITH_ROOM: usize = 2;
 
 fn spare_name(number: u64) -> String {
     format!("{NAME_PREFIX}{number}{NAME_SUFFIX}")
 }
 
-/// The number in the name of a file that waits to become a segment. Names that only resemble such a file's are somebody
-/// else's.
+/// The number in the name of a spare file. `None` for other files, including those whose names only resemble one.
 pub(crate) fn parse_spare_name(name: &str) -> Option<u64> {
     let number = name.strip_prefix(NAME_PREFIX)?.strip_suffix(NAME_SUFFIX)?.parse().ok()?;
     (spare_name(number) == name).then_some(number)
 }
 
-/// The files of segments to come: those of the usual size, and a larger one that was asked for.
+/// The spare files: those of the usual size, and at most one larger file for a large entry.
 #[derive(Debug)]
 pub(crate) struct Spare<D: Directory> {
     pub(crate) directory: WriteBehind<D>,
-    /// The same one, with a helper of its own for what has time.
+    /// The same directory with its own helper, for work that must not delay the log.
     pub(crate) house: WriteBehind<D>,
     /// Size of a usual segment in bytes.
     usual: usize,
-    /// The next segment's file first.
+    /// The files of the usual size, in the order in which they will be used.
     files: VecDeque<SpareFile>,
-    /// How many there are at most.
+    /// The maximum number of old segments to keep in `files`.
     files_max: usize,
-    /// The number in the next one's name.
+    /// The number in the name of the next file.
     next: u64,
-    /// The name and size of a larger one, if it is there.
+    /// The name and size of the larger file, if there is one.
     large: Option<(String, usize)>,
     refusal: Option<Refusal>,
 }
@@ -69,13 +68,13 @@ struct SpareFile {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// It reads as zeros, and its blocks are not in use.
+    /// The file reads as zeros, but its blocks were never written.
     Allocated,
-    /// A helper writes zeros.
+    /// A helper is writing zeros.
     Filling,
-    /// It is all zeros.
+    /// Zeros were written to all of it.
     Filled,
-    /// It holds what an earlier life has left.
+    /// It holds bytes from a previous use.
     Used,
 }
 
@@ -83,21 +82,21 @@ enum Stage {
 #[derive(Debug)]
 pub(crate) struct NewFile<D: Directory> {
     pub(crate) file: OpenFile<D>,
-    /// Up to here it may hold bytes of an earlier life; behind, it reads as zeros.
+    /// Up to this offset the file may hold bytes from a previous use. The rest reads as zeros.
     pub(crate) stale_end: usize,
 }
 
-/// The disk had no room.
+/// An allocation that failed because the disk was full.
 #[derive(Clone, Copy, Debug)]
 struct Refusal {
-    /// For a file of this size.
+    /// The smallest file size that failed, in bytes.
     size: usize,
-    /// Calls since then that were answered without trying again.
+    /// How many calls since then were refused without a new attempt.
     calls: u32,
 }
 
 impl<D: Directory> Spare<D> {
-    /// No file yet.
+    /// Starts without any files.
     pub(crate) fn none(directory: &WriteBehind<D>, usual: usize) -> Spare<D> {
         Spare {
             directory: directory.clone(),
@@ -111,12 +110,12 @@ impl<D: Directory> Spare<D> {
         }
     }
 
-    /// Whether this is one of the files.
+    /// Whether this is the name of a spare file.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.files.iter().any(|file| file.name == name)
     }
 
-    /// Whether the disk had no room for a usual segment when it was last asked.
+    /// Whether the disk had no space for a usual segment at the last attempt.
     pub(crate) fn is_full(&self) -> bool {
         self.refusal.is_some_and(|refusal| refusal.size <= self.usual)
     }
@@ -126,15 +125,15 @@ impl<D: Directory> Spare<D> {
         spare_name(self.next - 1)
     }
 
-    /// Takes a file that the last run left. Its name is durable.
+    /// Adopts a file from the last process. Its name is durable.
     pub(crate) fn keep(&mut self, number: u64) {
         self.next = self.next.max(number + 1);
         self.files.push_back(SpareFile { name: spare_name(number), stage: Stage::Used });
     }
 
-    /// Takes the files of segments that a snapshot with so many bytes of content has taken the place of, the oldest
-    /// first, and removes those that are of no use. The next snapshot is due when the log has grown to a share of that,
-    /// and it goes on growing while that one is written; many more files are not needed until then.
+    /// Takes the files of segments that a snapshot of `snapshot_bytes` has replaced, oldest first, and removes those
+    /// that are not needed. The next snapshot is due when the log has grown to a fraction of that size, and the log
+    /// keeps growing while it is written. That determines how many files to keep.
     pub(crate) fn retire(&mut self, old: Vec<Segment<D>>, snapshot_bytes: u64) -> Result<(), StorageError> {
         let log_bytes = snapshot_bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE;
         let segments = usize::try_from(log_bytes.div_ceil(self.usual as u64)).unwrap_or(usize::MAX);
@@ -153,9 +152,9 @@ impl<D: Directory> Spare<D> {
             }
         }
         self.shorten(self.files_max)?;
-        // What is used again must not come back under its old name with its new content.
+        // After a crash, a reused file must not reappear with its old name and new content.
         self.directory.sync_names()?;
-        // What is asked of a disk that was full may be there.
+        // A full disk may have space now.
         self.try_again();
         if self.files.len() >= FILES_WITH_ROOM {
             self.refusal = self.refusal.filter(|refusal| refusal.size > self.usual);
@@ -163,7 +162,7 @@ impl<D: Directory> Spare<D> {
         Ok(())
     }
 
-    /// Removes files until so many are left, and says whether there was one.
+    /// Removes files until at most `left` remain. Returns whether any was removed.
     pub(crate) fn shorten(&mut self, left: usize) -> Result<bool, StorageError> {
         let had_more = self.files.len() > left;
         while self.files.len() > left
@@ -174,11 +173,11 @@ impl<D: Directory> Spare<D> {
         Ok(had_more)
     }
 
-    /// Makes sure that entries of `bytes` in all can be appended behind a segment with `room` left, or with 0 bytes
-    /// that a segment can be begun. For growth, a spare must be left afterwards.
+    /// Ensures that entries of `bytes` in total can be appended when the active segment has `room` bytes left. With 0
+    /// `bytes`, ensures that a segment can be started. For growth, one spare file must be left afterwards.
     ///
     /// # Errors
-    /// When the disk fails. A full disk is no error.
+    /// When the disk fails. A full disk is not an error.
     pub(crate) fn reserve(
         &mut self,
         room: usize,
@@ -196,7 +195,7 @@ impl<D: Directory> Spare<D> {
         Ok(self.has_files(files)? && (!is_large || self.has_large(needed)?))
     }
 
-    /// Whether there are `count` usual files, after making those that are missing.
+    /// Creates usual files until there are `count`. Returns `false` if the disk is full.
     fn has_files(&mut self, count: usize) -> Result<bool, StorageError> {
         while self.files.len() < count {
             let name = self.next_name();
@@ -208,14 +207,14 @@ impl<D: Directory> Spare<D> {
         Ok(true)
     }
 
-    /// Whether there is a file for `needed` bytes of records, after making it.
+    /// Creates a file for `needed` bytes of records, unless one exists. Returns `false` if the disk is full.
     fn has_large(&mut self, needed: usize) -> Result<bool, StorageError> {
         let size = (SEGMENT_HEADER_BYTES + needed).next_multiple_of(SEGMENT_HEADER_BYTES);
         if self.large.as_ref().is_some_and(|(_, large)| *large >= size) {
             return Ok(true);
         }
         let name = self.next_name();
-        // What is there may be all that a full disk has, and is kept until there is a larger one.
+        // The existing file may be all that a full disk has, so it is kept until the larger one exists.
         if !self.try_to_create(&name, size)? {
             return Ok(false);
         }
@@ -228,7 +227,7 @@ impl<D: Directory> Spare<D> {
         self.large.take().map_or(Ok(()), |(name, _)| self.directory.remove(&name))
     }
 
-    /// Makes a file. `false`: the disk is full, or was a short while ago.
+    /// Creates a file. Returns `false` if the disk is full, or was recently.
     fn try_to_create(&mut self, name: &str, size: usize) -> Result<bool, StorageError> {
         if let Some(refusal) = self.refusal.as_mut().filter(|refusal| size >= refusal.size) {
             refusal.calls += 1;
@@ -251,18 +250,18 @@ impl<D: Directory> Spare<D> {
         }
     }
 
-    /// Has the next call that needs a file try to make it, though the disk was full a short while ago.
+    /// Ends the backoff after a full disk: the next call that needs a file tries to create it.
     pub(crate) fn try_again(&mut self) {
         if let Some(refusal) = &mut self.refusal {
             refusal.calls = RESERVE_TRIES_APART;
         }
     }
 
-    /// Now and then: makes the file that should be there, and another one to see whether a full disk has room again.
-    /// A large one that nobody used is removed.
+    /// Periodic work: removes an unused large file, and creates the spare file if it is missing. On a full disk it
+    /// tries to create a second one, to see whether there is space again.
     ///
     /// # Errors
-    /// When the disk fails. A full disk is no error.
+    /// When the disk fails. A full disk is not an error.
     pub(crate) fn look_after(&mut self) -> Result<(), StorageError> {
         self.remove_large()?;
         self.refusal = self.refusal.filter(|refusal| refusal.size <= self.usual);
@@ -271,8 +270,8 @@ impl<D: Directory> Spare<D> {
         self.has_files(files).map(drop)
     }
 
-    /// The helper has done all that it was given. Says whether that was to fill a file. Not `has_room`: the file system
-    /// does not reserve what it has allocated, and is full.
+    /// Handles the end of the helper's batch. Returns whether that batch filled a file. `has_room` is false if filling
+    /// failed: the file system does not reserve the space that it allocates, and is full.
     ///
     /// # Errors
     /// When the disk fails.
@@ -288,10 +287,10 @@ impl<D: Directory> Spare<D> {
         Ok(true)
     }
 
-    /// Gives the helper of `house`, which has nothing to do, the next file to fill, after making that if there is none.
+    /// Gives the idle background helper the next file to fill. Creates a spare file first if there is none.
     ///
     /// # Errors
-    /// When the disk fails. A full disk is no error.
+    /// When the disk fails. A full disk is not an error.
     pub(crate) fn advance_fill(&mut self) -> Result<(), StorageError> {
         if !self.is_full() {
             self.has_files(1)?;
@@ -306,19 +305,19 @@ impl<D: Directory> Spare<D> {
         self.house.begin()
     }
 
-    /// Gives away a file for a segment that holds a record for an entry of `entry_bytes`, with the name that it has;
-    /// made on the spot if there is none.
+    /// Takes a file, under its temporary name, for a segment that can hold an entry of `entry_bytes`. Creates one if
+    /// there is none.
     ///
     /// # Errors
     /// When the disk fails or is full.
     pub(crate) fn take(&mut self, entry_bytes: usize) -> Result<NewFile<D>, StorageError> {
         let size = segment_size_for(entry_bytes, self.usual);
-        // Made for what comes: all of it fits.
+        // The large file was created for the coming entries, so all of them fit.
         if let Some((name, _)) = self.large.take_if(|(_, large)| *large >= size) {
             return Ok(NewFile { file: self.directory.open_unread(&name)?, stale_end: 0 });
         }
         if size == self.usual && !self.files.is_empty() {
-            // Another one is there at once, unless the disk is full. The helper would have to be waited for.
+            // Creating another file is faster than waiting for the helper, unless the disk is full.
             if self.files.iter().all(|file| file.stage == Stage::Filling) {
                 self.has_files(self.files.len() + 1)?;
             }
@@ -335,8 +334,8 @@ impl<D: Directory> Spare<D> {
     }
 }
 
-/// The most that records of entries of `bytes` in all can take. Small entries come in batches, and none is smaller than
-/// its header; a larger sum than a batch may have is one entry.
+/// An upper bound for the size of the records of entries with `bytes` in total. Small entries come in batches, and none
+/// is smaller than its header. A total above the limit for a batch is a single entry.
 fn records_bytes_most(bytes: usize) -> usize {
     bytes + bytes.min(APPEND_ENTRIES_BYTES_MAX) + 2 * ENTRY_HEADER_BYTES
 }
@@ -346,7 +345,7 @@ mod tests {
     use super::*;
     use crate::storage::record::record_bytes;
 
-    /// What is reserved holds the records, however the bytes are shared out among entries.
+    /// The reserved space holds the records, however the bytes are divided among entries.
     #[test]
     fn what_is_reserved_is_enough() {
         for entries in [1, 2, 3, 100, 10_000] {
@@ -359,7 +358,7 @@ mod tests {
                 }
             }
         }
-        // A payload alone, without the entry's header, is enough of a measure for one entry.
+        // For a single entry, the size of the payload without the header is enough.
         for payload in [1, 15, 16, 17, 100, 1 << 20] {
             assert!(record_bytes(ENTRY_HEADER_BYTES + payload) <= records_bytes_most(payload), "{payload}");
         }

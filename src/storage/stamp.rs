@@ -1,12 +1,12 @@
-//! The first bytes of every binary block on disk: what it is, which version, and whose.
+//! The stamp: the first bytes of every binary block on disk. It gives the block's type, format version and owner.
 //!
 //! ```text
 //!  0       8     12        14           16     24      48
 //!  | magic | crc | version | reader min | node | zeros | what the block is about ...
 //! ```
 //!
-//! All numbers are little-endian. `crc` is CRC-32C over everything behind it up to the end of the block. The places of
-//! `magic`, `crc` and the versions never change, so that an old Keva can say that a file is too new for it.
+//! All numbers are little-endian. `crc` is CRC-32C over the rest of the block. The offsets of `magic`, `crc` and the
+//! versions never change, so that an old Keva can report that a file is too new for it.
 
 use crate::raft::storage::StorageError;
 use crate::raft::types::NodeId;
@@ -16,8 +16,8 @@ use crate::util::bytes::{u16_at, u32_at, u64_at};
 
 /// The version of the formats in this directory that this Keva writes, and the newest that it reads.
 pub(crate) const FORMAT_VERSION: u16 = 2;
-/// The version before. No node starts on it, but what it holds can be saved: see [`salvage`](mod@crate::storage::salvage).
-/// Its stamp has `cluster id | node | directory` behind the versions, of 16, 8 and 8 bytes.
+/// The previous version. No node starts on it, but its data can be saved: see [`salvage`](mod@crate::storage::salvage).
+/// Its stamp has `cluster id | node | directory` after the versions, with 16, 8 and 8 bytes.
 pub(crate) const OLD_FORMAT_VERSION: u16 = 1;
 
 pub(crate) fn put(block: &mut [u8], at: usize, bytes: &[u8]) {
@@ -39,10 +39,10 @@ pub(crate) fn version_of(block: &[u8]) -> u16 {
     u16_at(block, 14)
 }
 
-/// Whose a block in this file is. `None`: the block is not what was written there.
+/// The owner of a block in this file. `None`: the block is damaged.
 ///
 /// # Errors
-/// [`StorageError::Refused`] when it is undamaged, and of a version of Keva that is not read.
+/// [`StorageError::Refused`] when the block is intact but has an unsupported format version.
 pub(crate) fn read_stamp<D: Directory>(
     block: &[u8],
     magic: [u8; 8],
@@ -59,17 +59,17 @@ pub(crate) fn read_stamp<D: Directory>(
     Ok(Some(NodeId(u64_at(block, 16))))
 }
 
-/// Whose a file is that begins with a stamped block of `bytes`, whatever kind of file it is.
+/// The owner of a file of any type that begins with a stamped block of `bytes`.
 pub(crate) fn owner_of<D: Directory>(file: &OpenFile<D>, bytes: usize) -> Option<NodeId> {
     let block = file.read(0, bytes.min(file.size()));
     let magic = block.first_chunk::<8>().filter(|_| block.len() == bytes)?;
     read_stamp(block, *magic, file).ok()?
 }
 
-/// The first `bytes` of a file that begins with a stamped block of that size. `None`: they are not what was written there.
+/// The stamped block of `bytes` at the start of a file. `None`: the block is damaged.
 ///
 /// # Errors
-/// [`StorageError::Refused`] when they are undamaged, and somebody else's or of another version of Keva.
+/// [`StorageError::Refused`] when the block is intact but belongs to another node or another version of Keva.
 pub(crate) fn read_header<D: Directory>(
     file: &OpenFile<D>,
     bytes: usize,
@@ -80,8 +80,8 @@ pub(crate) fn read_header<D: Directory>(
     let found = if block.len() < bytes { None } else { read_stamp(block, magic, file)? };
     match found {
         Some(found) if found != owner => Err(StorageError::Refused(format!(
-            "{path} belongs to another working directory (number {found}, this one has {owner}): put back the file that \
-             belongs here; files of different working directories must not be mixed"
+            "{path} belongs to another working directory (node ID {found}; this one has {owner}): put the original file \
+             back. Never mix files of different working directories"
         ))),
         found => Ok(found.map(|_| block)),
     }
@@ -97,23 +97,23 @@ pub(crate) fn check_version(version: u16, path: &str) -> Result<(), StorageError
     } else {
         let directory = path.rsplit_once('/').map_or(".", |(directory, _)| directory);
         format!(
-            "save its keys with `keva backup --working-directory {directory} saved`, and make a new directory of them with \
-             `keva restore --working-directory NEW saved`; `keva help disks` has the steps for several hosts"
+            "save its keys with `keva backup --working-directory {directory} saved`, and create a new directory from them \
+             with `keva restore --working-directory NEW saved`; `keva help disks` has the steps for several hosts"
         )
     };
     Err(StorageError::Refused(format!(
-        "{path} has format version {version}, and this Keva starts nodes on version {FORMAT_VERSION}: {advice}"
+        "{path} has format version {version}, but this Keva needs version {FORMAT_VERSION}: {advice}"
     )))
 }
 
-/// What to do when a running node has lost a part of its log and other nodes have it.
+/// The advice when a running node has lost a part of its log, and other nodes have it.
 pub(crate) const START_AGAIN: &str =
-    "Start the node again: it sets its files aside and gets everything from the other nodes.";
+    "Start the node again: it sets its files aside and gets all data from the other nodes.";
 
-/// What to do when one of two copies of the hard state is damaged.
+/// The advice when one of the two copies of the hard state is damaged.
 pub(crate) const START_MENDS: &str = "Start the node again: it uses the other copy, and writes both again.";
 
-/// Adds to an error about damage what to do about it.
+/// Adds advice to an error about damage. Other errors are returned unchanged.
 pub(crate) fn with_advice(error: StorageError, advice: &str) -> StorageError {
     match error {
         StorageError::Damaged { file, offset, detail } => {
@@ -123,7 +123,7 @@ pub(crate) fn with_advice(error: StorageError, advice: &str) -> StorageError {
     }
 }
 
-/// What to do when a node has lost something that it promised to keep.
-pub(crate) const REPLACE: &str = "This node has promised to keep what is lost, so it must not take part without it: put \
-    the undamaged file back; or, where the other nodes of a cluster work, empty the working directory: the node gets \
-    everything from them, and votes again once it has.";
+/// The advice when a node has lost data that it promised to keep, and cannot repair that itself.
+pub(crate) const REPLACE: &str = "This node must not run without the lost data, because it promised to keep it: put the \
+    undamaged file back. Or, if the rest of the cluster works, empty the working directory: the node gets all data from \
+    the other nodes, and then votes again.";

@@ -1,20 +1,20 @@
-//! What is known of a log without reading its entries: the term of each, and which ones list the members. Terms are kept
-//! as runs: they change rarely, so a log of millions of entries needs a few of them.
+//! An in-memory index of the log: the term of each entry, and the positions of the configuration entries. Terms change
+//! rarely and are stored as runs, so a log of millions of entries needs only a few.
 
 use crate::raft::entry::EntryKind;
 use crate::raft::types::{EntryId, Index, Term};
 
-/// Of the entries from some first one on.
+/// The index for the entries from some first one on.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TermIndex {
     /// The first entry of each run of entries with one term; indexes and terms increase.
     firsts: Vec<EntryId>,
-    /// The entries that list the members.
+    /// The indexes of the configuration entries, in rising order.
     pub(crate) configurations: Vec<Index>,
 }
 
 impl TermIndex {
-    /// Notes the entry behind the last one.
+    /// Records the next entry.
     pub(crate) fn push(&mut self, id: EntryId, kind: EntryKind) {
         if self.firsts.last().is_none_or(|first| first.term != id.term) {
             self.firsts.push(id);
@@ -22,7 +22,7 @@ impl TermIndex {
         self.configurations.extend((kind == EntryKind::Configuration).then_some(id.index));
     }
 
-    /// Forgets every entry behind `last_kept`.
+    /// Forgets every entry after `last_kept`.
     pub(crate) fn truncate(&mut self, last_kept: Index) {
         let kept = self.firsts.partition_point(|first| first.index <= last_kept);
         self.firsts.truncate(kept);
@@ -36,7 +36,7 @@ impl TermIndex {
         self.configurations.retain(|index| *index >= first);
     }
 
-    /// The term at `index`; the caller knows that `index` is not behind the last entry.
+    /// The term at `index`, which must not be after the last entry.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
         let after = self.firsts.partition_point(|first| first.index <= index);
         Some(self.firsts[after.checked_sub(1)?].term)

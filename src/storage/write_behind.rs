@@ -1,15 +1,14 @@
-//! A directory whose changes a helper makes, so that the event loop does not wait for the disk.
+//! A directory whose changes a helper thread executes, so that the event loop does not wait for the disk.
 //!
-//! What changes a file or a name is noted, and handed over in batches (`WriteBehind::begin`). The helper carries the
-//! changes out one by one, in exactly the order in which they were asked for. So whatever the disk holds after a crash,
-//! it could also hold if they had been made on the spot and the crash had come a little earlier: nothing that is known
-//! about recovery changes. What must be durable before somebody relies on it waits for the end of its batch
-//! (`WriteBehind::is_busy`).
+//! Changes to files and names are queued, and passed to the helper in batches (`WriteBehind::begin`). The helper
+//! executes them one by one, in exactly the order of the calls. So after a crash the disk is in a state that
+//! synchronous writes and a slightly earlier crash could also produce, and recovery needs no extra cases. Anything that
+//! relies on durability waits for the end of its batch (`WriteBehind::is_busy`).
 //!
-//! Reading does not wait: what is written and not yet carried out is read from memory. What needs an answer of the
-//! system, as making a file does, is done on the spot, unless a change of the same name is still on its way.
+//! Reads do not wait: queued writes are read from memory. Operations that need a result, such as creating a file, run
+//! immediately, unless a queued change affects the same name.
 //!
-//! Before `WriteBehind::start_helper` there is no helper, and everything is done on the spot.
+//! Until `WriteBehind::start_helper` is called, every change is executed immediately.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -23,16 +22,16 @@ use crate::raft::storage::{DiskSpace, StorageError, Wake};
 use crate::storage::directory::{Change, Directory, Helper, damaged, io_error};
 use crate::storage::region::{Region, Unreadable};
 
-/// The files of a working directory: see the module's text. Errors say what was tried, and where.
+/// The files of a working directory: see the module documentation. Errors name the action and the file.
 pub(crate) struct WriteBehind<D: Directory>(Rc<RefCell<Queue<D>>>);
 
-/// An open one of them.
+/// An open file of a [`WriteBehind`].
 pub(crate) struct OpenFile<D: Directory> {
     pub(crate) name: String,
     pub(crate) path: String,
     region: D::Region,
     queue: Rc<RefCell<Queue<D>>>,
-    /// What may not be carried out yet, oldest first: the number of its batch, and where it goes.
+    /// Writes that may not be executed yet, oldest first: batch number, offset and bytes.
     written: Vec<(u64, usize, Arc<Vec<u8>>)>,
     /// No write follows.
     is_sealed: bool,
@@ -43,13 +42,13 @@ struct Queue<D: Directory> {
     helper: Option<Box<dyn Helper<D>>>,
     /// The next batch.
     changes: Vec<Change<D>>,
-    /// Bytes that it writes.
+    /// Bytes that the next batch writes.
     bytes: usize,
-    /// Its number, from 1.
+    /// The number of the next batch, starting at 1.
     next: u64,
     /// The names that the batch in flight changes, if there is one.
     in_flight: Option<Vec<String>>,
-    /// A check was not right.
+    /// A check has failed since the last [`WriteBehind::take_mismatch`].
     has_mismatch: bool,
 }
 
@@ -64,7 +63,7 @@ impl<D: Directory> Queue<D> {
             self.bytes += bytes.len();
         }
         self.changes.push(change);
-        // A disk that does not answer must not fill the memory. The node waits for it then, and others take over.
+        // A stalled disk must not fill the memory. The node blocks instead, and the other nodes take over.
         if self.bytes > BEHIND_BYTES_MAX { self.settle() } else { Ok(()) }
     }
 
@@ -89,7 +88,7 @@ impl<D: Directory> Queue<D> {
         Ok(false)
     }
 
-    /// Waits until everything is carried out.
+    /// Waits until all changes are executed.
     fn settle(&mut self) -> io::Result<()> {
         while self.in_flight.is_some() || !self.changes.is_empty() {
             if let Some(helper) = self.helper.as_mut().filter(|_| self.in_flight.take().is_some()) {
@@ -100,14 +99,14 @@ impl<D: Directory> Queue<D> {
         Ok(())
     }
 
-    /// The number of the last batch that was carried out.
+    /// The number of the last finished batch.
     fn done(&self) -> u64 {
         self.next - 1 - u64::from(self.in_flight.is_some())
     }
 }
 
 impl<D: Directory> WriteBehind<D> {
-    /// Puts a helper between the directory and those who change it, as soon as there is one.
+    /// Wraps a directory. It has no helper yet.
     pub(crate) fn new(directory: D) -> WriteBehind<D> {
         WriteBehind(Rc::new(RefCell::new(Queue {
             directory,
@@ -120,7 +119,7 @@ impl<D: Directory> WriteBehind<D> {
         })))
     }
 
-    /// The same directory with a helper of its own: what one is given does not wait for the other's work.
+    /// The same directory with a separate queue and helper, so that neither waits for the other's work.
     pub(crate) fn apart(&self) -> WriteBehind<D> {
         WriteBehind::new(self.0.borrow().directory.clone())
     }
@@ -137,13 +136,13 @@ impl<D: Directory> WriteBehind<D> {
         names.map_err(io_error("list the files in", queue.directory.path("")))
     }
 
-    /// Makes a file of zeros: see [`Directory::create`].
+    /// Creates a file of zeros: see [`Directory::create`].
     pub(crate) fn create(&self, name: &str, size: usize) -> Result<OpenFile<D>, StorageError> {
         let created = self.on_the_spot(name, |directory| directory.create(name, size));
         created.map_err(io_error("create", self.path(name)))
     }
 
-    /// Opens a file to read it. A part that the disk cannot give back is damage like any other.
+    /// Opens a file for reading. An unreadable part is reported as damage.
     pub(crate) fn open(&self, name: &str) -> Result<OpenFile<D>, StorageError> {
         self.try_open(name).map_err(|error| match Unreadable::damage(&error) {
             Some(Unreadable { offset, source }) => {
@@ -165,7 +164,7 @@ impl<D: Directory> WriteBehind<D> {
         opened.map_err(io_error("open", self.path(name)))
     }
 
-    /// Makes or opens a file, once nothing is on its way that concerns its name.
+    /// Creates or opens a file now, after waiting for any queued change to its name.
     fn on_the_spot(
         &self,
         name: &str,
@@ -186,7 +185,7 @@ impl<D: Directory> WriteBehind<D> {
         })
     }
 
-    /// Gives a file that is not open another name.
+    /// Renames a file that is not open.
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
         self.change(Change::Rename(from.to_owned(), to.to_owned()), "rename", from)
     }
@@ -209,42 +208,41 @@ impl<D: Directory> WriteBehind<D> {
     /// See [`Directory::resize`].
     pub(crate) fn resize(&self, name: &str, size: usize) -> Result<(), StorageError> {
         let mut queue = self.0.borrow_mut();
-        // What is on its way to the file must not make it longer again.
+        // A queued write must not extend the file again afterwards.
         let resized = queue.settle().and_then(|()| queue.directory.resize(name, size));
         resized.map_err(io_error("resize", queue.directory.path(name)))
     }
 
-    /// Makes the file's content durable, then gives it its final name, then makes the name durable. So the final name
-    /// never stands for a half-written file.
+    /// Syncs the file, gives it its final name, and syncs the name. So the final name never refers to a half-written file.
     pub(crate) fn publish(&self, file: &mut OpenFile<D>, name: &str) -> Result<(), StorageError> {
         file.sync()?;
         self.give_name(file, name)
     }
 
-    /// Gives a file that is whole and durable its final name, and makes the name durable.
+    /// Gives a complete and durable file its final name, and syncs the name.
     pub(crate) fn give_name(&self, file: &mut OpenFile<D>, name: &str) -> Result<(), StorageError> {
         let temporary = std::mem::replace(&mut file.name, name.to_owned());
         file.path = self.path(name);
-        self.change(Change::Rename(temporary, name.to_owned()), "give its name to", name)?;
+        self.change(Change::Rename(temporary, name.to_owned()), "rename a file to", name)?;
         self.sync_names()
     }
 
-    /// How long the directory has been open, to measure how long its disk takes.
+    /// See [`Directory::elapsed`].
     pub(crate) fn elapsed(&self) -> Duration {
         self.0.borrow().directory.elapsed()
     }
 
-    /// How large the disk is, and how much of it is free.
+    /// See [`Directory::space`].
     pub(crate) fn space(&self) -> Option<DiskSpace> {
         self.0.borrow().directory.space()
     }
 
-    /// From here on a helper makes the changes, and calls `wake` when it has made those that [`WriteBehind::begin`] gave it.
+    /// Starts the helper, which executes all later changes. It calls `wake` after each batch.
     pub(crate) fn start_helper(&self, wake: Wake) -> Result<(), StorageError> {
         let mut queue = self.0.borrow_mut();
         let helper = queue.directory.helper(wake);
         let place = queue.directory.path("");
-        queue.helper = Some(helper.map_err(io_error("start a helper for the files in", place))?);
+        queue.helper = Some(helper.map_err(io_error("start the disk thread for", place))?);
         Ok(())
     }
 
@@ -253,29 +251,28 @@ impl<D: Directory> WriteBehind<D> {
         !self.0.borrow().changes.is_empty()
     }
 
-    /// Gives the changes so far to the helper, and does not wait. It has made those before.
+    /// Passes the queued changes to the helper without waiting. The previous batch must have finished.
     pub(crate) fn begin(&self) -> Result<(), StorageError> {
         self.of_helper(Queue::begin)
     }
 
-    /// Whether the helper is still at what it was given. An error says that it could not make a change, and has made
-    /// none behind it.
+    /// Whether the helper is still executing its batch. An error means that a change failed, and no later one was executed.
     pub(crate) fn is_busy(&self) -> Result<bool, StorageError> {
         self.of_helper(Queue::is_busy)
     }
 
-    /// Waits until all changes so far are made.
+    /// Waits until all queued changes are executed.
     pub(crate) fn settle(&self) -> Result<(), StorageError> {
         self.of_helper(Queue::settle)
     }
 
     fn of_helper<T>(&self, action: impl FnOnce(&mut Queue<D>) -> io::Result<T>) -> Result<T, StorageError> {
         let result = action(&mut self.0.borrow_mut());
-        // Every turn comes here several times: the path is only made for an error.
+        // This runs several times per turn, so the path is built only for an error.
         result.map_err(|error| io_error("write to the files in", self.path(""))(error))
     }
 
-    /// Whether an [`OpenFile::check`] has found something else than was expected since this was last asked.
+    /// Whether an [`OpenFile::check`] has failed since the last call.
     pub(crate) fn take_mismatch(&self) -> bool {
         std::mem::take(&mut self.0.borrow_mut().has_mismatch)
     }
@@ -312,7 +309,7 @@ impl<D: Directory> OpenFile<D> {
         match self.written.iter().rev().find(is_in) {
             Some((_, start, bytes)) => {
                 let is_whole = *start <= offset && end <= start + bytes.len();
-                assert!(is_whole, "what is read before it is carried out was written as one piece");
+                assert!(is_whole, "a read of queued bytes stays within one write");
                 &bytes[offset - start..end - start]
             }
             None => self.region.read(offset, len),
@@ -339,7 +336,7 @@ impl<D: Directory> OpenFile<D> {
         self.write_owned(offset, bytes.to_vec())
     }
 
-    /// The same without a copy.
+    /// Like [`OpenFile::write_at`], without a copy.
     pub(crate) fn write_owned(&mut self, offset: usize, bytes: Vec<u8>) -> Result<(), StorageError> {
         assert!(!self.is_sealed && offset + bytes.len() <= self.size(), "a write stays in an open file");
         self.catch_up();
@@ -359,13 +356,13 @@ impl<D: Directory> OpenFile<D> {
         self.change("sync", Change::Sync)
     }
 
-    /// Makes the whole file zeros: see [`Writer::fill`](super::region::Writer::fill).
+    /// Fills the file with zeros: see [`Writer::fill`](super::region::Writer::fill).
     pub(crate) fn fill(&mut self) -> Result<(), StorageError> {
         let size = self.size();
         self.change("fill", |file| Change::Fill(file, size))
     }
 
-    /// Has the disk give synced bytes back and compares their CRC-32C: see [`WriteBehind::take_mismatch`].
+    /// Reads synced bytes back from the disk and compares their CRC-32C: see [`WriteBehind::take_mismatch`].
     pub(crate) fn check(&mut self, offset: usize, len: usize, crc: u32) -> Result<(), StorageError> {
         self.change("read", |file| Change::Check(file, offset, len, crc))
     }
@@ -375,13 +372,13 @@ impl<D: Directory> OpenFile<D> {
         changed.map_err(io_error(action, &self.path))
     }
 
-    /// Says that no write follows; what is only needed for writing is given back.
+    /// Declares that no write follows, and releases the resources for writing.
     pub(crate) fn seal(&mut self) {
         self.is_sealed = true;
         self.catch_up();
     }
 
-    /// Gives back what was needed while a helper was at work on this file.
+    /// Frees the buffers of the writes that the helper has finished.
     pub(crate) fn catch_up(&mut self) {
         let done = self.queue.borrow().done();
         let carried_out = self.written.partition_point(|(batch, ..)| *batch <= done);
@@ -393,20 +390,21 @@ impl<D: Directory> OpenFile<D> {
         }
     }
 
-    /// The error for a file that begins with the header of another one, as `what` says. `is_there`: that one is where it
-    /// belongs, so nobody has mixed up `names`. Then the disk has put a block in the wrong place.
+    /// The error for a file that has the header of another file, which `what` describes. `is_there` says that the other
+    /// file exists under its own name. Then the operator has not mixed up `names`: the disk has written a block to the
+    /// wrong file.
     pub(crate) fn misplaced(&self, what: &str, is_there: bool, names: &str) -> StorageError {
         if is_there {
-            let detail = format!("here is the header of {what}, which is not what was written there");
+            let detail = format!("it has the header of {what}, which was not written there");
             return self.damaged(0, detail);
         }
         StorageError::Refused(format!(
-            "{} is the {what}, under a wrong name: give each {names} its own name back",
+            "{} is the {what}, under a wrong name: give each {names} its original name",
             self.path
         ))
     }
 
-    /// The error for what is wrong at `offset`.
+    /// The error for damage at `offset`.
     pub(crate) fn damaged(&self, offset: usize, detail: impl Into<String>) -> StorageError {
         damaged(&self.path, offset, detail)
     }

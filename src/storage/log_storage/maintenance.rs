@@ -1,4 +1,4 @@
-//! What the storage does when there is time, and what it removes when the disk is full.
+//! The storage's background work, and the files that it removes when the disk is full.
 
 use super::LogStorage;
 use crate::limits::SCRUB_BYTES_PER_SECOND;
@@ -67,9 +67,9 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 }
 
 impl<D: Directory> LogStorage<D> {
-    /// Removes the files that were set aside, and says whether there were any: once the node has got back what was in
-    /// them, or when a full disk keeps it from that. Only a leader gives it anything: so the cluster works, and has all
-    /// that counts.
+    /// Removes the files that were set aside, and returns whether there were any. Called when the node has caught up,
+    /// or when a full disk prevents that. The second case is safe too: only a leader sends it data, so the cluster
+    /// works and has every committed entry.
     pub(super) fn give_space_back(&mut self) -> Result<bool, StorageError> {
         let had_some = self.has_set_aside();
         self.set_aside.drain(..).try_for_each(|name| self.house.remove(&name))?;

@@ -1,4 +1,4 @@
-//! A node's storage in one piece: working directory, hard state and log.
+//! A node's storage as a whole: working directory, hard state, log and snapshots.
 
 mod maintenance;
 
@@ -20,7 +20,7 @@ use crate::storage::stamp::{REPLACE, START_AGAIN, START_MENDS, with_advice};
 use crate::storage::write_behind::WriteBehind;
 use crate::util::rng::Rng;
 
-/// What [`LogStorage::open`] needs to know.
+/// The settings for [`LogStorage::open`].
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
     /// The node's name: letters, digits, dots, dashes and underscores.
@@ -28,48 +28,48 @@ pub struct StorageOptions {
     /// Size of a usual segment in bytes: [`SEGMENT_BYTES`](crate::limits::SEGMENT_BYTES), less in tests. A multiple of
     /// 4096, at least 8192.
     pub segment_bytes: usize,
-    /// Bytes of entries under the newest snapshot that stay in the log, for peers that are a little behind:
-    /// [`LOG_MARGIN_BYTES`](crate::limits::LOG_MARGIN_BYTES), less in tests. Whole segments go, so more may stay.
+    /// Bytes of entries that stay in the log although the newest snapshot covers them, for peers that lag a little:
+    /// [`LOG_MARGIN_BYTES`](crate::limits::LOG_MARGIN_BYTES), less in tests. Only whole segments are removed, so more
+    /// may stay.
     pub log_margin_bytes: u64,
-    /// For salts and ids. Seeded by the operating system in production: a salt that is drawn twice could bring removed
-    /// entries back.
+    /// For salts and IDs. In production the operating system seeds it: a repeated salt could bring removed entries back.
     pub rng: Rng,
 }
 
 /// Hard state and log of one node, on the files of a directory.
 ///
-/// A change of the hard state is durable before any later entry is written, so the log never has an entry of a term
-/// that the hard state does not know: a term without its entries is harmless, the reverse is not.
+/// A change of the hard state is durable before any later entry is written. So the log never has an entry of a term
+/// that the hard state does not know. A term without entries is harmless; the reverse is not.
 #[derive(Debug)]
 pub struct LogStorage<D: Directory> {
     directory: WriteBehind<D>,
-    /// The same one, with a helper of its own for what has time.
+    /// The same directory with its own helper, for work that must not delay the log: snapshots, filling and removing files.
     house: WriteBehind<D>,
     log: Log<D>,
     snapshots: Snapshots<D>,
     hard_state_file: HardStateFile<D>,
     hard_state: HardState,
-    /// What is written of it is older.
+    /// `hard_state` is newer than what was written to the file.
     hard_state_dirty: bool,
     scrub: Scrub,
     /// Names of the files that were set aside.
     set_aside: Vec<String>,
-    /// The last snapshot of its own that this node wanted found no space. Growth would take what is left, and then no
-    /// snapshot could ever make room again.
+    /// This node's last own snapshot found no space. Growth is refused then: it would use up the remaining space, and
+    /// no snapshot could ever free any.
     lacks_snapshot: bool,
-    /// The leader's snapshot found no space. It is the leader that tries again, unless it has entries that do as well.
+    /// The leader's snapshot found no space. The leader retries, unless it can send entries instead.
     lacks_received: bool,
-    /// Files were given back since the last time that both helpers were done: so a full disk may have space.
+    /// Files were removed since both helpers were last idle, so a full disk may have space again.
     is_freeing: bool,
     usage: StorageUse,
-    /// When the sync in flight was begun.
+    /// When the sync in flight started.
     began: Option<Duration>,
-    /// A write or sync failed: what the disk holds is unknown from then on.
+    /// A write or sync has failed. The content of the disk is unknown from then on.
     failed: bool,
 }
 
 impl<D: Directory> LogStorage<D> {
-    /// Counts the start in the hard state, durably. With that, setting aside a damaged log is over.
+    /// Records the start in the hard state, durably. This also completes the setting aside of a damaged log.
     pub(crate) fn start(
         log: Log<D>,
         snapshots: Snapshots<D>,
@@ -78,14 +78,14 @@ impl<D: Directory> LogStorage<D> {
         process_id: ProcessId,
     ) -> Result<LogStorage<D>, StorageError> {
         let owner = log.maker.owner;
-        // The old number's promises went with its files.
+        // The promises of the old node ID were set aside with its files.
         let slot = if slot.owner == owner { slot } else { Slot { seq: slot.seq, ..Slot::new(owner) } };
         let (term, last_term) =
             (slot.state.term, log.term(log.last_index()).expect("the last term is known"));
         if last_term > term {
-            // It was made durable before any entry of its term was written, so an older copy of it has been put back,
-            // and a vote may be lost with it.
-            let detail = format!("it knows term {term}, but the log has an entry of term {last_term}");
+            // The hard state is durable before any entry of its term is written. So this file is an older copy, and a
+            // vote may be lost.
+            let detail = format!("it has term {term}, but the log has an entry of term {last_term}");
             return Err(damaged(&log.spare.directory.path(HARD_STATE_NAME), 0, detail));
         }
         let names = log.spare.directory.list()?;
@@ -118,26 +118,25 @@ impl<D: Directory> LogStorage<D> {
         })
     }
 
-    /// This process: it counts the starts, and has a number of its own.
+    /// The ID of this process: the count of starts, and a random number.
     #[must_use]
     pub fn process_id(&self) -> ProcessId {
         self.hard_state_file.slot.process_id()
     }
 
-    /// The working directory's number, drawn when it was made or set aside.
+    /// The node ID of the working directory. Drawn when the directory was created or its files were set aside.
     #[must_use]
     pub fn number(&self) -> NodeId {
         self.log.maker.owner
     }
 
-    /// Whether there are files of an earlier life, which were set aside.
+    /// Whether the directory has files that were set aside.
     #[must_use]
     pub fn has_set_aside(&self) -> bool {
         !self.set_aside.is_empty()
     }
 
-    /// Stops in good order: makes everything durable and notes that nothing is missing. The next start then knows that
-    /// every entry was durable.
+    /// Stops cleanly: makes everything durable and records that. The next start then knows that every entry was durable.
     ///
     /// # Errors
     /// When the disk fails.
@@ -151,7 +150,7 @@ impl<D: Directory> LogStorage<D> {
         })
     }
 
-    /// Runs something that writes. After its first error nothing is written any more.
+    /// Runs an action that writes. After the first error, nothing more is written.
     fn attempt<T>(
         &mut self,
         action: impl FnOnce(&mut Self) -> Result<T, StorageError>,
@@ -162,7 +161,7 @@ impl<D: Directory> LogStorage<D> {
         result
     }
 
-    /// Adds to an error of a running node what to do about it.
+    /// Adds advice for the operator to an error of a running node.
     fn advise(&self, error: StorageError) -> StorageError {
         let hard_state = self.directory.path(HARD_STATE_NAME);
         match &error {
@@ -183,8 +182,7 @@ impl<D: Directory> LogStorage<D> {
         Ok(())
     }
 
-    /// Has the next sync note in the hard state that the log goes on in another file: should that file be lost, nothing
-    /// else would miss it.
+    /// Makes the next sync record a new segment in the hard state. Otherwise the loss of that file would go unnoticed.
     fn note_new_segment(&mut self) {
         let noted = self.hard_state_file.slot.durable.segment_seq;
         self.hard_state_dirty |= self.log.durable_mark().segment_seq != noted;
@@ -197,8 +195,7 @@ impl<D: Directory> LogStorage<D> {
         self.directory.settle()
     }
 
-    /// Whether the helper for what has time is at work. If not, takes note of what it has done, and gives it what has
-    /// gathered meanwhile.
+    /// Whether the background helper is busy. If it is idle, this handles its last result and gives it the queued changes.
     fn is_maintenance_busy(&mut self) -> Result<bool, StorageError> {
         if self.house.is_busy()? {
             return Ok(true);
@@ -212,14 +209,14 @@ impl<D: Directory> LogStorage<D> {
     }
 
     fn try_to_begin_draft(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
-        // A log that does not have the entry will begin behind it, in a new file. Better no draft than one that ends
-        // for want of space.
+        // A log that lacks the entry will restart after it, in a new file. Reserve that file first, so that the draft
+        // does not fail at the end for lack of space.
         self.log.spare.try_again();
         let has_room = self.log.has(last) || self.log.reserve(0, Purpose::Upkeep)?;
         Ok(has_room && self.snapshots.begin(last, bytes)?)
     }
 
-    /// Whether a draft finds its place once everything is given back that may be.
+    /// Frees all space that can be freed, and tries again to begin the draft.
     fn begin_draft_on_full_disk(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
         if self.is_freeing || self.house.has_changes() {
             self.settle()?;
@@ -238,7 +235,7 @@ impl<D: Directory> LogStorage<D> {
         self.try_to_begin_draft(last, bytes)
     }
 
-    /// The draft that is only waiting for its name gets it: nobody can take that back any more.
+    /// Completes a draft whose rename is already queued: that cannot be undone.
     fn finish_naming(&mut self) -> Result<(), StorageError> {
         if self.snapshots.is_at(Stage::Name) {
             self.house.settle()?;
@@ -251,8 +248,8 @@ impl<D: Directory> LogStorage<D> {
     fn advance_finish(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
         let owner = self.log.maker.owner;
         if expected.is_some() && self.snapshots.is_at(Stage::Header) {
-            // No snapshot is of a term that the hard state does not know. And the file for the log behind it is there, should
-            // the disk be full at the next start.
+            // The hard state must know the snapshot's term first. The spare file for the new log must be durable too,
+            // in case the disk is full at the next start.
             self.write_hard_state()?;
             self.directory.sync_names()?;
             self.directory.settle()?;
@@ -264,7 +261,7 @@ impl<D: Directory> LogStorage<D> {
         Ok(progress)
     }
 
-    /// Has the log go on from the newest snapshot.
+    /// Compacts or replaces the log after a new snapshot.
     fn install(&mut self, meta: SnapshotMeta, is_received: bool) -> Result<(), StorageError> {
         assert!(
             meta.last.term <= self.hard_state.term,
@@ -284,7 +281,7 @@ impl<D: Directory> LogStorage<D> {
         Ok(())
     }
 
-    /// Changes what only the storage itself remembers, durably. What was written in this turn comes first, as always.
+    /// Changes the storage's own fields in the slot, durably. A pending change of the hard state is written first.
     fn change_slot(&mut self, change: impl FnOnce(&mut Slot)) -> Result<(), StorageError> {
         self.attempt(|storage| {
             storage.write_hard_state()?;
@@ -297,7 +294,7 @@ impl<D: Directory> LogStorage<D> {
 
     fn replace_slot(&mut self, clean: bool) -> Result<(), StorageError> {
         let durable = self.log.durable_mark();
-        // The commit index on disk promises that the log reaches it.
+        // The commit index on disk must not exceed the durable log.
         let commit_index = self.hard_state.commit_index.min(durable.index);
         let state = HardState { commit_index, ..self.hard_state };
         let slot = Slot { state, durable, clean, ..self.hard_state_file.slot };
@@ -321,14 +318,14 @@ impl<D: Directory> Storage for LogStorage<D> {
     fn start_over(&mut self, reason: String) -> StorageError {
         if self.is_sole_voter() {
             return StorageError::Refused(format!(
-                "{reason}. This one is from when the node voted alone, and may have what nobody else has, so it stays as it \
-                 is. Where the others work without it, move it away, and start the node again: it gets everything from \
-                 them. Otherwise put the newest directory back"
+                "{reason}. This one is from when the node voted alone and may hold data that no other node has, so it is \
+                 left unchanged. If the other nodes work without it, move it away and start the node again: it gets all \
+                 data from them. Otherwise put the newest directory back"
             ));
         }
         match self.change_slot(|slot| slot.setting_aside = slot.incarnation.0) {
             Ok(()) => StorageError::StartOver(format!(
-                "{reason}. This one is set aside, and the node gets everything from the others"
+                "{reason}. This one is set aside, and the node gets all data from the other nodes"
             )),
             Err(error) => error,
         }
@@ -346,7 +343,7 @@ impl<D: Directory> Storage for LogStorage<D> {
             if storage.log.reserve(bytes, purpose)? {
                 return Ok(true);
             }
-            // A large entry finds no place in the files of usual size that wait for others.
+            // A large entry does not fit in a spare file of the usual size, so give up those files for their space.
             let is_freeing = storage.log.spare.shorten(1)? | storage.is_freeing;
             if !is_freeing && !storage.give_space_back()? {
                 return Ok(false);
@@ -377,7 +374,7 @@ impl<D: Directory> Storage for LogStorage<D> {
             if !begun {
                 storage.snapshots.drop_draft()?;
             }
-            // The node's own covers entries of its own log.
+            // The node's own snapshot covers entries of its own log.
             let is_own = storage.log.has(last);
             storage.lacks_snapshot = !begun && (is_own || storage.lacks_snapshot);
             storage.lacks_received = !begun && !is_own;
@@ -392,7 +389,7 @@ impl<D: Directory> Storage for LogStorage<D> {
     fn append_snapshot(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         self.usage.snapshot_bytes += bytes.len() as u64;
         self.attempt(|storage| {
-            // What was read back before is about this draft, too.
+            // Collect earlier verification results first: they belong to this draft too.
             storage.is_maintenance_busy()?;
             storage.snapshots.append(bytes)?;
             storage.is_maintenance_busy().map(drop)
@@ -415,7 +412,7 @@ impl<D: Directory> Storage for LogStorage<D> {
                     return Ok(progress);
                 }
                 if expected.is_some() {
-                    // It takes the place of everything, so it does not come bit by bit.
+                    // The leader's snapshot replaces everything, so it is finished in one call.
                     storage.house.settle()?;
                 }
             }
@@ -482,8 +479,8 @@ impl<D: Directory> Storage for LogStorage<D> {
     fn begin_sync(&mut self) -> Result<(), StorageError> {
         self.began = Some(self.directory.elapsed());
         self.attempt(|storage| {
-            // What earlier turns left. A copy that is made here waits for the next sync, so that it does not delay the
-            // promises that this one sets free.
+            // Sync the second copy that an earlier turn wrote. A copy written now waits for the next sync, so that it
+            // does not delay the acknowledgements that wait for this one.
             storage.hard_state_file.sync_copy()?;
             storage.write_hard_state()?;
             storage.log.sync()?;
