@@ -25,10 +25,10 @@ use crate::util::time::LogicalTime;
 pub struct Files;
 
 impl StoppedNodes for Files {
-    fn read(&self, directory: &Path, may_lack: bool) -> Result<StoredKeys, Failure> {
-        let found = DataDir::open_to_read(directory).and_then(|directory| salvage(directory, may_lack));
+    fn read(&self, directory: &Path, allow_loss: bool) -> Result<StoredKeys, Failure> {
+        let found = DataDir::open_to_read(directory).and_then(|directory| salvage(directory, allow_loss));
         let Salvage { storage, votes_alone, doubts, damage, is_whole } = found.map_err(|error| match &error {
-            StorageError::Damaged { .. } if !may_lack => Failure::failed(format!(
+            StorageError::Damaged { .. } if !allow_loss => Failure::failed(format!(
                 "{error}. Newer writes are lost because of this: save another node's data, or add --stale to save what was \
                  there before them"
             )),

@@ -5,9 +5,7 @@ use crate::kv::payload::Payload;
 use crate::kv::store::Store;
 use crate::limits::{APPLY_BYTES_PER_ENTRY_MIN, APPLY_BYTES_PER_TURN_MAX};
 use crate::raft::entry::EntryKind;
-use crate::raft::members::{Configuration, Membership};
 use crate::raft::storage::{NodeStorage, SnapshotMeta, StorageError};
-use crate::raft::types::{Index, NodeId};
 use crate::replica::io::Outcome;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
@@ -23,9 +21,8 @@ impl<S: NodeStorage> Replica<S> {
             let Some(applied) = self.apply_next(now)? else { break };
             bytes += applied.max(APPLY_BYTES_PER_ENTRY_MIN);
         }
-        while self.leadership.named.pop_front_if(|(index, _)| *index <= self.store.applied_index()).is_some()
-        {
-        }
+        let applied = self.store.applied_index();
+        while self.leadership.named_writes.pop_front_if(|(index, _)| *index <= applied).is_some() {}
         Ok(())
     }
 
@@ -96,56 +93,5 @@ impl<S: NodeStorage> Replica<S> {
         if let Some(newest) = self.store.sessions().newest(self.raft.id()) {
             self.writes.on_restored(newest, after, &mut self.replies);
         }
-    }
-
-    /// The cluster that the data belongs to. `None`: this node has not promised to keep anything yet.
-    #[must_use]
-    pub fn membership(&self) -> Option<Membership> {
-        self.membership
-    }
-
-    /// Makes durable that a configuration is committed, so that a later start knows its cluster. Also records whether
-    /// this node is the only voter, because then no other node has what this one may lose.
-    ///
-    /// The acknowledgements of a turn are sent after this, and a leader proposes no client write before the first entry
-    /// of its term is committed. So a working directory that has promised to keep anything always knows its cluster.
-    ///
-    /// # Panics
-    /// When the directory belongs to another cluster, whose data would be overwritten. Links to such nodes are refused.
-    pub(super) fn keep_cluster(&mut self) -> Result<(), StorageError> {
-        let (index, commit_index) =
-            (self.raft.configuration_index(), self.raft.commit_index().min(self.raft.synced_index()));
-        if index == self.settled
-            || commit_index == Index(0)
-            || index > commit_index && self.membership.is_some()
-        {
-            return Ok(());
-        }
-        let Some((index, crc, configuration)) = self.raft.settled_configuration()? else { return Ok(()) };
-        if let Some(Membership { cluster: kept, .. }) = self.membership {
-            let found = configuration.cluster;
-            assert_eq!(kept, found, "data of cluster {found} reached the directory of another cluster");
-        }
-        // Peers that are connected already do not repeat the handshake, so check against the configuration.
-        if let Some(own) = configuration.get(self.raft.id()) {
-            self.check_process_id(own.process_id)?;
-        }
-        // With a checkpoint, a later start also knows that this configuration is committed.
-        if self.raft.storage().hard_state().commit_index < index {
-            self.raft.checkpoint()?;
-        }
-        let is_sole_voter = configuration.voters().eq([self.raft.id()]);
-        self.raft.storage_mut().set_sole_voter(is_sole_voter)?;
-        self.settled = index;
-        let (listed, list_crc) = if configuration.get(self.raft.id()).is_some() {
-            (index, crc)
-        } else {
-            self.membership.map_or((Index(0), 0), |earlier| (earlier.listed, earlier.list_crc))
-        };
-        let Configuration { cluster, before, level, .. } = configuration;
-        self.membership = Some(Membership { cluster, before, level, listed, list_crc });
-        // Peers that connected before this configuration was committed do not repeat the handshake.
-        let claims: Vec<NodeId> = self.claims.keys().copied().collect();
-        claims.into_iter().try_for_each(|id| self.tell_address(id))
     }
 }

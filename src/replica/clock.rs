@@ -48,7 +48,7 @@ pub(crate) struct Clock {
     /// The local time at which the clock was last set.
     at: Millis,
     /// The last term whose leader has told this node the time directly.
-    told_in: Term,
+    heard_in: Term,
     /// The newest time from a heartbeat, with its term. Takes effect at the next [`Clock::set`].
     heard: Option<(Term, LogicalTime)>,
 }
@@ -56,7 +56,7 @@ pub(crate) struct Clock {
 impl Clock {
     /// Starts at the time of the state machine.
     pub(crate) fn starting_at(time: LogicalTime, now: Millis) -> Clock {
-        Clock { term: Term(0), base: time, at: now, told_in: Term(0), heard: None }
+        Clock { term: Term(0), base: time, at: now, heard_in: Term(0), heard: None }
     }
 
     /// The term whose leader's timeline this clock follows.
@@ -70,8 +70,8 @@ impl Clock {
     }
 
     /// The current time of the leader of `term`, if that leader has sent its time.
-    pub(crate) fn read_as_told(&self, term: Term, now: Millis) -> Option<LogicalTime> {
-        (self.told_in == term).then(|| self.read(now))
+    pub(crate) fn read_if_heard(&self, term: Term, now: Millis) -> Option<LogicalTime> {
+        (self.heard_in == term).then(|| self.read(now))
     }
 
     /// The local time at which the logical time is `time`. May be in the past.
@@ -87,7 +87,7 @@ impl Clock {
     /// Adopts the time of the last heartbeat. `now` must have been read after that heartbeat arrived.
     pub(crate) fn set(&mut self, now: Millis) {
         let Some((term, time)) = self.heard.take() else { return };
-        self.told_in = term;
+        self.heard_in = term;
         let is_late = term == self.term && 2 * (self.read(now) - time) > now - self.at;
         self.adopt(term, time, now, term >= self.term && !is_late);
     }
@@ -102,8 +102,7 @@ impl Clock {
     pub(crate) fn on_installed(&mut self, last_term: Term, time: LogicalTime, now: Millis) {
         // A clock of that term or a later one is more accurate than the snapshot.
         if self.term < last_term {
-            let heard = self.heard;
-            *self = Clock { heard, ..Clock::starting_at(time, now) };
+            *self = Clock { heard: self.heard, ..Clock::starting_at(time, now) };
         }
     }
 
@@ -113,13 +112,8 @@ impl Clock {
     /// When the clock already belongs to this term or a later one: a term has one leader, which starts leading once.
     pub(crate) fn start_leading(&mut self, term: Term, time: LogicalTime, now: Millis) {
         assert!(self.term < term, "no clock follows term {term} before its leader starts leading");
-        *self = Clock {
-            term,
-            base: self.read(now).max(time).max(LogicalTime(1)),
-            at: now,
-            told_in: term,
-            heard: None,
-        };
+        let base = self.read(now).max(time).max(LogicalTime(1));
+        *self = Clock { term, base, at: now, heard_in: term, heard: None };
     }
 
     /// Moves the clock forward to `time`. With `replaces`, it may also move back.
@@ -136,7 +130,13 @@ mod tests {
     use super::*;
 
     fn at(term: u64, time: u64, now: u64) -> Clock {
-        Clock { term: Term(term), base: LogicalTime(time), at: Millis(now), told_in: Term(term), heard: None }
+        Clock {
+            term: Term(term),
+            base: LogicalTime(time),
+            at: Millis(now),
+            heard_in: Term(term),
+            heard: None,
+        }
     }
 
     fn read(clock: &Clock, now: u64) -> u64 {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn it_goes_by_the_node_s_own_clock() {
+    fn it_advances_with_the_local_clock() {
         let clock = Clock::starting_at(LogicalTime(700), Millis(50));
         assert_eq!((clock.term(), read(&clock, 50), read(&clock, 80)), (Term(0), 700, 730));
         assert_eq!(clock.when(LogicalTime(730)), Millis(80));
@@ -179,7 +179,7 @@ mod tests {
 
     /// The process may be paused between the message and the clock reading. That makes the clock late, never early.
     #[test]
-    fn what_was_heard_counts_from_the_next_look_on() {
+    fn a_heartbeat_counts_from_the_next_clock_reading() {
         let mut clock = at(5, 0, 0);
         clock.hear(Term(5), LogicalTime(1_000));
         clock.hear(Term(6), LogicalTime(300));
@@ -192,7 +192,11 @@ mod tests {
     fn applied_entries_set_it() {
         let mut clock = at(0, 100, 0);
         clock.on_applied(Term(2), LogicalTime(61), Millis(10));
-        assert_eq!((clock.term(), read(&clock, 10)), (Term(2), 60), "the leader of that term knew no later time");
+        assert_eq!(
+            (clock.term(), read(&clock, 10)),
+            (Term(2), 60),
+            "the leader of that term knew no later time"
+        );
         clock.on_applied(Term(2), LogicalTime(62), Millis(20));
         assert_eq!(read(&clock, 20), 70, "the entry was delayed");
         clock.on_applied(Term(2), LogicalTime(91), Millis(20));
@@ -216,7 +220,7 @@ mod tests {
 
     /// Time continues from this node's clock or from the state, whichever is later.
     #[test]
-    fn a_leader_goes_on_from_what_it_knows() {
+    fn a_new_leader_continues_from_the_latest_time() {
         for (time, expected) in [(550, 600), (600, 600), (601, 601)] {
             let mut clock = at(5, 500, 0);
             clock.hear(Term(5), LogicalTime(9_000));
@@ -228,7 +232,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "before its leader starts leading")]
-    fn nobody_takes_office_twice() {
+    fn a_leader_starts_leading_once() {
         at(5, 500, 0).start_leading(Term(5), LogicalTime(0), Millis(1));
     }
 }

@@ -37,7 +37,7 @@ impl<S: NodeStorage> Replica<S> {
         if self.raft.is_leader() && applied_term == Some(term) && self.clock.term() < term {
             let written = self.store.logical_time();
             self.clock.start_leading(term, written, now);
-            self.leadership.written = written;
+            self.leadership.logged_time = written;
         }
     }
 
@@ -70,10 +70,8 @@ impl<S: NodeStorage> Replica<S> {
         // Several entries at once: even on a slow disk, keys must be removed as fast as they expire.
         let keys = self.store.expired(over, EXPIRIES_MAX * EXPIRIES_IN_FLIGHT_MAX);
         for keys in keys.chunks(EXPIRIES_MAX) {
-            let Some(index) = self.propose_command(now, time, Command::Expire { keys: keys.to_vec() })?
-            else {
-                break;
-            };
+            let command = Command::Expire { keys: keys.to_vec() };
+            let Some(index) = self.propose_command(now, time, command)? else { break };
             self.leadership.expiring = Some(index);
         }
         Ok(())
@@ -86,11 +84,11 @@ impl<S: NodeStorage> Replica<S> {
         time: LogicalTime,
         command: Command,
     ) -> Result<Option<Index>, StorageError> {
-        let mut payload = Payload { id: self.writes.id_of_leader(), time, write: command.into() }.encode();
+        let mut payload = Payload { id: self.writes.leader_write_id(), time, write: command.into() }.encode();
         if let Proposal::Appended(index) = self.propose(&mut payload, time)? {
             return Ok(Some(index));
         }
-        self.leadership.rest_until = now.after(UPKEEP_PAUSE_MS);
+        self.leadership.retry_at = now.after(UPKEEP_PAUSE_MS);
         Ok(None)
     }
 
@@ -99,7 +97,7 @@ impl<S: NodeStorage> Replica<S> {
         if !self.is_leading() || self.raft.is_transferring() {
             return Millis::NEVER;
         }
-        self.expiry_deadline().min(self.checkpoint_deadline()).max(self.leadership.rest_until)
+        self.expiry_deadline().min(self.checkpoint_deadline()).max(self.leadership.retry_at)
     }
 
     /// When the next key has certainly expired.
@@ -113,10 +111,7 @@ impl<S: NodeStorage> Replica<S> {
 
     /// When the time must next be written to the log, so that a cluster knows the age of its keys after a full stop.
     fn checkpoint_deadline(&self) -> Millis {
-        if self.store.next_expiry().is_some() {
-            self.clock.when(self.leadership.written.after(TIME_CHECKPOINT_MS))
-        } else {
-            Millis::NEVER
-        }
+        let due = self.leadership.logged_time.after(TIME_CHECKPOINT_MS);
+        self.store.next_expiry().map_or(Millis::NEVER, |_| self.clock.when(due))
     }
 }

@@ -17,6 +17,7 @@ pub(crate) struct Leadership {
     accepted: Sessions,
     /// Payloads that are accepted but not in the log yet, in the order of arrival.
     held: VecDeque<Vec<u8>>,
+    /// The total size of `held`. At most [`FORWARDS_HELD_BYTES_MAX`].
     held_bytes: usize,
     /// The newest write of each node that found no disk space. It is refused unless another leader with space can take
     /// over.
@@ -26,14 +27,28 @@ pub(crate) struct Leadership {
     /// Entries proposed in this leadership and not yet committed, with their payload bytes.
     pub(super) uncommitted: InFlight,
     /// The index and idempotency key of each proposed entry that has one and is not applied yet, oldest first.
-    pub(super) named: VecDeque<(Index, Box<[u8]>)>,
+    pub(super) named_writes: VecDeque<(Index, Box<[u8]>)>,
     /// The newest time in the log.
-    pub(super) written: LogicalTime,
+    pub(super) logged_time: LogicalTime,
     /// The index of the last proposed expiry entry. Further expiries wait until it is applied, because until then the
     /// state still shows the keys that it removes.
     pub(super) expiring: Option<Index>,
     /// The leader proposes no entries of its own before this time. Set when the disk is full or too much is uncommitted.
-    pub(super) rest_until: Millis,
+    pub(super) retry_at: Millis,
+    /// The requested transfers of leadership, without duplicates. After a turn, only those remain that agree with the
+    /// transfer in progress.
+    pub(super) transfers: Vec<TransferRequest>,
+}
+
+/// A request to this leader to transfer its leadership.
+#[derive(Debug)]
+pub(super) struct TransferRequest {
+    /// The node whose client asked. May be the leader itself.
+    pub(super) from: NodeId,
+    /// The successor. `None`: any other node.
+    pub(super) to: Option<NodeId>,
+    /// Raft has started the transfer.
+    pub(super) is_begun: bool,
 }
 
 impl Leadership {
@@ -77,13 +92,13 @@ impl Leadership {
     }
 
     /// Whether another payload of this size may be proposed. Always true when everything is committed.
-    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_capacity(&self, bytes: usize) -> bool {
         self.uncommitted.count() == 0 || self.uncommitted.bytes() + bytes <= UNCOMMITTED_BYTES_MAX
     }
 
     /// An entry with this many payload bytes and this time was appended.
     pub(crate) fn on_proposed(&mut self, index: Index, bytes: usize, time: LogicalTime) {
-        self.written = self.written.max(time);
+        self.logged_time = self.logged_time.max(time);
         self.uncommitted.add(index, bytes);
     }
 
@@ -144,15 +159,15 @@ mod tests {
     #[test]
     fn uncommitted_bytes_are_bounded() {
         let mut leadership = Leadership::default();
-        assert!(leadership.has_room(2 * UNCOMMITTED_BYTES_MAX), "a single payload always fits");
+        assert!(leadership.has_capacity(2 * UNCOMMITTED_BYTES_MAX), "a single payload always fits");
         leadership.on_proposed(Index(5), UNCOMMITTED_BYTES_MAX - 10, LogicalTime(1));
-        assert!(leadership.has_room(10) && !leadership.has_room(11));
+        assert!(leadership.has_capacity(10) && !leadership.has_capacity(11));
         leadership.on_proposed(Index(6), 10, LogicalTime(1));
-        assert!(leadership.has_room(0) && !leadership.has_room(1), "an empty one costs nothing");
+        assert!(leadership.has_capacity(0) && !leadership.has_capacity(1), "an empty one costs nothing");
         leadership.uncommitted.free_to(Index(4));
-        assert!(!leadership.has_room(1));
+        assert!(!leadership.has_capacity(1));
         leadership.uncommitted.free_to(Index(5));
-        assert!(leadership.has_room(11));
+        assert!(leadership.has_capacity(11));
         leadership.uncommitted.free_to(Index(9));
         assert_eq!(leadership.in_flight(), (0, 0));
     }

@@ -38,8 +38,7 @@ impl<S: NodeStorage> Replica<S> {
         let needed = self.state_bytes() + coming + MEMORY_ROOM_BYTES_MIN.max(bytes as u64);
         let own = self.state_bytes_max.map(|most| (self.raft.id(), most));
         let bounds = self.leadership.state_bytes_max.iter().map(|(id, most)| (*id, *most)).chain(own);
-        bounds
-            .filter(move |(id, most)| needed > *most && self.raft.configuration().is_voter(*id))
-            .map(|(id, _)| id)
+        let members = self.raft.configuration();
+        bounds.filter(move |(id, most)| needed > *most && members.is_voter(*id)).map(|(id, _)| id)
     }
 }

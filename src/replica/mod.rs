@@ -14,24 +14,23 @@
 //!
 //! Limits: the whole state is in memory, and every snapshot contains all of it.
 
-mod answering;
 mod applying;
-pub mod backup;
-pub mod bootstrap;
 mod clock;
+mod cluster;
 mod expiry;
-mod growth;
 pub mod io;
 mod leadership;
 mod memory;
+mod needs_space;
 mod proposals;
+mod read_replies;
 mod reads;
 pub mod recover;
-mod removal;
 #[allow(clippy::module_inception)]
 pub mod replica;
 mod restore;
 mod snapshots;
 mod status;
-mod transfer_leader;
 mod writes;
+
+pub use cluster::bootstrap;

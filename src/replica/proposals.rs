@@ -7,8 +7,8 @@ use crate::raft::message::Message;
 use crate::raft::raft::ProposeError;
 use crate::raft::storage::{NodeStorage, Purpose, StorageError};
 use crate::raft::types::{EntryId, Index, NodeId};
-use crate::replica::growth::grows;
 use crate::replica::io::{NotApplied, Outcome};
+use crate::replica::needs_space::grows;
 use crate::replica::replica::Replica;
 use crate::replica::writes::placeholder;
 use crate::util::time::{LogicalTime, Millis};
@@ -54,7 +54,7 @@ impl<S: NodeStorage> Replica<S> {
     pub(super) fn propose_waiting(&mut self, now: Millis) -> Result<(), StorageError> {
         let time = self.clock.read(now);
         while self.is_leading() && !self.raft.is_transferring() {
-            self.overtake_refused(now, time)?;
+            self.propose_placeholders(now, time)?;
             let forwarded = self.propose_forwarded(time)?;
             let own = self.propose_own(now, time)?;
             if !forwarded && !own {
@@ -70,13 +70,13 @@ impl<S: NodeStorage> Replica<S> {
             // The network or a node stalled. The client has given up, and other clients may have written newer values.
             return Ok(true);
         }
-        let proposal = self.propose_write(&mut payload, time)?;
-        if matches!(proposal, Proposal::NotNow) {
-            self.leadership.put_back(payload);
-            return Ok(false);
-        }
-        if matches!(proposal, Proposal::DiskFull) {
-            self.leadership.refuse(&payload);
+        match self.propose_write(&mut payload, time)? {
+            Proposal::Appended(_) => {}
+            Proposal::DiskFull => self.leadership.refuse(&payload),
+            Proposal::NotNow => {
+                self.leadership.put_back(payload);
+                return Ok(false);
+            }
         }
         Ok(true)
     }
@@ -88,7 +88,7 @@ impl<S: NodeStorage> Replica<S> {
         *self.writes.payload_mut(seq) = payload;
         match proposal {
             Proposal::Appended(_) => self.writes.mark_offered(seq),
-            Proposal::DiskFull if self.writes.is_handed_out(seq) => {
+            Proposal::DiskFull if self.writes.may_be_in_log(seq) => {
                 self.leadership.refuse(self.writes.payload_mut(seq));
                 self.writes.mark_offered(seq);
             }
@@ -117,13 +117,11 @@ impl<S: NodeStorage> Replica<S> {
     ///
     /// Such writes may be in an earlier leader's log, so they cannot simply be refused. Once the placeholder is
     /// applied, they can never take effect, and their origin reports the refusal.
-    fn overtake_refused(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
+    fn propose_placeholders(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
         if !self.leadership.refused.is_empty() && !self.raft.may_leave_full_disk(now) {
             for id in std::mem::take(&mut self.leadership.refused).into_values() {
-                self.propose(
-                    &mut Payload { id, time, write: placeholder(NotApplied::DiskFull).into() }.encode(),
-                    time,
-                )?;
+                let write = placeholder(NotApplied::DiskFull).into();
+                self.propose(&mut Payload { id, time, write }.encode(), time)?;
             }
         }
         Ok(())
@@ -142,7 +140,7 @@ impl<S: NodeStorage> Replica<S> {
         payload: &mut [u8],
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
-        if !self.leadership.has_room(payload.len()) {
+        if !self.leadership.has_capacity(payload.len()) {
             return Ok(Proposal::NotNow);
         }
         stamp(payload, time);
@@ -156,7 +154,7 @@ impl<S: NodeStorage> Replica<S> {
             Ok(EntryId { index, .. }) => {
                 self.leadership.on_proposed(index, payload.len(), time);
                 let key = Some(idempotency_key_of(payload)).filter(|key| !key.is_empty());
-                self.leadership.named.extend(key.map(|key| (index, key.into())));
+                self.leadership.named_writes.extend(key.map(|key| (index, key.into())));
                 Ok(Proposal::Appended(index))
             }
             Err(ProposeError::NotLeader | ProposeError::Transferring) => Ok(Proposal::NotNow),
@@ -175,7 +173,7 @@ impl<S: NodeStorage> Replica<S> {
             {
                 self.refuse_offer(seq, NotApplied::Behind);
             }
-            let time = self.clock.read_as_told(self.raft.term(), now);
+            let time = self.clock.read_if_heard(self.raft.term(), now);
             let payloads = self.writes.take_forward(now, time);
             if payloads.is_empty() {
                 return Ok(());
@@ -192,8 +190,9 @@ impl<S: NodeStorage> Replica<S> {
     /// See [`grows`]. A retry is never refused, even if the first attempt is only proposed so far: its client would
     /// conclude that nothing was written.
     fn grows(&self, write: &Write) -> bool {
-        let is_proposed =
-            |key: &String| self.leadership.named.iter().any(|(_, named)| **named == *key.as_bytes());
+        let is_proposed = |key: &String| {
+            self.leadership.named_writes.iter().any(|(_, named_writes)| **named_writes == *key.as_bytes())
+        };
         !write.idempotency_key.as_ref().is_some_and(is_proposed) && grows(&self.store, write)
     }
 }

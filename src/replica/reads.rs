@@ -28,15 +28,21 @@ pub(crate) fn before_first_context(seed: u64) -> ReadContext {
 /// The waiting reads of one process.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
+    /// The context of the last query. It only increases.
     last_context: ReadContext,
+    /// The number of the last read that arrived.
     last_number: u64,
     /// Every unconfirmed read up to this number is covered by a query in `asked`.
     asked_number: u64,
     /// Unanswered queries, oldest first. At most [`READ_CONTEXTS_ASKED_MAX`].
-    asked: VecDeque<Question>,
+    asked: VecDeque<Query>,
+    /// The reads by number.
     waiting: BTreeMap<u64, Read>,
+    /// The confirmed reads by read index, except those in `counting`.
     by_index: BTreeSet<(Index, u64)>,
+    /// Exactly one element for each read in `waiting`.
     by_deadline: BTreeSet<(Millis, u64)>,
+    /// Exactly one element for each read in `waiting`.
     by_ticket: BTreeMap<Ticket, u64>,
     /// Count requests that are ready, in order. The first one is being counted.
     counting: VecDeque<u64>,
@@ -46,7 +52,7 @@ pub(crate) struct Reads {
 
 /// One `ReadIndex` query. It covers those of the reads `first..=last` that still wait.
 #[derive(Debug)]
-struct Question {
+struct Query {
     context: ReadContext,
     first: u64,
     last: u64,
@@ -101,7 +107,7 @@ impl Reads {
         if self.asked.len() >= READ_CONTEXTS_ASKED_MAX {
             // A query whose reads have all ended needs no response.
             let waiting = &self.waiting;
-            self.asked.retain(|question| waiting.range(question.first..=question.last).next().is_some());
+            self.asked.retain(|query| waiting.range(query.first..=query.last).next().is_some());
         }
         let mut rest = self.waiting.range(self.asked_number + 1..);
         let Some((&first, _)) = rest.find(|(_, read)| read.confirmed.is_none()) else {
@@ -114,7 +120,7 @@ impl Reads {
         let context = ReadContext(self.last_context.0 + 1);
         self.last_context = context;
         if ask(context) {
-            self.asked.push_back(Question { context, first, last: self.last_number, asked_at: now });
+            self.asked.push_back(Query { context, first, last: self.last_number, asked_at: now });
             self.asked_number = self.last_number;
         }
     }
@@ -135,11 +141,11 @@ impl Reads {
 
     /// Handles the leader's response. An unknown context is an old one and confirms nothing.
     pub(crate) fn confirm(&mut self, context: ReadContext, index: Index) {
-        let Some(position) = self.asked.iter().position(|question| question.context == context) else {
+        let Some(position) = self.asked.iter().position(|query| query.context == context) else {
             return;
         };
-        let question = self.asked.remove(position).expect("just found");
-        for (number, read) in self.waiting.range_mut(question.first..=question.last) {
+        let query = self.asked.remove(position).expect("just found");
+        for (number, read) in self.waiting.range_mut(query.first..=query.last) {
             if read.confirmed.is_none() {
                 // A transfer only needs the leader confirmed; it does not read the state.
                 let index = if let Request::TransferLeader { .. } = read.request { Index(0) } else { index };
@@ -235,7 +241,7 @@ impl Reads {
 
     fn retry_deadline(&self) -> Millis {
         let oldest = self.asked.front().filter(|_| !self.waiting.is_empty());
-        oldest.map_or(Millis::NEVER, |question| question.asked_at.after(self.retry_after))
+        oldest.map_or(Millis::NEVER, |query| query.asked_at.after(self.retry_after))
     }
 
     pub(crate) fn next_deadline(&self) -> Millis {

@@ -126,10 +126,7 @@ pub fn read_state(storage: &impl Storage) -> Result<Store, StorageError> {
             continue;
         }
         let payload = Payload::decode(entry.payload()).map_err(|error| {
-            StorageError::Refused(format!(
-                "entry {} cannot be applied: {error}; use a newer Keva",
-                entry.id()
-            ))
+            refused(&format!("entry {} cannot be applied: {error}; use a newer Keva", entry.id()))
         })?;
         let _ = state.apply(Index(index), payload);
         state.free_discarded(usize::MAX);

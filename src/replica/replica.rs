@@ -3,25 +3,22 @@
 //! In each turn, the owner calls `handle_*`, `submit` and `cancel` any number of times, then
 //! [`Replica::handle_deadline`], [`Replica::drain_immediate`], [`Replica::sync`], and `drain_immediate` again.
 
-use std::collections::BTreeMap;
-
 use crate::kv::history::History;
 use crate::kv::store::Store;
 use crate::limits::WRITE_SEQ_START_BITS;
-use crate::raft::members::Membership;
 use crate::raft::message::{Envelope, Message, Trouble};
 use crate::raft::raft::{Config, Raft};
 use crate::raft::storage::{NodeStorage, StorageError};
-use crate::raft::types::{Index, NodeId, ProcessId, Term};
-use crate::replica::bootstrap::{Bootstrap, BootstrapConfig, Claim, check_cluster};
+use crate::raft::types::{NodeId, Term};
 use crate::replica::clock::Clock;
-use crate::replica::io::{NotApplied, Outcome, Reply, Request, Ticket, TurnOutput};
+use crate::replica::cluster::bootstrap::{Bootstrap, BootstrapConfig, check_cluster};
+use crate::replica::cluster::membership::MembershipState;
+use crate::replica::cluster::requests::ClusterRequests;
+use crate::replica::io::{Item, NotApplied, Outcome, Reply, Request, Ticket, TurnOutput};
 use crate::replica::leadership::Leadership;
 use crate::replica::reads::{Reads, before_first_context};
-use crate::replica::removal::Removal;
 use crate::replica::restore::{Restoring, restore};
 use crate::replica::snapshots::Snapshots;
-use crate::replica::transfer_leader::Transfers;
 use crate::replica::writes::Writes;
 use crate::util::time::{LogicalTime, Millis};
 
@@ -43,46 +40,52 @@ pub struct ReplicaConfig {
     pub keys_per_turn: usize,
 }
 
-/// See the module's text.
+/// One node's Raft, state machine and waiting requests. See the module documentation.
+///
+/// Every waiting ticket is in exactly one of `writes`, `reads`, `cluster_requests` and `replies`.
 pub struct Replica<S: NodeStorage> {
+    /// The protocol, which owns the storage.
     pub(super) raft: Raft<S>,
+    /// The state machine. Its applied index never decreases, and never exceeds Raft's commit index.
     pub(super) store: Store,
-    /// The state that takes its place, as soon as it was read.
+    /// The leader's snapshot while it is being loaded. Nothing is applied to `store` until it has been replaced.
     pub(super) restoring: Option<Restoring>,
-    pub(super) writes: Writes,
-    pub(super) reads: Reads,
-    pub(super) leadership: Leadership,
-    pub(super) transfers: Transfers,
-    pub(super) removals: Vec<Removal>,
-    /// The others have removed this node.
-    pub(super) is_removed: bool,
-    /// Of a peer: the process that was known before all that have greeted this one.
-    pub(super) known_before: BTreeMap<NodeId, ProcessId>,
-    /// What others have said of their place.
-    pub(super) claims: BTreeMap<NodeId, Claim>,
-    pub(super) bootstrap: Bootstrap,
-    /// When the arrival was looked at last.
-    pub(super) arrival_looked_at: Millis,
-    /// The cluster that the working directory is known to belong to.
-    pub(super) membership: Option<Membership>,
-    /// The newest committed list of members that was looked at.
-    pub(super) settled: Index,
-    pub(super) clock: Clock,
+    /// The latest changes to `store`, without gaps, for watches.
     pub(super) history: History,
-    pub(super) keys_per_turn: usize,
-    /// The term and leader that everything offered and asked was meant for.
-    view: (Term, Option<NodeId>),
-    /// The members that do not count, as that leader said last.
-    pub(super) reported: Vec<Trouble>,
-    /// How large a state this node has memory for, once that was measured.
-    pub(super) state_bytes_max: Option<u64>,
+    /// The logical time by which keys expire.
+    pub(super) clock: Clock,
+    /// This node's own snapshots of `store`.
     pub(super) snapshots: Snapshots,
-    /// The last life of each peer that this process met.
-    lives: BTreeMap<NodeId, ProcessId>,
-    /// Answers found since the last turn's end.
+    /// See [`ReplicaConfig::keys_per_turn`].
+    pub(super) keys_per_turn: usize,
+    /// The largest state that this node has memory for, in bytes. `None` until memory was measured.
+    pub(super) state_bytes_max: Option<u64>,
+
+    /// Client writes that wait for their entry to be applied.
+    pub(super) writes: Writes,
+    /// All other client requests, while they wait for their read index.
+    pub(super) reads: Reads,
+    /// Transfers and removals that have left `reads`, and wait for the change itself.
+    pub(super) cluster_requests: ClusterRequests,
+    /// Replies that the next [`Replica::sync`] returns.
     pub(super) replies: Vec<Reply>,
+
+    /// The term and leader that the offered writes and read queries were sent to. See [`Replica::refresh_view`].
+    view: (Term, Option<NodeId>),
+    /// What this node tracks as the leader of `view`. Reset when `view` changes.
+    pub(super) leadership: Leadership,
+    /// The unhealthy members, from the last heartbeat of the leader of `view`. Cleared when `view` changes.
+    pub(super) leader_troubles: Vec<Trouble>,
+
+    /// This node's own description, and its search for a cluster while it is new.
+    pub(super) bootstrap: Bootstrap,
+    /// The cluster that this node belongs to, and what its peers have said about themselves.
+    pub(super) membership: MembershipState,
+    /// The cluster has removed this node. Never reset: the node stops once `replies` is empty.
+    pub(super) is_removed: bool,
+    /// A clean stop has begun. Never reset.
     stopping: bool,
-    /// The term in which this node, while stopping, began to hand its leadership over.
+    /// The last term in which this node, while stopping, began to transfer its leadership. It tries once per term.
     transferred_in: Option<Term>,
 }
 
@@ -113,23 +116,17 @@ impl<S: NodeStorage> Replica<S> {
             // After an election timeout without a response, this node would give up on the leader anyway.
             reads: Reads::new(before_first, election_timeout_ms),
             leadership: Leadership::default(),
-            transfers: Transfers::default(),
-            removals: Vec::new(),
+            cluster_requests: ClusterRequests::default(),
             is_removed: raft.storage().is_removed(),
-            known_before: BTreeMap::new(),
-            claims: BTreeMap::new(),
             bootstrap: Bootstrap::new(config.beginning, config.digest, now),
-            arrival_looked_at: now,
-            membership: None,
-            settled: Index(0),
+            membership: MembershipState::default(),
             clock: Clock::starting_at(store.logical_time(), now),
             history: History::new(store.applied_index(), config.history_bytes),
             keys_per_turn: config.keys_per_turn,
             view: (raft.term(), raft.leader()),
-            reported: Vec::new(),
+            leader_troubles: Vec::new(),
             state_bytes_max: None,
             snapshots: Snapshots::new(config.snapshot_log_bytes),
-            lives: BTreeMap::new(),
             replies: Vec::new(),
             stopping: false,
             transferred_in: None,
@@ -138,7 +135,7 @@ impl<S: NodeStorage> Replica<S> {
             raft,
         };
         // The first handshake must already name the cluster.
-        replica.keep_cluster()?;
+        replica.record_membership()?;
         Ok(replica)
     }
 
@@ -169,7 +166,7 @@ impl<S: NodeStorage> Replica<S> {
     /// Passes a message to Raft. Heartbeats also carry the leader's time and the health of the members.
     fn step(&mut self, now: Millis, mut envelope: Envelope) -> Result<(), StorageError> {
         let Envelope { from, to, term, .. } = envelope;
-        let news = match &mut envelope.message {
+        let heartbeat = match &mut envelope.message {
             Message::Heartbeat { time, troubles, .. } => Some((*time, std::mem::take(troubles))),
             Message::HeartbeatResponse { state_max: Some(bytes), .. } if self.raft.has_peer(from) => {
                 self.leadership.state_bytes_max.insert(from, *bytes);
@@ -178,62 +175,16 @@ impl<S: NodeStorage> Replica<S> {
             _ => None,
         };
         self.raft.step(now, envelope)?;
-        self.compare_with(from)?;
-        self.on_view();
-        if let Some((time, troubles)) =
-            news.filter(|_| to == self.raft.id() && self.view == (term, Some(from)))
-        {
-            self.reported = troubles;
+        self.compare_configuration(from)?;
+        self.refresh_view();
+        let is_from_leader = to == self.raft.id() && self.view == (term, Some(from));
+        if is_from_leader && let Some((time, troubles)) = heartbeat {
+            self.leader_troubles = troubles;
             if time > LogicalTime::default() {
                 self.clock.hear(term, time);
             }
         }
         Ok(())
-    }
-
-    /// Handles a new outgoing link to a peer. `process_id` is from its handshake. Messages on an earlier link may be lost.
-    ///
-    /// A higher incarnation than before means that the peer was restarted. A lower one, or the same one with another
-    /// process, means that its disk was replaced by an older copy.
-    pub fn handle_peer_connected(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
-        // Only the peer's own disk can tell whether its process succeeds the known one, or runs on an older copy.
-        let known = self.raft.last_met(peer).map(|member| member.process_id);
-        let known = self.known_before.get(&peer).copied().or(known).unwrap_or_default();
-        self.raft.send(peer, Message::StartKnown { process_id: known });
-        if !self.raft.has_peer(peer) {
-            return;
-        }
-        let known = self.lives.insert(peer, process_id).unwrap_or(process_id);
-        if process_id != known && self.raft.leader() == Some(peer) {
-            // The leader restarted so fast that this node did not see it go. It no longer leads.
-            self.raft.handle_peer_lost(now, peer);
-        }
-        if !process_id.can_follow(known) {
-            self.raft.handle_peer_rolled_back(now, peer);
-        }
-        self.raft.handle_peer_connected(peer);
-        self.on_view();
-        if self.raft.leader() == Some(peer) {
-            self.writes.offer_again();
-            self.reads.ask_again();
-            self.transfers.tell_again();
-        }
-    }
-
-    /// Checks a process of this node that other nodes have met against the working directory.
-    ///
-    /// # Errors
-    /// When that process is later than this one, or never ran on this directory: the directory is an outdated copy.
-    pub(super) fn check_process_id(&mut self, known: ProcessId) -> Result<(), StorageError> {
-        if self.bootstrap.own().process_id.can_follow(known) && self.raft.storage().may_have_had(known) {
-            return Ok(());
-        }
-        let error = self.raft.handle_rolled_back();
-        if matches!(error, StorageError::Refused(_)) {
-            // The directory is certainly outdated, and must not serve again.
-            self.raft.storage_mut().set_removed(true)?;
-        }
-        Err(error)
     }
 
     /// A new cluster was made from this peer's data (`keva recover`). See [`Raft::handle_separation`].
@@ -252,7 +203,7 @@ impl<S: NodeStorage> Replica<S> {
     /// The peer's process is known to have ended: its link broke and a new connection was refused.
     pub fn handle_peer_lost(&mut self, now: Millis, peer: NodeId) {
         self.raft.handle_peer_lost(now, peer);
-        self.on_view();
+        self.refresh_view();
     }
 
     /// Accepts a client's request. Each ticket gets exactly one reply, unless it is cancelled. The reply comes in a
@@ -263,8 +214,7 @@ impl<S: NodeStorage> Replica<S> {
     /// already.
     pub fn submit(&mut self, now: Millis, ticket: Ticket, request: Request, deadline: Millis) {
         let waits = self.writes.has_ticket(ticket) || self.reads.has_ticket(ticket);
-        let waits = waits || self.transfers.waiting.iter().any(|waiting| waiting.ticket == ticket);
-        let waits = waits || self.removals.iter().any(|removal| removal.ticket == ticket);
+        let waits = waits || self.cluster_requests.tickets().any(|other| other == ticket);
         assert!(!waits, "{ticket:?} is waiting already; each request needs its own ticket");
         if let Some(reason) = self.refusal(now, &request, deadline) {
             return self.answer(ticket, Outcome::NotApplied(reason));
@@ -298,8 +248,7 @@ impl<S: NodeStorage> Replica<S> {
         self.replies.retain(|reply| reply.ticket != ticket);
         let _ = self.writes.cancel(ticket) || self.reads.cancel(ticket);
         // A change that the leader was already asked for is not withdrawn.
-        self.transfers.waiting.retain(|waiting| waiting.ticket != ticket);
-        self.removals.retain(|removal| removal.ticket != ticket);
+        self.cluster_requests.cancel(ticket);
     }
 
     /// Runs the timers that are due. Called after the turn's input, so that a message that has arrived prevents a timeout.
@@ -314,10 +263,9 @@ impl<S: NodeStorage> Replica<S> {
             }
             return Err(StorageError::Removed);
         }
-        self.arrival_looked_at = now;
-        self.advance_bootstrap(now)?;
+        self.on_bootstrap_deadline(now)?;
         self.raft.handle_deadline(now)?;
-        self.on_view();
+        self.refresh_view();
         self.reads.maybe_ask_again(now);
         Ok(())
     }
@@ -335,8 +283,7 @@ impl<S: NodeStorage> Replica<S> {
             return Millis(0);
         }
         let waiting = self.writes.next_deadline().min(self.reads.next_deadline());
-        let waiting = waiting.min(self.transfers.next_deadline()).min(self.bootstrap_deadline());
-        let waiting = waiting.min(self.removal_deadline());
+        let waiting = waiting.min(self.cluster_requests.next_deadline()).min(self.bootstrap_deadline());
         self.raft.next_deadline().min(waiting).min(self.upkeep_deadline())
     }
 
@@ -382,11 +329,11 @@ impl<S: NodeStorage> Replica<S> {
         for (context, index) in synced.reads {
             self.reads.confirm(context, index);
         }
-        self.on_view();
+        self.refresh_view();
         self.maybe_transfer(now);
         self.leadership.uncommitted.free_to(self.raft.commit_index());
         self.apply_committed(now)?;
-        self.keep_cluster()?;
+        self.record_membership()?;
         self.maybe_start_leading(now);
         self.answer_ready_reads();
         self.give_up_when_behind();
@@ -410,10 +357,10 @@ impl<S: NodeStorage> Replica<S> {
     #[must_use]
     pub fn is_shut_down(&self) -> bool {
         let waits = self.writes.has_clients() || self.reads.in_flight() > 0 || !self.replies.is_empty();
-        let waits = waits || !self.transfers.waiting.is_empty() || !self.removals.is_empty();
-        let keeps_office = self.raft.is_leader()
+        let waits = waits || self.cluster_requests.tickets().next().is_some();
+        let keeps_leadership = self.raft.is_leader()
             && (self.transferred_in != Some(self.raft.term()) || self.raft.is_transferring());
-        self.stopping && !waits && !keeps_office
+        self.stopping && !waits && !keeps_leadership
     }
 
     /// The last step of a clean stop: makes the commit index durable.
@@ -428,6 +375,25 @@ impl<S: NodeStorage> Replica<S> {
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// Begins a backup of the current state, which the client reads piece by piece while later entries are applied. Drops
+    /// any earlier backup. Call it right after a read was answered: the state is settled then.
+    ///
+    /// # Panics
+    /// When the state is not settled.
+    pub fn begin_backup(&mut self) {
+        self.store.begin_backup();
+    }
+
+    /// See [`Store::advance_backup`].
+    pub fn advance_backup(&mut self, budget: usize, visit: impl FnMut(&str, &Item) -> usize) -> Option<bool> {
+        self.store.advance_backup(budget, visit)
+    }
+
+    /// Drops the rest of the backup.
+    pub fn end_backup(&mut self) {
+        self.store.end_backup();
     }
 
     /// The latest changes of keys, in the order of the log.
@@ -450,17 +416,16 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Must be called after anything that may change the term or the leader. Writes and queries sent to an earlier
     /// leader may be lost, and [`Leadership`] is valid for one leadership only.
-    fn on_view(&mut self) {
+    pub(super) fn refresh_view(&mut self) {
         let view = (self.raft.term(), self.raft.leader());
         if view == self.view {
             return;
         }
         self.view = view;
-        self.reported.clear();
+        self.leader_troubles.clear();
         self.writes.offer_again();
         self.reads.ask_again();
         self.leadership = Leadership::default();
-        self.transfers.wishes.clear();
     }
 
     /// Lets a stopping leader transfer leadership, once per term, even if it was elected after the stop began. It first

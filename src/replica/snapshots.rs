@@ -29,29 +29,30 @@ pub(crate) struct Snapshots {
     log_bytes_min: u64,
     /// Bytes of applied entries that the newest snapshot does not cover.
     applied_bytes: u64,
-    making: Option<Making>,
+    /// The snapshot that is being written or verified.
+    pending: Option<PendingSnapshot>,
     /// The disk is still writing the previous slice.
-    is_disk_at_it: bool,
+    is_disk_busy: bool,
     /// Set if the last attempt failed.
-    failure: Option<Failure>,
+    failure: Option<SnapshotFailure>,
     /// How many snapshots in a row failed verification.
     damaged: u32,
 }
 
 /// The backoff after a failed attempt.
 #[derive(Clone, Copy, Debug)]
-struct Failure {
+struct SnapshotFailure {
     /// The size of the log at the failure, in bytes.
     log_bytes: u64,
     /// Calls of [`Replica::maintain`] since the failure.
-    pauses: u64,
+    rounds: u64,
     /// The next attempt comes after this many rounds, or when the log has grown by this many times
     /// [`SNAPSHOT_RETRY_LOG_BYTES`].
-    patience: u64,
+    backoff: u64,
 }
 
 #[derive(Debug)]
-struct Making {
+struct PendingSnapshot {
     /// What this node has written. If the storage shows another draft, this one was replaced.
     draft: SnapshotDraft,
     /// The part of [`Snapshots::applied_bytes`] that this snapshot covers.
@@ -63,20 +64,20 @@ struct Making {
     stored: usize,
 }
 
-impl Failure {
+impl SnapshotFailure {
     /// `damaged` is the number of snapshots written in vain. The backoff doubles with it, because each one wears the disk.
-    fn new(log_bytes: u64, damaged: u32) -> Failure {
+    fn new(log_bytes: u64, damaged: u32) -> SnapshotFailure {
         let doublings = damaged.saturating_sub(1).min(SNAPSHOT_DAMAGE_DOUBLINGS_MAX);
-        Failure { log_bytes, pauses: 0, patience: 1 << doublings }
+        SnapshotFailure { log_bytes, rounds: 0, backoff: 1 << doublings }
     }
 
     /// Whether the log has grown enough for another attempt.
-    fn is_outgrown(&self, log_bytes: u64) -> bool {
-        log_bytes >= self.log_bytes.saturating_add(SNAPSHOT_RETRY_LOG_BYTES * self.patience)
+    fn has_log_grown(&self, log_bytes: u64) -> bool {
+        log_bytes >= self.log_bytes.saturating_add(SNAPSHOT_RETRY_LOG_BYTES * self.backoff)
     }
 }
 
-impl Making {
+impl PendingSnapshot {
     fn write_slice(
         &mut self,
         store: &mut Store,
@@ -118,7 +119,7 @@ impl Snapshots {
 
     /// Whether the backoff after a failed attempt still holds.
     fn must_wait(&self, log_bytes: u64) -> bool {
-        self.failure.is_some_and(|failure| !failure.is_outgrown(log_bytes))
+        self.failure.is_some_and(|failure| !failure.has_log_grown(log_bytes))
     }
 
     /// How large the log may get, in bytes, while a peer receives the newest snapshot and the entries after it. `bytes`
@@ -139,7 +140,7 @@ impl Snapshots {
     /// | much data, and nodes so busy that a snapshot takes as long as it may | 4.4 |
     ///
     /// A slower peer is sent one snapshot after another until the write rate drops. It costs only the longer log.
-    fn patience(&self, bytes: u64) -> u64 {
+    fn log_bytes_max(&self, bytes: u64) -> u64 {
         let least = self.log_bytes_min.saturating_add(self.log_bytes_min / 2);
         least.max(bytes / 8 * SNAPSHOT_PATIENCE_EIGHTHS)
     }
@@ -154,28 +155,28 @@ impl<S: NodeStorage> Replica<S> {
     pub fn prepare(&mut self, budget: usize) -> Result<(), StorageError> {
         self.forget_lost_snapshot();
         self.raft.storage_mut().prepare()?;
-        if self.snapshots.making.is_none() {
+        if self.snapshots.pending.is_none() {
             let log_bytes = self.raft.storage().log_bytes();
-            let has_paused = self.snapshots.failure.is_some_and(|failure| failure.pauses >= failure.patience);
-            if !has_paused && self.snapshots.must_wait(log_bytes) || !self.is_snapshot_due()? {
+            let has_waited = self.snapshots.failure.is_some_and(|failure| failure.rounds >= failure.backoff);
+            if !has_waited && self.snapshots.must_wait(log_bytes) || !self.is_snapshot_due()? {
                 return Ok(());
             }
         }
         if !self.raft.storage_mut().is_writing_snapshot()? {
-            if self.snapshots.making.is_some() {
+            if self.snapshots.pending.is_some() {
                 self.advance_snapshot(budget)?;
             } else {
                 self.begin_snapshot()?;
             }
         }
-        self.snapshots.is_disk_at_it = self.raft.storage_mut().is_writing_snapshot()?;
+        self.snapshots.is_disk_busy = self.raft.storage_mut().is_writing_snapshot()?;
         Ok(())
     }
 
     /// Whether [`Replica::prepare`] has more work to do immediately.
     #[must_use]
     pub fn has_snapshot_to_write(&self) -> bool {
-        self.snapshots.making.is_some() && !self.snapshots.is_disk_at_it
+        self.snapshots.pending.is_some() && !self.snapshots.is_disk_busy
     }
 
     /// Runs the periodic maintenance: see [`NodeStorage::maintain`].
@@ -184,12 +185,12 @@ impl<S: NodeStorage> Replica<S> {
     /// When the storage fails.
     pub fn maintain(&mut self) -> Result<(), StorageError> {
         if let Some(failure) = &mut self.snapshots.failure {
-            failure.pauses += 1;
+            failure.rounds += 1;
         }
-        let has_all = match self.standing() {
+        let has_all = match self.member_status() {
             MemberStatus::Voter => true,
             // It has caught up once it sees itself in a committed configuration.
-            MemberStatus::Spare | MemberStatus::ReadOnly => self.has_arrived(),
+            MemberStatus::Spare | MemberStatus::ReadOnly => self.has_joined(),
             MemberStatus::Learner | MemberStatus::New => false,
         };
         self.raft.storage_mut().maintain(has_all)
@@ -198,8 +199,8 @@ impl<S: NodeStorage> Replica<S> {
     /// Drops the snapshot in progress if the leader's snapshot has replaced its draft.
     fn forget_lost_snapshot(&mut self) {
         let (draft, is_receiving) = (self.raft.storage().snapshot_draft(), self.raft.is_receiving_snapshot());
-        let is_lost = |making: &mut Making| is_receiving || draft != Some(making.draft);
-        if self.snapshots.making.take_if(is_lost).is_some() {
+        let is_lost = |pending: &mut PendingSnapshot| is_receiving || draft != Some(pending.draft);
+        if self.snapshots.pending.take_if(is_lost).is_some() {
             self.store.abandon_snapshot();
         }
     }
@@ -207,10 +208,10 @@ impl<S: NodeStorage> Replica<S> {
     fn is_snapshot_due(&mut self) -> Result<bool, StorageError> {
         let (snapshots, store, storage) = (&self.snapshots, &self.store, self.raft.storage());
         let newest = storage.snapshot().unwrap_or_default();
-        let has_news = store.applied_index() > newest.last.index;
+        let has_new_entries = store.applied_index() > newest.last.index;
         // A snapshot covers durable entries of the log only.
         let is_durable = store.applied_index() <= self.raft.synced_index();
-        if self.raft.is_receiving_snapshot() || !store.is_settled() || !has_news || !is_durable {
+        if self.raft.is_receiving_snapshot() || !store.is_settled() || !has_new_entries || !is_durable {
             return Ok(false);
         }
         // A failed snapshot stays due until it succeeds. If it found no space, growth is refused until then.
@@ -219,7 +220,7 @@ impl<S: NodeStorage> Replica<S> {
         }
         let (bytes, log_bytes) = (store.snapshot_bytes(), storage.log_bytes());
         let share = snapshots.log_bytes_min.max(bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE);
-        let wanted_at = if self.raft.is_sending_snapshot() { snapshots.patience(bytes) } else { share };
+        let wanted_at = if self.raft.is_sending_snapshot() { snapshots.log_bytes_max(bytes) } else { share };
         // Much of the log may be uncommitted. A snapshot that covers almost nothing is useless, unless that little is
         // spread over many files because the log was truncated repeatedly.
         let frees_files =
@@ -253,13 +254,13 @@ impl<S: NodeStorage> Replica<S> {
                     "there is no space for a snapshot of {bytes} bytes, so writes that add data are refused: free disk space"
                 );
             }
-            self.snapshots.failure = Some(Failure::new(log_bytes, 0));
+            self.snapshots.failure = Some(SnapshotFailure::new(log_bytes, 0));
             return Ok(());
         }
         self.store.begin_snapshot();
         log::debug!("taking a snapshot up to entry {last}, {bytes} bytes");
         self.snapshots.failure = None;
-        self.snapshots.making = Some(Making {
+        self.snapshots.pending = Some(PendingSnapshot {
             draft: SnapshotDraft { last, bytes, written: 0 },
             applied_bytes: self.snapshots.applied_bytes,
             log_bytes,
@@ -271,23 +272,20 @@ impl<S: NodeStorage> Replica<S> {
 
     fn advance_snapshot(&mut self, budget: usize) -> Result<(), StorageError> {
         let (snapshots, storage) = (&mut self.snapshots, self.raft.storage_mut());
-        let making = snapshots.making.as_mut().expect("a snapshot is in progress");
-        if making.stored < making.buffer.len() || self.store.snapshot_index().is_some() {
+        let pending = snapshots.pending.as_mut().expect("a snapshot is in progress");
+        if pending.stored < pending.buffer.len() || self.store.snapshot_index().is_some() {
             // The slice grows with the log, so that the log cannot outrun the snapshot that will shorten it.
             let log_bytes = storage.log_bytes();
-            let grown = log_bytes.saturating_sub(std::mem::replace(&mut making.log_bytes, log_bytes));
+            let grown = log_bytes.saturating_sub(std::mem::replace(&mut pending.log_bytes, log_bytes));
             let owed =
                 usize::try_from(grown).unwrap_or(usize::MAX).saturating_mul(SNAPSHOT_BYTES_PER_LOG_BYTE);
-            return making.write_slice(
-                &mut self.store,
-                storage,
-                budget.max(owed.min(SNAPSHOT_PART_BYTES_MAX)),
-            );
+            let budget = budget.max(owed.min(SNAPSHOT_PART_BYTES_MAX));
+            return pending.write_slice(&mut self.store, storage, budget);
         }
         match storage.finish_snapshot(None)? {
             SnapshotProgress::More => return Ok(()),
             SnapshotProgress::Done(meta) => {
-                snapshots.applied_bytes -= making.applied_bytes;
+                snapshots.applied_bytes -= pending.applied_bytes;
                 snapshots.damaged = 0;
                 log::info!(
                     "took a snapshot up to entry {}, {} bytes; the log now begins after {}",
@@ -300,13 +298,13 @@ impl<S: NodeStorage> Replica<S> {
                 log::error!(
                     "the snapshot up to entry {} was written, but reading it back returned other data. The previous \
                      snapshot and the log are kept, and the node will try again. Check the disk",
-                    making.draft.last
+                    pending.draft.last
                 );
                 snapshots.damaged = snapshots.damaged.saturating_add(1);
-                snapshots.failure = Some(Failure::new(storage.log_bytes(), snapshots.damaged));
+                snapshots.failure = Some(SnapshotFailure::new(storage.log_bytes(), snapshots.damaged));
             }
         }
-        snapshots.making = None;
+        snapshots.pending = None;
         Ok(())
     }
 }

@@ -29,12 +29,12 @@ impl<S: NodeStorage> Replica<S> {
             log_start: storage.log_start(),
             snapshot: storage.snapshot(),
             snapshot_draft: storage.snapshot_draft(),
-            standing: self.standing(),
-            cluster: self.membership.map(|membership| membership.cluster),
+            standing: self.member_status(),
+            cluster: self.membership().map(|membership| membership.cluster),
             configuration_index: self.raft.configuration_index(),
             is_full: storage.is_full(),
             falls_behind: self.raft.falls_behind(),
-            join_error: self.bootstrap.lasting_error().filter(|_| !self.has_arrived()),
+            join_error: self.bootstrap.lasting_error().filter(|_| !self.has_joined()),
             separated: self.raft.separated().map(|member| member.id).collect(),
             is_among_new: self.bootstrap.is_among_new(),
             awaits: if self.raft.is_member() { Vec::new() } else { self.bootstrap.missing().to_vec() },
@@ -49,7 +49,7 @@ impl<S: NodeStorage> Replica<S> {
     #[must_use]
     pub fn troubles(&self, now: Millis) -> Vec<Trouble> {
         if !self.raft.is_leader() {
-            return self.reported.clone();
+            return self.leader_troubles.clone();
         }
         let mut troubles = self.raft.troubles(now);
         for id in self.out_of_memory(0) {
@@ -60,7 +60,7 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// This node's part in its cluster.
-    pub(super) fn standing(&self) -> MemberStatus {
+    pub(super) fn member_status(&self) -> MemberStatus {
         let members = self.raft.configuration();
         match members.get(self.raft.id()) {
             Some(own) if own.votes => MemberStatus::Voter,

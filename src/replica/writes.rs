@@ -8,7 +8,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::kv::command::{Command, Transaction, Write as Asked};
+use crate::kv::command::{Command, Transaction, Write};
 use crate::kv::payload::{Payload, is_same_write, stamp_deadline};
 use crate::kv::session::WriteId;
 use crate::limits::{FORWARD_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX};
@@ -19,27 +19,34 @@ use crate::util::time::{LogicalTime, Millis};
 /// The waiting writes of one process.
 #[derive(Debug)]
 pub(crate) struct Writes {
+    /// This node. With `incarnation` and a sequence number, it forms the ID of a write.
     origin: NodeId,
+    /// The incarnation of this process.
     incarnation: Incarnation,
     /// The last sequence number that was assigned.
     last_seq: u64,
     /// Every waiting write up to this number was offered to the current leader, over the current link.
     offered_seq: u64,
-    waiting: BTreeMap<u64, Write>,
+    /// The writes by sequence number. At most [`WRITES_IN_FLIGHT_MAX`].
+    waiting: BTreeMap<u64, PendingWrite>,
+    /// Exactly one element for each write in `waiting`.
     by_deadline: BTreeSet<(Millis, u64)>,
+    /// One element for each write in `waiting` whose client is still there.
     by_ticket: BTreeMap<Ticket, u64>,
-    /// Payload bytes of `waiting`.
+    /// The payload bytes of `waiting`. At most [`WRITES_IN_FLIGHT_BYTES_MAX`].
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct Write {
+struct PendingWrite {
     /// `None`: the client has gone.
     ticket: Option<Ticket>,
+    /// When the write ends without a result.
     deadline: Millis,
+    /// The encoded [`Payload`].
     payload: Vec<u8>,
     /// The write was proposed or forwarded, so it may be in some log. Otherwise only this node has seen it.
-    handed_out: bool,
+    may_be_in_log: bool,
 }
 
 /// The command that a leader appends under the ID of a write that it refuses: an empty transaction. Its form tells the
@@ -67,7 +74,7 @@ impl Writes {
     ///
     /// If two writes have the same idempotency key, both go into the log. The second gets the outcome of the first when
     /// it is applied.
-    pub(crate) fn add(&mut self, ticket: Ticket, write: Asked, deadline: Millis) -> Result<(), NotApplied> {
+    pub(crate) fn add(&mut self, ticket: Ticket, write: Write, deadline: Millis) -> Result<(), NotApplied> {
         let seq = self.last_seq + 1;
         let id = WriteId { origin: self.origin, incarnation: self.incarnation, seq };
         // Check before encoding, because refusing must be cheap.
@@ -83,7 +90,7 @@ impl Writes {
         self.last_seq = seq;
         self.bytes += payload.len();
         self.by_deadline.insert((deadline, seq));
-        let write = Write { ticket: Some(ticket), deadline, payload, handed_out: false };
+        let write = PendingWrite { ticket: Some(ticket), deadline, payload, may_be_in_log: false };
         self.waiting.insert(seq, write);
         Ok(())
     }
@@ -94,7 +101,7 @@ impl Writes {
     }
 
     /// The ID for the leader's own commands, which no client waits for.
-    pub(crate) fn id_of_leader(&self) -> WriteId {
+    pub(crate) fn leader_write_id(&self) -> WriteId {
         WriteId { origin: self.origin, incarnation: self.incarnation, seq: 0 }
     }
 
@@ -119,18 +126,18 @@ impl Writes {
     /// here and its ticket is returned. Otherwise it may be in some log, and keeps waiting.
     pub(crate) fn refuse_offer(&mut self, seq: u64) -> Option<Ticket> {
         self.offered_seq = seq;
-        if self.waiting[&seq].handed_out { None } else { self.remove(seq).ticket }
+        if self.waiting[&seq].may_be_in_log { None } else { self.remove(seq).ticket }
     }
 
     /// Whether the write may be in some log.
-    pub(crate) fn is_handed_out(&self, seq: u64) -> bool {
-        self.waiting.get(&seq).is_some_and(|write| write.handed_out)
+    pub(crate) fn may_be_in_log(&self, seq: u64) -> bool {
+        self.waiting.get(&seq).is_some_and(|write| write.may_be_in_log)
     }
 
     /// Records that the next write is in this node's log, or was sent to the leader.
     pub(crate) fn mark_offered(&mut self, seq: u64) {
         self.offered_seq = seq;
-        self.waiting.get_mut(&seq).expect("only waiting writes are offered").handed_out = true;
+        self.waiting.get_mut(&seq).expect("only waiting writes are offered").may_be_in_log = true;
     }
 
     /// The payloads for the next `Forward` message: at most [`FORWARD_BYTES_MAX`] bytes, but at least one payload if
@@ -139,7 +146,7 @@ impl Writes {
     pub(crate) fn take_forward(&mut self, now: Millis, time: Option<LogicalTime>) -> Vec<Vec<u8>> {
         let (mut payloads, mut bytes) = (Vec::new(), 0);
         while let Some(seq) = self.next_to_offer(now) {
-            let Write { payload, deadline, .. } = &self.waiting[&seq];
+            let PendingWrite { payload, deadline, .. } = &self.waiting[&seq];
             if !payloads.is_empty() && bytes + payload.len() > FORWARD_BYTES_MAX {
                 break;
             }
@@ -199,8 +206,8 @@ impl Writes {
 
     /// Ends the writes that may be in some log: this node will not learn their outcome.
     pub(crate) fn give_up(&mut self, revision: Index, replies: &mut Vec<Reply>) {
-        let handed_out = self.waiting.iter().filter(|(_, write)| write.handed_out);
-        for seq in handed_out.map(|(seq, _)| *seq).collect::<Vec<u64>>() {
+        let may_be_in_log = self.waiting.iter().filter(|(_, write)| write.may_be_in_log);
+        for seq in may_be_in_log.map(|(seq, _)| *seq).collect::<Vec<u64>>() {
             self.end(seq, NotApplied::Behind, revision, replies);
         }
     }
@@ -216,8 +223,8 @@ impl Writes {
 
     /// Ends a write without its result. `reason` is reported only if the write is certainly in no log.
     fn end(&mut self, seq: u64, reason: NotApplied, revision: Index, replies: &mut Vec<Reply>) {
-        let Write { ticket, handed_out, .. } = self.remove(seq);
-        let outcome = if handed_out { Outcome::OutcomeUnknown } else { Outcome::NotApplied(reason) };
+        let PendingWrite { ticket, may_be_in_log, .. } = self.remove(seq);
+        let outcome = if may_be_in_log { Outcome::OutcomeUnknown } else { Outcome::NotApplied(reason) };
         replies.extend(ticket.map(|ticket| Reply { ticket, revision, outcome }));
     }
 
@@ -229,13 +236,13 @@ impl Writes {
         let Some(seq) = self.by_ticket.remove(&ticket) else { return false };
         let write = self.waiting.get_mut(&seq).expect("every ticket has its write");
         write.ticket = None;
-        if !write.handed_out {
+        if !write.may_be_in_log {
             self.remove(seq);
         }
         true
     }
 
-    fn remove(&mut self, seq: u64) -> Write {
+    fn remove(&mut self, seq: u64) -> PendingWrite {
         let write = self.waiting.remove(&seq).expect("only waiting writes end");
         self.by_deadline.remove(&(write.deadline, seq));
         self.bytes -= write.payload.len();

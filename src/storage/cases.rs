@@ -160,7 +160,7 @@ mod tests {
 
     /// A log is discarded only for a snapshot whose last entry it lacks, and never when there is a gap between the two.
     #[test]
-    fn a_log_is_given_up_only_for_a_snapshot() {
+    fn a_log_is_discarded_only_for_a_snapshot() {
         for bits in 0..16_u32 {
             let facts: [bool; 4] = std::array::from_fn(|fact| bits & (1 << fact) != 0);
             let [snapshot, reaches_back, has_last, same_term] = facts;

@@ -42,7 +42,7 @@ impl CheckReport {
     }
 
     /// Adds a problem, unless it is listed already.
-    fn blame(&mut self, problem: String) {
+    fn add_problem(&mut self, problem: String) {
         if !self.problems.contains(&problem) {
             self.problems.push(problem);
         }
@@ -89,7 +89,7 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
     let identity = match read_identity(&directory) {
         Ok(identity) => identity,
         Err(error) => {
-            report.blame(error.to_string());
+            report.add_problem(error.to_string());
             report.outcome =
                 "without keva.id the owner of these files is unknown, so they were not read".into();
             return Ok(report);
@@ -108,7 +108,7 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
     for name in names.iter().filter(|name| parse_set_aside_name(name).is_some()) {
         report.facts.push(format!("{name}: set aside because of damage; removed once the node votes again"));
     }
-    rehearse(dry_run, is_sole_voter, &mut report)?;
+    try_start(dry_run, is_sole_voter, &mut report)?;
     Ok(report)
 }
 
@@ -158,7 +158,7 @@ impl<D: Directory> Check<D> {
                 true
             }
             Err(error) => {
-                self.report.blame(error.to_string());
+                self.report.add_problem(error.to_string());
                 false
             }
         }
@@ -171,12 +171,10 @@ impl<D: Directory> Check<D> {
             let file = self.directory.open(name);
             match file.and_then(|file| SnapshotFile::open(file, last, self.owner, &[])) {
                 Ok(SnapshotFile { meta: SnapshotMeta { bytes, .. }, .. }) => {
-                    let covered = last.index;
-                    self.report
-                        .facts
-                        .push(format!("{name}: everything up to entry {covered}, {bytes} bytes"));
+                    let fact = format!("{name}: everything up to entry {}, {bytes} bytes", last.index);
+                    self.report.facts.push(fact);
                 }
-                Err(error) => self.report.blame(error.to_string()),
+                Err(error) => self.report.add_problem(error.to_string()),
             }
         }
     }
@@ -194,9 +192,9 @@ impl<D: Directory> Check<D> {
                 Ok(segment) if segment.header.seq == seq => segments.push(segment),
                 Ok(Segment { header, file, .. }) => {
                     let problem = format!("{} is segment {}, under a wrong name", file.path, header.seq);
-                    self.report.blame(problem);
+                    self.report.add_problem(problem);
                 }
-                Err(error) => self.report.blame(error.to_string()),
+                Err(error) => self.report.add_problem(error.to_string()),
             }
         }
         segments.sort_by_key(|segment| segment.header.seq);
@@ -236,7 +234,7 @@ impl<D: Directory> Check<D> {
         };
         if next.0 <= last {
             let (path, end) = (&segment.file.path, segment.end);
-            self.report.blame(format!(
+            self.report.add_problem(format!(
                 "{path} is damaged at byte {end}: the entries {next} to {last} cannot be read any more"
             ));
         }
@@ -268,14 +266,14 @@ fn describe_segment<D: Directory>(segment: &Segment<D>, used: usize) -> String {
     } else {
         format!("entries {} to {}", segment.header.base_index, segment.next_index().prev())
     };
-    let behind =
+    let leftover =
         if used == 0 { String::new() } else { format!(", {used} bytes after them that are no entry") };
     let (name, size) = (segment_name(segment.header.seq), segment.file.size());
-    format!("{name}: {entries}, {} of {size} bytes used{behind}", segment.end)
+    format!("{name}: {entries}, {} of {size} bytes used{leftover}", segment.end)
 }
 
 /// Starts the storage as a dry run, and adds the result to the report.
-fn rehearse<D: Directory>(
+fn try_start<D: Directory>(
     dry_run: DryRun<D>,
     is_sole_voter: bool,
     report: &mut CheckReport,

@@ -60,7 +60,7 @@ impl DataDir {
     pub fn open(path: &Path) -> Result<DataDir, StorageError> {
         make_directory(path).map_err(io_error("make the working directory", path.display()))?;
         let handle = File::open(path).map_err(io_error("open the working directory", path.display()))?;
-        refuse_strangers(path)?;
+        refuse_foreign_files(path)?;
         // Btrfs copies on write, which fails on a full disk. With NOCOW, files created from now on are overwritten in
         // place. Other file systems neither know nor need the flag.
         let _ = ioctl_getflags(&handle).and_then(|flags| ioctl_setflags(&handle, flags | IFlags::NOCOW));
@@ -90,7 +90,7 @@ impl DataDir {
     /// # Errors
     /// [`StorageError::Refused`], with the same text as [`DataDir::open`] or the start would give.
     pub fn check(path: &Path, identity: &str) -> Result<(), StorageError> {
-        match refuse_strangers(path) {
+        match refuse_foreign_files(path) {
             Err(error @ StorageError::Refused(_)) => Err(error),
             // Other errors mean that the directory does not exist yet, or that only the node's user may read it.
             _ => check_owner(path, identity),
@@ -127,7 +127,7 @@ impl DataDir {
 
 /// Refuses a first start in a directory with other files, because a node creates and removes files freely. Hidden files
 /// are allowed, and so are names that begin with `keva`, such as its configuration or its log.
-fn refuse_strangers(path: &Path) -> Result<(), StorageError> {
+fn refuse_foreign_files(path: &Path) -> Result<(), StorageError> {
     if path.join(IDENTITY_NAME).exists() {
         return Ok(());
     }
@@ -144,7 +144,7 @@ fn refuse_strangers(path: &Path) -> Result<(), StorageError> {
     match names.iter().find(|name| !is_expected(name)) {
         None => Ok(()),
         Some(name) => Err(StorageError::Refused(format!(
-            "the working directory {} has files that are not Keva's, such as {name:?}: give this node a directory of its own",
+            "the working directory {} has files that are not Keva's, such as {name:?}: give this node its own directory",
             path.display()
         ))),
     }
@@ -155,12 +155,12 @@ fn make_directory(path: &Path) -> io::Result<()> {
     if !path.is_dir() {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     }
-    unsettled_names(path).into_iter().try_for_each(sync_name)
+    unsynced_names(path).into_iter().try_for_each(sync_name)
 }
 
 /// `path` and its parents, if their names may not be durable. That is the case until a first start has completed: an
 /// earlier attempt may have been interrupted right after creating them.
-fn unsettled_names(path: &Path) -> Vec<&Path> {
+fn unsynced_names(path: &Path) -> Vec<&Path> {
     let is_settled = path.join(IDENTITY_NAME).exists();
     path.ancestors().filter(|above| !is_settled && above.file_name().is_some()).collect()
 }
@@ -178,8 +178,8 @@ fn lock(directory: &Path) -> Result<File, StorageError> {
 }
 
 /// Locks the file: `exclusive` for a node, shared for a reader.
-fn take_lock(mut file: File, directory: &Path, for_itself: bool) -> Result<File, StorageError> {
-    match if for_itself { file.try_lock() } else { file.try_lock_shared() } {
+fn take_lock(mut file: File, directory: &Path, exclusive: bool) -> Result<File, StorageError> {
+    match if exclusive { file.try_lock() } else { file.try_lock_shared() } {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             let mut holder = String::new();
@@ -187,7 +187,7 @@ fn take_lock(mut file: File, directory: &Path, for_itself: bool) -> Result<File,
             let _ = file.read_to_string(&mut holder);
             let holder =
                 holder.trim().parse::<u32>().map_or("another process".into(), |pid| format!("process {pid}"));
-            let advice = if for_itself { ", or give this node a directory of its own" } else { "" };
+            let advice = if exclusive { ", or give this node a directory of its own" } else { "" };
             Err(StorageError::Refused(format!(
                 "the working directory {} is in use by {holder}: stop it first{advice}",
                 directory.display()
@@ -334,19 +334,19 @@ mod tests {
 
     /// If a first start was interrupted before the parent directories were durable, the next start syncs them.
     #[test]
-    fn names_are_synced_until_the_first_start_is_through() {
+    fn names_are_synced_until_the_first_start_is_complete() {
         assert_eq!(
-            unsettled_names(Path::new("/srv/keva/a")),
+            unsynced_names(Path::new("/srv/keva/a")),
             ["/srv/keva/a", "/srv/keva", "/srv"].map(Path::new)
         );
-        assert_eq!(unsettled_names(Path::new("keva/a")), ["keva/a", "keva"].map(Path::new));
+        assert_eq!(unsynced_names(Path::new("keva/a")), ["keva/a", "keva"].map(Path::new));
         let scratch = tempfile::tempdir().expect("there is space");
         let path = scratch.path().join("made/on/demand");
         make_directory(&path).expect("it can be made");
-        assert!(unsettled_names(&path).starts_with(&[path.as_path()]));
+        assert!(unsynced_names(&path).starts_with(&[path.as_path()]));
         make_directory(&path).expect("it is there");
         fs::write(path.join(IDENTITY_NAME), "a node").expect("there is space");
-        assert!(unsettled_names(&path).is_empty());
+        assert!(unsynced_names(&path).is_empty());
         // Linux cannot sync a directory in /proc.
         make_directory(Path::new("/proc/self")).expect("it is there");
     }

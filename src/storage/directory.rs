@@ -48,7 +48,7 @@ pub trait Directory: Clone + 'static {
     }
 
     /// Whether the files are only read to salvage their data. Then the previous format version is accepted too.
-    fn is_to_be_saved(&self) -> bool {
+    fn is_salvage(&self) -> bool {
         false
     }
 
@@ -106,7 +106,7 @@ pub trait Directory: Clone + 'static {
 /// Executes batches of changes in the background, one batch at a time. On a real disk it is a thread.
 pub trait Helper<D: Directory> {
     /// Starts a batch. The previous one must have finished.
-    fn begin(&mut self, batch: Vec<Change<D>>);
+    fn begin(&mut self, batch: Vec<DiskChange<D>>);
 
     /// The result of the batch, or `None` while it runs: whether all checks passed, or the error of the change that
     /// failed. No change after a failed one is executed.
@@ -120,7 +120,7 @@ pub trait Helper<D: Directory> {
 }
 
 /// An operation on the disk.
-pub enum Change<D: Directory> {
+pub enum DiskChange<D: Directory> {
     /// Writes bytes to a file at an offset.
     Write(D::Writer, usize, Arc<Vec<u8>>),
     /// Makes the writes to a file durable.
@@ -137,36 +137,38 @@ pub enum Change<D: Directory> {
     SyncNames,
 }
 
-impl<D: Directory> Change<D> {
+impl<D: Directory> DiskChange<D> {
     /// Executes changes in order. Returns whether all checks among them passed.
     ///
     /// # Errors
     /// When a change fails. The later ones are not executed.
-    pub fn carry_out(changes: &[Change<D>], directory: &mut D) -> io::Result<bool> {
-        let mut is_right = true;
+    pub fn carry_out(changes: &[DiskChange<D>], directory: &mut D) -> io::Result<bool> {
+        let mut checks_passed = true;
         for change in changes {
             match change {
-                Change::Write(file, offset, bytes) => file.write_at(*offset, bytes)?,
-                Change::Sync(file) => file.sync()?,
-                Change::Fill(file, size) => match file.fill(*size) {
+                DiskChange::Write(file, offset, bytes) => file.write_at(*offset, bytes)?,
+                DiskChange::Sync(file) => file.sync()?,
+                DiskChange::Fill(file, size) => match file.fill(*size) {
                     // Not fatal: the file is only a spare.
-                    Err(error) if is_full(&error) => is_right = false,
+                    Err(error) if is_full(&error) => checks_passed = false,
                     result => result?,
                 },
-                Change::Check(file, offset, len, crc) => is_right &= file.check(*offset, *len, *crc)?,
-                Change::Rename(from, to) => directory.rename(from, to)?,
-                Change::Remove(name) => directory.remove(name)?,
-                Change::SyncNames => directory.sync()?,
+                DiskChange::Check(file, offset, len, crc) => {
+                    checks_passed &= file.check(*offset, *len, *crc)?
+                }
+                DiskChange::Rename(from, to) => directory.rename(from, to)?,
+                DiskChange::Remove(name) => directory.remove(name)?,
+                DiskChange::SyncNames => directory.sync()?,
             }
         }
-        Ok(is_right)
+        Ok(checks_passed)
     }
 
     /// The file names that this change creates or removes.
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
         let names = match self {
-            Change::Rename(from, to) => [Some(from), Some(to)],
-            Change::Remove(name) => [Some(name), None],
+            DiskChange::Rename(from, to) => [Some(from), Some(to)],
+            DiskChange::Remove(name) => [Some(name), None],
             _ => [None, None],
         };
         names.into_iter().flatten()

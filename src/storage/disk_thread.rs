@@ -5,30 +5,30 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread::JoinHandle;
 
 use crate::raft::storage::Wake;
-use crate::storage::directory::{Change, Directory, Helper};
+use crate::storage::directory::{Directory, DiskChange, Helper};
 
 /// The event loop's handle to the thread.
 pub(crate) struct DiskThread<D: Directory> {
     /// `None` only during `drop`.
-    batches: Option<Sender<Vec<Change<D>>>>,
+    batches: Option<Sender<Vec<DiskChange<D>>>>,
     results: Receiver<io::Result<bool>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl<D: Directory + Send> DiskThread<D>
 where
-    Change<D>: Send,
+    DiskChange<D>: Send,
 {
     /// Starts the thread.
     ///
     /// # Errors
     /// When a system call fails.
     pub(crate) fn start(mut directory: D, wake: Wake) -> io::Result<DiskThread<D>> {
-        let (batches, inbox) = channel::<Vec<Change<D>>>();
+        let (batches, inbox) = channel::<Vec<DiskChange<D>>>();
         let (outbox, results) = channel();
         let work = move || {
             for batch in inbox {
-                let result = Change::carry_out(&batch, &mut directory);
+                let result = DiskChange::carry_out(&batch, &mut directory);
                 // Close the files before the result is reported.
                 drop(batch);
                 if outbox.send(result).is_err() {
@@ -43,7 +43,7 @@ where
 }
 
 impl<D: Directory> Helper<D> for DiskThread<D> {
-    fn begin(&mut self, batch: Vec<Change<D>>) {
+    fn begin(&mut self, batch: Vec<DiskChange<D>>) {
         let batches = self.batches.as_ref().expect("the sender exists until drop");
         batches.send(batch).expect("the thread lives as long as its handle");
     }
@@ -52,9 +52,7 @@ impl<D: Directory> Helper<D> for DiskThread<D> {
         match self.results.try_recv() {
             Ok(result) => Some(result),
             Err(TryRecvError::Empty) => None,
-            Err(TryRecvError::Disconnected) => {
-                Some(Err(io::Error::other("the disk thread has ended")))
-            }
+            Err(TryRecvError::Disconnected) => Some(Err(io::Error::other("the disk thread has ended"))),
         }
     }
 

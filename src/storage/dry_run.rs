@@ -10,13 +10,13 @@ use crate::storage::directory::{Directory, Helper, io_error};
 use crate::storage::region::{Region, Writer};
 
 /// A directory whose changes exist only in memory.
-pub struct DryRun<D>(Rc<RefCell<Stage<D>>>);
+pub struct DryRun<D>(Rc<RefCell<Overlay<D>>>);
 
 #[derive(Clone)]
-struct Stage<D> {
+struct Overlay<D> {
     directory: D,
     files: BTreeMap<String, Source>,
-    is_to_be_saved: bool,
+    is_salvage: bool,
 }
 
 /// Where a file's content is.
@@ -48,14 +48,14 @@ impl<D: Directory> DryRun<D> {
     }
 
     /// Like [`DryRun::new`], for files that are only read to salvage their data.
-    pub(crate) fn to_save(directory: D) -> Result<DryRun<D>, StorageError> {
+    pub(crate) fn for_salvage(directory: D) -> Result<DryRun<D>, StorageError> {
         DryRun::of(directory, true)
     }
 
-    fn of(directory: D, is_to_be_saved: bool) -> Result<DryRun<D>, StorageError> {
+    fn of(directory: D, is_salvage: bool) -> Result<DryRun<D>, StorageError> {
         let names = directory.list().map_err(io_error("list the files in", directory.path("")))?;
         let files = names.into_iter().map(|name| (name.clone(), Source::File(name))).collect();
-        Ok(DryRun(Rc::new(RefCell::new(Stage { directory, files, is_to_be_saved }))))
+        Ok(DryRun(Rc::new(RefCell::new(Overlay { directory, files, is_salvage }))))
     }
 
     /// An independent copy of this view.
@@ -79,7 +79,7 @@ fn not_found(name: &str) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, name.to_owned())
 }
 
-impl<D: Directory> Stage<D> {
+impl<D: Directory> Overlay<D> {
     /// Opens a file. `open` is used if the file is in the real directory.
     fn open(
         &mut self,
@@ -120,8 +120,8 @@ impl<D: Directory> Directory for DryRun<D> {
         self.0.borrow_mut().open(name, open)
     }
 
-    fn is_to_be_saved(&self) -> bool {
-        self.0.borrow().is_to_be_saved
+    fn is_salvage(&self) -> bool {
+        self.0.borrow().is_salvage
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {

@@ -118,21 +118,21 @@ impl Slot {
     }
 
     /// This slot after the start of another process.
-    pub(crate) fn begun(mut self, process_id: ProcessId) -> Slot {
+    pub(crate) fn started(mut self, process_id: ProcessId) -> Slot {
         self.incarnation = process_id.incarnation;
-        self.processes[place(process_id.incarnation)] = process_id.process;
+        self.processes[position(process_id.incarnation)] = process_id.process;
         self
     }
 
     /// The process that started last.
     pub(crate) fn process_id(&self) -> ProcessId {
-        ProcessId { incarnation: self.incarnation, process: self.processes[place(self.incarnation)] }
+        ProcessId { incarnation: self.incarnation, process: self.processes[position(self.incarnation)] }
     }
 
     /// Whether this process may have run on the directory: it is recorded, or too old to be remembered.
     pub(crate) fn may_have_had(&self, process_id: ProcessId) -> bool {
         let is_old = process_id.incarnation.0 + (PROCESSES as u64) <= self.incarnation.0;
-        let known = self.processes[place(process_id.incarnation)];
+        let known = self.processes[position(process_id.incarnation)];
         process_id.incarnation <= self.incarnation && (is_old || [0, process_id.process].contains(&known))
     }
 
@@ -149,8 +149,8 @@ impl Slot {
         put(&mut block, 112, &u64::from(self.is_sole_voter).to_le_bytes());
         put(&mut block, 120, &self.setting_aside.to_le_bytes());
         put(&mut block, 128, &u64::from(self.is_removed).to_le_bytes());
-        for (place, process) in self.processes.iter().enumerate() {
-            put(&mut block, 136 + 8 * place, &process.to_le_bytes());
+        for (position, process) in self.processes.iter().enumerate() {
+            put(&mut block, 136 + 8 * position, &process.to_le_bytes());
         }
         stamp(&mut block, MAGIC, self.owner);
         block
@@ -187,13 +187,13 @@ impl Slot {
             is_sole_voter: u64_at(block, 112) != 0 && version_of(block) == FORMAT_VERSION,
             setting_aside: u64_at(block, 120),
             is_removed: u64_at(block, 128) != 0,
-            processes: std::array::from_fn(|place| u64_at(block, 136 + 8 * place)),
+            processes: std::array::from_fn(|position| u64_at(block, 136 + 8 * position)),
         }))
     }
 }
 
 /// The position of an incarnation in [`Slot::processes`].
-fn place(incarnation: Incarnation) -> usize {
+fn position(incarnation: Incarnation) -> usize {
     (incarnation.0 % PROCESSES as u64) as usize
 }
 

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_rendered_is_parsed() {
+    fn the_file_round_trips() {
         for identity in ["host1", "a.b-c_D"] {
             let text = render(identity);
             assert_eq!(parse(text.as_bytes(), "keva.id").unwrap(), identity, "{text}");

@@ -11,13 +11,14 @@ use crate::storage::hard_state::DurableMark;
 use crate::storage::record::{Probe, Salt, record_bytes};
 use crate::storage::recovery::RecoveredLog;
 use crate::storage::segment::{Segment, SegmentHeader, segment_name};
-use crate::storage::spare::{NewFile, Spare};
+use crate::storage::spare::{NewFile, SpareFiles};
 use crate::storage::term_index::TermIndex;
 use crate::util::rng::Rng;
 
 /// The settings for creating segments.
 #[derive(Debug)]
 pub(crate) struct SegmentMaker {
+    /// The node ID in the stamp of each segment.
     pub(crate) owner: NodeId,
     pub(crate) incarnation: Incarnation,
     /// Size of a usual segment.
@@ -48,17 +49,18 @@ pub(crate) struct Log<D: Directory> {
     pub(crate) maker: SegmentMaker,
     /// Oldest first. The last one takes the appends.
     pub(crate) segments: Vec<Segment<D>>,
+    /// The terms and configuration entries of `segments`.
     term_index: TermIndex,
     /// Everything up to here survives a crash, once the helper has executed the queued changes.
     durable_index: Index,
-    pub(crate) spare: Spare<D>,
+    pub(crate) spare: SpareFiles<D>,
 }
 
 impl SegmentMaker {
     /// Turns a spare file with space for an entry of `entry_bytes` into a segment, durably.
     fn make<D: Directory>(
         &mut self,
-        spare: &mut Spare<D>,
+        spare: &mut SpareFiles<D>,
         start: SegmentStart,
         entry_bytes: usize,
     ) -> Result<Segment<D>, StorageError> {
@@ -83,7 +85,7 @@ impl SegmentMaker {
     /// Creates the first segment of an empty log, with the number `seq`.
     pub(crate) fn make_first<D: Directory>(
         &mut self,
-        spare: &mut Spare<D>,
+        spare: &mut SpareFiles<D>,
         seq: u64,
     ) -> Result<Segment<D>, StorageError> {
         let start = SegmentStart { seq, last: EntryId::default(), chain_crc: 0, valid_from: Index(1) };
@@ -93,10 +95,9 @@ impl SegmentMaker {
 
 impl<D: Directory> Log<D> {
     /// Builds the log from the recovered segments, which are all durable, and the spare files.
-    pub(crate) fn new(maker: SegmentMaker, recovered: RecoveredLog<D>, spare: Spare<D>) -> Log<D> {
+    pub(crate) fn new(maker: SegmentMaker, recovered: RecoveredLog<D>, spare: SpareFiles<D>) -> Log<D> {
         let RecoveredLog { segments, term_index } = recovered;
-        let durable_index = Index(0);
-        let mut log = Log { maker, segments, term_index, durable_index, spare };
+        let mut log = Log { maker, segments, term_index, durable_index: Index(0), spare };
         log.durable_index = log.last_index();
         log
     }
@@ -112,11 +113,11 @@ impl<D: Directory> Log<D> {
     }
 
     /// Disk space of the entries after `covered`, in bytes.
-    pub(crate) fn bytes_behind(&self, covered: Index) -> u64 {
+    pub(crate) fn bytes_after(&self, covered: Index) -> u64 {
         let sealed = self.segments.iter().rev().skip(1);
         let sealed = sealed.take_while(|segment| segment.next_index() > covered.next());
-        let sealed = sealed.map(|segment| segment.bytes_behind(covered, true) as u64);
-        sealed.sum::<u64>() + self.active().bytes_behind(covered, false) as u64
+        let sealed = sealed.map(|segment| segment.bytes_after(covered, true) as u64);
+        sealed.sum::<u64>() + self.active().bytes_after(covered, false) as u64
     }
 
     /// Whether the log has this entry, or begins directly after it.
@@ -183,7 +184,7 @@ impl<D: Directory> Log<D> {
         assert_eq!(entry.index(), self.last_index().next(), "appends leave no gap");
         let last_term = self.term(self.last_index()).expect("the last term is known");
         assert!(entry.term() >= last_term, "terms never go back: {} after term {last_term}", entry.id());
-        if record_bytes(entry.bytes().len()) > self.active().room() {
+        if record_bytes(entry.bytes().len()) > self.active().free_bytes() {
             let last = EntryId::new(last_term, self.last_index());
             self.begin_segment(last, self.active().last_crc, entry.bytes().len())?;
         }
@@ -254,7 +255,7 @@ impl<D: Directory> Log<D> {
         let start = SegmentStart { seq, last, chain_crc, valid_from: last.index.next() };
         let segment = self.maker.make(&mut self.spare, start, entry_bytes)?;
         for older in &mut self.segments {
-            older.forget_behind(last.index);
+            older.forget_after(last.index);
         }
         self.active_mut().seal();
         // Two segments, because the previous one may have been read since it was sealed.
@@ -268,7 +269,7 @@ impl<D: Directory> Log<D> {
     }
 
     /// Compacts the log to the newest snapshot. If the log lacks the snapshot's last entry, a new log replaces it. The
-    /// files of the dropped segments go to [`Spare::retire`].
+    /// files of the dropped segments go to [`SpareFiles::retire`].
     pub(crate) fn follow(&mut self, snapshot: SnapshotMeta, has_last: bool) -> Result<(), StorageError> {
         let old =
             if has_last { self.remove_covered(snapshot.last.index) } else { self.start_over(snapshot.last)? };
@@ -305,9 +306,9 @@ impl<D: Directory> Log<D> {
         self.segments.drain(..first_kept).collect()
     }
 
-    /// See [`Spare::reserve`].
+    /// See [`SpareFiles::reserve`].
     pub(crate) fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<bool, StorageError> {
-        let room = self.active().room();
-        self.spare.reserve(room, bytes, purpose)
+        let free_bytes = self.active().free_bytes();
+        self.spare.reserve(free_bytes, bytes, purpose)
     }
 }

@@ -16,8 +16,8 @@ use crate::storage::segment::{SEGMENT_HEADER_BYTES, parse_segment_name, segment_
 use crate::storage::set_aside::{parse_set_aside_name, set_aside};
 use crate::storage::snapshot::{SnapshotFile, parse_snapshot_name};
 use crate::storage::snapshots::{SNAPSHOT_TEMPORARIES, Snapshots};
-use crate::storage::spare::{Spare, parse_spare_name};
-use crate::storage::stamp::{REPLACE, with_advice};
+use crate::storage::spare::{SpareFiles, parse_spare_name};
+use crate::storage::stamp::{RESTORE_ADVICE, with_advice};
 use crate::storage::write_behind::{OpenFile, WriteBehind};
 use crate::util::rng::Rng;
 
@@ -53,7 +53,7 @@ impl<D: Directory> LogStorage<D> {
         options: StorageOptions,
     ) -> Result<(LogStorage<D>, RecoveryReport), StorageError> {
         LogStorage::open_files(WriteBehind::new(directory), options, true)
-            .map_err(|error| with_advice(error, REPLACE))
+            .map_err(|error| with_advice(error, RESTORE_ADVICE))
     }
 
     /// Opens the storage of a stopped node whose data no other node may have. Damage is an error; nothing is set aside.
@@ -82,7 +82,7 @@ impl<D: Directory> LogStorage<D> {
         let whole =
             segment_bytes.is_multiple_of(SEGMENT_HEADER_BYTES) && segment_bytes >= 2 * SEGMENT_HEADER_BYTES;
         assert!(whole, "a segment is whole blocks, at least two, not {segment_bytes} bytes");
-        let mut start = Start::look(directory)?;
+        let mut start = Startup::scan(directory)?;
         let decision = start.decide()?;
         start.report.first_start = decision == DirectoryDecision::Start;
         // A visible name may not be durable yet, if the last process ended between a rename and its sync.
@@ -99,7 +99,7 @@ impl<D: Directory> LogStorage<D> {
             opened = Some(file);
         } else {
             // An interrupted first start may have created a segment, with a node ID that was never recorded.
-            let Start { directory, segments, .. } = &mut start;
+            let Startup { directory, segments, .. } = &mut start;
             segments.drain(..).try_for_each(|(_, file)| directory.remove(&file.name))?;
         }
         let number = NodeId(rng.range(1, u64::MAX));
@@ -128,7 +128,7 @@ impl<D: Directory> LogStorage<D> {
 }
 
 /// A start in progress: the files in the working directory, and what is known about them so far.
-struct Start<D: Directory> {
+struct Startup<D: Directory> {
     directory: WriteBehind<D>,
     /// The names of all files when the start began.
     names: Vec<String>,
@@ -143,9 +143,9 @@ struct Start<D: Directory> {
     report: RecoveryReport,
 }
 
-impl<D: Directory> Start<D> {
-    fn look(directory: WriteBehind<D>) -> Result<Start<D>, StorageError> {
-        let mut start = Start {
+impl<D: Directory> Startup<D> {
+    fn scan(directory: WriteBehind<D>) -> Result<Startup<D>, StorageError> {
+        let mut start = Startup {
             names: directory.list()?,
             directory,
             segments: Vec::new(),
@@ -223,8 +223,8 @@ impl<D: Directory> Start<D> {
         let facts = [self.has(IDENTITY_NAME), self.has(HARD_STATE_NAME), has_segments, self.has_content()];
         match find_case(&DIRECTORY_CASES, facts).decision {
             DirectoryDecision::Refuse(reason) => {
-                let place = self.directory.path("");
-                Err(StorageError::Refused(format!("the working directory {place} {reason}")))
+                let path = self.directory.path("");
+                Err(StorageError::Refused(format!("the working directory {path} {reason}")))
             }
             decision => Ok(decision),
         }
@@ -251,7 +251,7 @@ impl<D: Directory> Start<D> {
                 return Err(damage);
             }
             // Use a new file: an empty segment from an interrupted first start is recognized by its zeros.
-            let mut none = Spare::none(&self.directory, maker.segment_bytes);
+            let mut none = SpareFiles::none(&self.directory, maker.segment_bytes);
             return Ok(RecoveredLog::empty(maker.make_first(&mut none, 1)?));
         }
         let found = read_headers(segments, maker.owner, &mut self.report)?;
@@ -263,9 +263,7 @@ impl<D: Directory> Start<D> {
             if !found.iter().any(|it| it.header.seq > seq && it.header.base_index <= next) {
                 return Err(damage);
             }
-            log::warn!(
-                "{damage}; no data is lost, because newer files replace this one. Check the disk"
-            );
+            log::warn!("{damage}; no data is lost, because newer files replace this one. Check the disk");
         }
         recover_log(&self.directory, found, slot.durable, &mut self.report)
     }
@@ -290,8 +288,8 @@ impl<D: Directory> Start<D> {
     }
 
     /// Adopts the unused spare files of the last process, so that their space is still reserved if the disk is full.
-    fn open_spares(&self, segment_bytes: usize) -> Result<Spare<D>, StorageError> {
-        let mut spare = Spare::none(&self.directory, segment_bytes);
+    fn open_spares(&self, segment_bytes: usize) -> Result<SpareFiles<D>, StorageError> {
+        let mut spare = SpareFiles::none(&self.directory, segment_bytes);
         let names = self.directory.list()?;
         let mut found: Vec<_> =
             names.iter().filter_map(|name| Some((parse_spare_name(name)?, name))).collect();
@@ -313,8 +311,8 @@ impl<D: Directory> Start<D> {
         let spare = self.open_spares(maker.segment_bytes)?;
         self.remove_leftovers(&spare)?;
         let drafts = SNAPSHOT_TEMPORARIES.into_iter().filter(|name| self.has(name)).collect::<Vec<_>>();
-        let Start { directory, snapshot, mut report, .. } = self;
-        let mut snapshots = Snapshots::new(spare.house.clone(), snapshot);
+        let Startup { directory, snapshot, mut report, .. } = self;
+        let mut snapshots = Snapshots::new(spare.background.clone(), snapshot);
         drafts.into_iter().try_for_each(|name| snapshots.keep(name))?;
         let mut log = Log::new(maker, recovered, spare);
         if let Some(snapshot) = snapshots.meta() {
@@ -328,7 +326,7 @@ impl<D: Directory> Start<D> {
     }
 
     /// Removes unneeded files. Call it only after all needed files have been found.
-    fn remove_leftovers(&mut self, spare: &Spare<D>) -> Result<(), StorageError> {
+    fn remove_leftovers(&mut self, spare: &SpareFiles<D>) -> Result<(), StorageError> {
         let present = self.directory.list()?.into_iter();
         self.report.removed.extend(present.filter(|name| is_temporary(name) && !spare.has(name)));
         self.report.removed.iter().try_for_each(|name| self.directory.remove(name))

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_is_found() {
+    fn a_record_round_trips() {
         let bytes = sample(b"hello");
         assert_eq!((bytes.len(), record_bytes(32 + 5)), (64, 64));
         let Probe::Valid(record) = probe_record(Salt(99), 4096, &bytes) else { panic!("no record") };
@@ -151,12 +151,9 @@ mod tests {
 
     /// A record is valid only at its own offset and with its own salt. Zeros are never a record.
     #[test]
-    fn a_record_is_bound_to_its_place() {
+    fn a_record_is_bound_to_its_offset_and_salt() {
         let bytes = sample(b"hello");
-        assert!(
-            matches!(probe_record(Salt(98), 4096, &bytes), Probe::Invalid),
-            "another use of the file"
-        );
+        assert!(matches!(probe_record(Salt(98), 4096, &bytes), Probe::Invalid), "another use of the file");
         assert!(matches!(probe_record(Salt(99), 4112, &bytes), Probe::Invalid), "another offset");
         assert!(matches!(probe_record(Salt(0), 0, &[0; 128]), Probe::Invalid), "zeros");
     }

@@ -77,11 +77,7 @@ impl fmt::Display for RecoveryReport {
             write!(f, "; cut {} bytes of a torn tail at byte {} of {}", torn.bytes, torn.offset, torn.file)?;
         }
         if self.rewritten_bytes > 0 {
-            write!(
-                f,
-                "; wrote the last {} bytes again to be sure that the disk has them",
-                self.rewritten_bytes
-            )?;
+            write!(f, "; wrote the last {} bytes again to make sure they are durable", self.rewritten_bytes)?;
         }
         if let Some(case) = self.snapshot_case {
             write!(f, "; snapshot: {case}, so the previous one and the log are used")?;
@@ -310,7 +306,7 @@ fn settle_tail<D: Directory>(
     match find_case(&TAIL_CASES, facts).decision {
         Decision::Keep => {}
         Decision::GiveUp => {
-            segment.clear_behind_end(leftover.bytes)?;
+            segment.clear_after_end(leftover.bytes)?;
             let file = segment.file.path.clone();
             report.torn = Some(TornTail { file, offset: segment.end, bytes: leftover.bytes });
         }

@@ -196,12 +196,12 @@ impl MappedFile {
 }
 
 /// Reads a range with `pread`, which reports a bad sector as an error and not as a signal.
-fn read_through(file: &File, offset: usize, len: usize, mut give: impl FnMut(&[u8])) -> io::Result<()> {
+fn read_through(file: &File, offset: usize, len: usize, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
     let mut chunk = vec![0; CHUNK_BYTES.min(len)];
     for (offset, len) in chunks(offset, offset + len) {
         let read = file.read_exact_at(&mut chunk[..len], offset as u64);
         read.map_err(|error| Unreadable::at(offset, error))?;
-        give(&chunk[..len]);
+        visit(&chunk[..len]);
     }
     Ok(())
 }

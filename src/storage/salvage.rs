@@ -42,29 +42,29 @@ pub struct Salvage<D: Directory> {
     pub is_whole: bool,
 }
 
-/// Opens the files of a stopped node to save their data. With `may_lack`, it succeeds even if newer writes are lost.
+/// Opens the files of a stopped node to save their data. With `allow_loss`, it succeeds even if newer writes are lost.
 ///
 /// # Errors
-/// [`StorageError::Damaged`] with the first damage, when nothing is left, or writes are lost without `may_lack`.
+/// [`StorageError::Damaged`] with the first damage, when nothing is left, or writes are lost without `allow_loss`.
 /// [`StorageError::Refused`] when there is no data of a cluster, the files are from a newer Keva, or the node knew of
-/// missing writes and `may_lack` is not set.
-pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>, StorageError> {
-    let trial = DryRun::to_save(directory)?;
-    let files = WriteBehind::new(trial.clone());
+/// missing writes and `allow_loss` is not set.
+pub fn salvage<D: Directory>(directory: D, allow_loss: bool) -> Result<Salvage<D>, StorageError> {
+    let dry_run = DryRun::for_salvage(directory)?;
+    let files = WriteBehind::new(dry_run.clone());
     let names = files.list()?;
     if !names.iter().any(|name| is_log_name(name)) {
         return Err(no_files(&files.path("")));
     }
     // Ignore files that only resemble Keva's: another program may have put them there.
-    let is_strange = |name: &&String| {
+    let is_foreign = |name: &&String| {
         matches!(parse_segment_name(name), Some(Err(())))
             || matches!(parse_snapshot_name(name), Some(Err(())))
     };
-    names.iter().filter(is_strange).try_for_each(|name| files.remove(name))?;
+    names.iter().filter(is_foreign).try_for_each(|name| files.remove(name))?;
     let newest = newest_segment(&names);
     let (mut slot, mut doubts) = read_hard_state(&files, &names)?;
     if let Some(reason) = outdated(&slot, &names) {
-        if !may_lack {
+        if !allow_loss {
             return Err(StorageError::Refused(format!(
                 "{}: {reason}; save another node's data, or add --stale to save what is here",
                 files.path("")
@@ -73,14 +73,15 @@ pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>,
         doubts.push(reason);
     }
     slot.setting_aside = 0;
-    trial.put(IDENTITY_NAME, render("saved").into_bytes());
+    dry_run.put(IDENTITY_NAME, render("saved").into_bytes());
     let (mut damage, mut is_whole) = (Vec::new(), true);
     loop {
-        trial.put(HARD_STATE_NAME, slot.to_file());
-        let error = match LogStorage::open_as_it_is(trial.fork(), Rng::new(0)) {
+        dry_run.put(HARD_STATE_NAME, slot.to_file());
+        let error = match LogStorage::open_as_it_is(dry_run.fork(), Rng::new(0)) {
             Ok((storage, _)) if storage.last_index() == Index(0) => {
                 // If there was damage, that is why the log is empty.
-                let nothing = "there is no data of a cluster here; look for files that were set aside, and on the other nodes";
+                let nothing =
+                    "no cluster data is here; look for files that were set aside, and on the other nodes";
                 let refusal = StorageError::Refused(format!("{}: {nothing}", files.path("")));
                 return Err(damage.into_iter().next().unwrap_or(refusal));
             }
@@ -106,7 +107,7 @@ pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>,
         };
         damage.push(error);
         // Each round removes or shortens a file, which bounds the number of rounds.
-        if is_loss && !may_lack || damage.len() > 2 * names.len() + 2 {
+        if is_loss && !allow_loss || damage.len() > 2 * names.len() + 2 {
             return Err(damage.swap_remove(0));
         }
         if is_loss {
@@ -114,11 +115,11 @@ pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>,
             slot.durable = DurableMark::default();
         }
         match name {
-            Some(name) if is_loss => end_before(&trial, &files, name, offset)?,
+            Some(name) if is_loss => end_before(&dry_run, &files, name, offset)?,
             Some(name) => files.remove(name)?,
             None => {}
         }
-        if !has_log(&trial, &files, slot.owner)? {
+        if !has_log(&dry_run, &files, slot.owner)? {
             return Err(damage.swap_remove(0));
         }
     }
@@ -126,14 +127,14 @@ pub fn salvage<D: Directory>(directory: D, may_lack: bool) -> Result<Salvage<D>,
 
 /// Whether any segment or snapshot is left. If no segment is, this adds an empty one.
 fn has_log<D: Directory>(
-    trial: &DryRun<D>,
+    dry_run: &DryRun<D>,
     files: &WriteBehind<DryRun<D>>,
     owner: NodeId,
 ) -> Result<bool, StorageError> {
     let names = files.list()?;
     let has_segments = names.iter().any(|name| parse_segment_name(name).is_some());
     if !has_segments {
-        trial.put(&segment_name(1), empty_segment(owner));
+        dry_run.put(&segment_name(1), empty_segment(owner));
     }
     Ok(has_segments || names.iter().any(|name| is_log_name(name)))
 }
@@ -193,7 +194,7 @@ fn newest_segment(names: &[String]) -> u64 {
 
 /// Truncates the log at this offset of a segment.
 fn end_before<D: Directory>(
-    trial: &DryRun<D>,
+    dry_run: &DryRun<D>,
     files: &WriteBehind<DryRun<D>>,
     name: &str,
     offset: usize,
@@ -208,7 +209,7 @@ fn end_before<D: Directory>(
     let whole = files.open_unread(name)?;
     let mut begin = whole.read(0, offset).to_vec();
     begin.resize(whole.size(), 0);
-    trial.put(name, begin);
+    dry_run.put(name, begin);
     Ok(())
 }
 

@@ -81,7 +81,7 @@ pub(crate) struct Segment<D: Directory> {
     pub(crate) header: SegmentHeader,
     pub(crate) file: OpenFile<D>,
     /// Where each record begins, in units of [`RECORD_ALIGN_BYTES`].
-    places: Vec<u32>,
+    offsets: Vec<u32>,
     /// Where the next record goes.
     pub(crate) end: usize,
     /// The crc of the record pushed or accepted last, or of the one before the first.
@@ -158,7 +158,7 @@ impl<D: Directory> Segment<D> {
         Segment {
             header,
             file,
-            places: Vec::new(),
+            offsets: Vec::new(),
             end: SEGMENT_HEADER_BYTES,
             last_crc: header.chain_crc,
             unwritten: Vec::new(),
@@ -167,21 +167,21 @@ impl<D: Directory> Segment<D> {
 
     /// The index of the next record.
     pub(crate) fn next_index(&self) -> Index {
-        Index(self.header.base_index.0 + self.places.len() as u64)
+        Index(self.header.base_index.0 + self.offsets.len() as u64)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.offsets.is_empty()
     }
 
     /// Bytes of records that still fit.
-    pub(crate) fn room(&self) -> usize {
+    pub(crate) fn free_bytes(&self) -> usize {
         self.file.size() - self.end
     }
 
     /// Adds an entry after the last one, in memory. The caller ensures that it fits.
     pub(crate) fn push(&mut self, entry: Entry<'_>, synced_upto: Index) {
-        assert!(record_bytes(entry.bytes().len()) <= self.room(), "a record never leaves its segment");
+        assert!(record_bytes(entry.bytes().len()) <= self.free_bytes(), "a record never leaves its segment");
         assert_eq!(entry.index(), self.next_index(), "records of a segment leave no gap");
         let crc =
             encode_record(self.header.salt, self.end, self.last_crc, synced_upto, entry, &mut self.unwritten);
@@ -203,8 +203,8 @@ impl<D: Directory> Segment<D> {
     /// Registers the next record: one that was pushed, or that [`Segment::probe_next`] found.
     pub(crate) fn accept(&mut self, crc: u32, entry_bytes: usize) {
         self.last_crc = crc;
-        let place = u32::try_from(self.end / RECORD_ALIGN_BYTES).expect("the size of a segment is a u32");
-        self.places.push(place);
+        let units = u32::try_from(self.end / RECORD_ALIGN_BYTES).expect("the size of a segment is a u32");
+        self.offsets.push(units);
         self.end += record_bytes(entry_bytes);
     }
 
@@ -226,14 +226,14 @@ impl<D: Directory> Segment<D> {
             leftover.bytes = leftover.bytes.max(bytes.min(rest.len()));
         }
         for offset in (self.end..used.unwrap_or(stale_end)).step_by(RECORD_ALIGN_BYTES) {
-            let behind = offset - self.end;
+            let distance = offset - self.end;
             match self.probe(offset) {
                 // The damaged records before this one have lower indexes.
                 Probe::Valid(record) if record.entry.index() >= self.next_index() => {
                     leftover.synced_upto = leftover.synced_upto.max(record.synced_upto);
-                    leftover.bytes = leftover.bytes.max(behind + record_bytes(record.entry.bytes().len()));
+                    leftover.bytes = leftover.bytes.max(distance + record_bytes(record.entry.bytes().len()));
                 }
-                Probe::Newer => leftover.bytes = leftover.bytes.max(behind + SMALLEST_RECORD_BYTES),
+                Probe::Newer => leftover.bytes = leftover.bytes.max(distance + SMALLEST_RECORD_BYTES),
                 Probe::Valid(_) | Probe::Invalid => {}
             }
         }
@@ -242,7 +242,7 @@ impl<D: Directory> Segment<D> {
     }
 
     /// Zeros the `bytes` after the last record, so that they can never pass as records again.
-    pub(crate) fn clear_behind_end(&mut self, bytes: usize) -> Result<(), StorageError> {
+    pub(crate) fn clear_after_end(&mut self, bytes: usize) -> Result<(), StorageError> {
         let zeros = vec![0; CHUNK_BYTES.min(bytes)];
         for (offset, len) in chunks(self.end, self.end + bytes) {
             self.file.write_at(offset, &zeros[..len])?;
@@ -253,7 +253,7 @@ impl<D: Directory> Segment<D> {
     /// Writes the records from `index` on again, and returns their size in bytes. What was read may come from the cache
     /// of a kernel that failed to write it to the disk. Only a new write makes a sync cover it.
     pub(crate) fn rewrite_from(&mut self, index: Index) -> Result<usize, StorageError> {
-        let start = self.place(index).unwrap_or(self.end);
+        let start = self.find_offset(index).unwrap_or(self.end);
         for (offset, len) in chunks(start, self.end) {
             let chunk = self.file.read(offset, len).to_vec();
             self.file.write_owned(offset, chunk)?;
@@ -262,19 +262,19 @@ impl<D: Directory> Segment<D> {
     }
 
     /// The offset of the record of `index`, or of the first record if `index` is before it. `None` when there is none yet.
-    fn place(&self, index: Index) -> Option<usize> {
+    fn find_offset(&self, index: Index) -> Option<usize> {
         let position = usize::try_from(index.0.saturating_sub(self.header.base_index.0)).ok()?;
-        self.places.get(position).map(|place| *place as usize * RECORD_ALIGN_BYTES)
+        self.offsets.get(position).map(|units| *units as usize * RECORD_ALIGN_BYTES)
     }
 
     /// The offset of the record of `index`, which must be in this segment.
     pub(crate) fn offset(&self, index: Index) -> usize {
-        self.place(index).expect("the segment has this entry")
+        self.find_offset(index).expect("the segment has this entry")
     }
 
     /// Where the records of entries up to `last` end.
     fn end_of(&self, last: Index) -> usize {
-        self.place(last.next()).unwrap_or(self.end)
+        self.find_offset(last.next()).unwrap_or(self.end)
     }
 
     /// The bytes from the entry of `index` to the end of its record. Not checked.
@@ -295,7 +295,7 @@ impl<D: Directory> Segment<D> {
 
     /// Disk space of the entries after `covered`, in bytes. A sealed segment with no covered entry counts with its
     /// whole file.
-    pub(crate) fn bytes_behind(&self, covered: Index, is_sealed: bool) -> usize {
+    pub(crate) fn bytes_after(&self, covered: Index, is_sealed: bool) -> usize {
         if is_sealed && self.header.base_index > covered {
             return self.file.size();
         }
@@ -309,11 +309,11 @@ impl<D: Directory> Segment<D> {
     }
 
     /// Forgets the entries after `last_kept`. The disk is not changed, and no record may follow in this segment.
-    pub(crate) fn forget_behind(&mut self, last_kept: Index) {
+    pub(crate) fn forget_after(&mut self, last_kept: Index) {
         assert!(self.unwritten.is_empty(), "entries are removed from synced segments only");
         self.end = self.end_of(last_kept);
         let kept = (last_kept.0 + 1).saturating_sub(self.header.base_index.0);
-        self.places.truncate(usize::try_from(kept).expect("the offsets fit in memory"));
+        self.offsets.truncate(usize::try_from(kept).expect("the offsets fit in memory"));
     }
 
     /// Writes the buffered records to the file.
@@ -336,7 +336,7 @@ impl<D: Directory> Segment<D> {
     pub(crate) fn seal(&mut self) {
         assert!(self.unwritten.is_empty(), "a sealed segment is wholly durable");
         self.unwritten = Vec::new();
-        self.places.shrink_to_fit();
+        self.offsets.shrink_to_fit();
         self.file.seal();
     }
 }

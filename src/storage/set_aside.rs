@@ -66,11 +66,9 @@ pub(crate) fn set_aside<D: Directory>(
     let number = hard_state.slot.setting_aside;
     for name in &names {
         match parse_set_aside_name(name) {
-            Some((earlier, _)) if earlier != number => {
-                directory.remove(name)?;
-            }
+            Some((earlier, _)) if earlier != number => directory.remove(name)?,
             None if belongs_to_the_log(name) => {
-                directory.rename(name, &format!("{PREFIX}{number}-{name}"))?;
+                directory.rename(name, &format!("{PREFIX}{number}-{name}"))?
             }
             _ => {}
         }

@@ -174,21 +174,20 @@ impl<D: Directory> SnapshotFile<D> {
     }
 
     fn chunk(&self, offset: u64) -> Result<&[u8], StorageError> {
-        let (place, file) = (content_offset(offset), &self.file);
-        let chunk = file.read(place, chunk_bytes(offset, self.meta.bytes));
-        let number = (place - SNAPSHOT_HEADER_BYTES) / SNAPSHOT_CHUNK_BYTES;
+        let (at, file) = (content_offset(offset), &self.file);
+        let chunk = file.read(at, chunk_bytes(offset, self.meta.bytes));
+        let number = (at - SNAPSHOT_HEADER_BYTES) / SNAPSHOT_CHUNK_BYTES;
         let crc = file.read(table_offset(self.meta.bytes) + number * CRC_BYTES, CRC_BYTES);
         if crc32c::crc32c(chunk) == u32_at(crc, 0) {
             Ok(chunk)
         } else {
-            Err(self.damaged(place, &format!("the chunk at byte {offset} of the content")))
+            Err(self.damaged(at, &format!("the chunk at byte {offset} of the content")))
         }
     }
 
     fn damaged(&self, offset: usize, what: &str) -> StorageError {
         let last = self.meta.last.index;
-        let detail =
-            format!("{what} differs from what was written, in the snapshot up to entry {last}");
+        let detail = format!("{what} differs from what was written, in the snapshot up to entry {last}");
         self.file.damaged(offset, detail)
     }
 }

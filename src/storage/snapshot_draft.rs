@@ -13,7 +13,7 @@ use crate::storage::write_behind::OpenFile;
 pub(crate) struct Draft<D: Directory> {
     pub(crate) file: OpenFile<D>,
     pub(crate) state: SnapshotDraft,
-    pub(crate) stage: Stage,
+    pub(crate) stage: DraftStage,
     /// The crc of all content written so far.
     crc: u32,
     /// The crc of each chunk written so far. The last chunk may be incomplete.
@@ -22,7 +22,7 @@ pub(crate) struct Draft<D: Directory> {
 
 /// What the helper was last given. The next stage begins when the helper has finished and its checks have passed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Stage {
+pub(crate) enum DraftStage {
     /// The content.
     Content,
     /// The table of checksums and the header. Only the rename is missing after that.
@@ -35,7 +35,7 @@ impl<D: Directory> Draft<D> {
     /// An empty draft of `bytes`, in a file that is large enough. The file's old content does not matter.
     pub(crate) fn new(file: OpenFile<D>, last: EntryId, bytes: u64) -> Draft<D> {
         let state = SnapshotDraft { last, bytes, written: 0 };
-        Draft { file, state, stage: Stage::Content, crc: 0, chunk_crcs: Vec::new() }
+        Draft { file, state, stage: DraftStage::Content, crc: 0, chunk_crcs: Vec::new() }
     }
 
     /// The metadata of the future snapshot. The draft must be complete.
@@ -47,12 +47,16 @@ impl<D: Directory> Draft<D> {
 
     /// Writes the next part. The chunks that it completes are synced and read back.
     pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
-        let room = self.state.bytes - self.state.written;
-        assert!(bytes.len() as u64 <= room, "{} bytes for a draft with space for {room}", bytes.len());
+        let free_bytes = self.state.bytes - self.state.written;
+        assert!(
+            bytes.len() as u64 <= free_bytes,
+            "{} bytes for a draft with space for {free_bytes}",
+            bytes.len()
+        );
         let (mut rest, mut whole) = (bytes, Vec::new());
         while !rest.is_empty() {
             let filled = self.filled();
-            let (part, behind) = rest.split_at(rest.len().min(SNAPSHOT_CHUNK_BYTES - filled));
+            let (part, after) = rest.split_at(rest.len().min(SNAPSHOT_CHUNK_BYTES - filled));
             self.file.write_at(content_offset(self.state.written), part)?;
             if filled == 0 {
                 self.chunk_crcs.push(0);
@@ -64,12 +68,12 @@ impl<D: Directory> Draft<D> {
             if filled + part.len() == SNAPSHOT_CHUNK_BYTES {
                 whole.push((content_offset(self.state.written) - SNAPSHOT_CHUNK_BYTES, *chunk_crc));
             }
-            rest = behind;
+            rest = after;
         }
         if !whole.is_empty() {
             self.file.sync()?;
         }
-        whole.into_iter().try_for_each(|(place, crc)| self.file.check(place, SNAPSHOT_CHUNK_BYTES, crc))
+        whole.into_iter().try_for_each(|(at, crc)| self.file.check(at, SNAPSHOT_CHUNK_BYTES, crc))
     }
 
     /// Bytes written to the incomplete last chunk.
@@ -79,10 +83,10 @@ impl<D: Directory> Draft<D> {
 
     /// Writes the table of checksums and the header, and verifies them.
     pub(crate) fn finish(&mut self, owner: NodeId) -> Result<(), StorageError> {
-        let (place, table) = encode_table(&self.chunk_crcs, self.state.bytes);
+        let (at, table) = encode_table(&self.chunk_crcs, self.state.bytes);
         let header = SnapshotHeader { meta: self.meta(), table_crc: crc32c::crc32c(&table) };
         let block = header.encode(owner);
-        self.file.write_at(place, &table)?;
+        self.file.write_at(at, &table)?;
         self.file.write_at(0, &block)?;
         self.file.sync()?;
         let filled = self.filled();
@@ -90,8 +94,8 @@ impl<D: Directory> Draft<D> {
             self.file.check(content_offset(self.state.written) - filled, filled, *crc)?;
         }
         self.file.check(0, SNAPSHOT_HEADER_BYTES, crc32c::crc32c(&block))?;
-        self.file.check(place, table.len(), header.table_crc)?;
-        self.stage = Stage::Header;
+        self.file.check(at, table.len(), header.table_crc)?;
+        self.stage = DraftStage::Header;
         Ok(())
     }
 }

@@ -15,7 +15,7 @@ use crate::raft::storage::{SnapshotMeta, SnapshotProgress, StorageError};
 use crate::raft::types::{EntryId, NodeId};
 use crate::storage::directory::Directory;
 use crate::storage::snapshot::{SnapshotFile, snapshot_file_bytes, snapshot_name};
-use crate::storage::snapshot_draft::{Draft, Stage};
+use crate::storage::snapshot_draft::{Draft, DraftStage};
 use crate::storage::write_behind::WriteBehind;
 
 /// The names for the draft or the reserve. The second is needed only while a corrupt draft keeps the first.
@@ -24,14 +24,14 @@ pub(crate) const SNAPSHOT_TEMPORARIES: [&str; 2] = ["snapshot.tmp", "snapshot-2.
 /// The snapshot files. The background helper executes all changes to them.
 #[derive(Debug)]
 pub(crate) struct Snapshots<D: Directory> {
-    house: WriteBehind<D>,
+    background: WriteBehind<D>,
     newest: Option<SnapshotFile<D>>,
     pub(crate) draft: Option<Draft<D>>,
     reserve: Option<Reserve>,
     /// The current draft has failed verification.
-    pub(crate) is_spoilt: bool,
+    pub(crate) is_corrupt: bool,
     /// The file of an earlier draft that failed verification.
-    spoilt: Option<String>,
+    corrupt_file: Option<String>,
 }
 
 /// The closed file that the next draft will use.
@@ -42,26 +42,26 @@ struct Reserve {
 }
 
 /// The file size for a content of `bytes`, with some slack, so that the file can be reused when the data grows a little.
-fn roomy(bytes: u64) -> usize {
+fn size_with_slack(bytes: u64) -> usize {
     let needed = snapshot_file_bytes(bytes);
     needed + needed / 16
 }
 
 /// Whether a file of `size` is a waste of space for a content of `bytes`.
 fn is_oversized(size: usize, bytes: u64) -> bool {
-    size > roomy(bytes) + SNAPSHOT_SLACK_BYTES
+    size > size_with_slack(bytes) + SNAPSHOT_SLACK_BYTES
 }
 
 impl<D: Directory> Snapshots<D> {
     /// Starts with the snapshot that recovery found.
-    pub(crate) fn new(house: WriteBehind<D>, newest: Option<SnapshotFile<D>>) -> Snapshots<D> {
-        Snapshots { house, newest, draft: None, reserve: None, is_spoilt: false, spoilt: None }
+    pub(crate) fn new(background: WriteBehind<D>, newest: Option<SnapshotFile<D>>) -> Snapshots<D> {
+        Snapshots { background, newest, draft: None, reserve: None, is_corrupt: false, corrupt_file: None }
     }
 
     /// Adopts a file from the last process as the reserve, or removes it.
     pub(crate) fn keep(&mut self, name: &str) -> Result<(), StorageError> {
-        match self.house.open_unread(name) {
-            Err(error) if is_no_space(&error) => self.house.remove(name),
+        match self.background.open_unread(name) {
+            Err(error) if is_no_space(&error) => self.background.remove(name),
             file => {
                 let size = file?.size();
                 self.keep_closed(Reserve { name: name.to_owned(), size })
@@ -72,7 +72,7 @@ impl<D: Directory> Snapshots<D> {
     fn keep_closed(&mut self, file: Reserve) -> Result<(), StorageError> {
         let bytes = self.meta().map_or(0, |meta| meta.bytes);
         if bytes == 0 || self.reserve.is_some() || is_oversized(file.size, bytes) {
-            return self.house.remove(&file.name);
+            return self.background.remove(&file.name);
         }
         self.reserve = Some(file);
         Ok(())
@@ -106,18 +106,18 @@ impl<D: Directory> Snapshots<D> {
             bytes > 0 && last.index > self.last().index,
             "a snapshot is not empty, and newer than the last"
         );
-        self.is_spoilt = false;
-        self.make_way(bytes)?;
+        self.is_corrupt = false;
+        self.release_draft(bytes)?;
         if bytes > SNAPSHOT_BYTES_MAX {
             return Ok(false);
         }
-        if !self.make_place(roomy(bytes))? && !self.make_place(snapshot_file_bytes(bytes))? {
+        if !self.reserve_file(size_with_slack(bytes))? && !self.reserve_file(snapshot_file_bytes(bytes))? {
             return Ok(false);
         }
-        self.remove_spoilt()?;
+        self.remove_corrupt()?;
         let reserve = self.reserve.as_ref().expect("a file was just reserved");
         // Mapping can still fail for lack of space: the file was not mapped when it was extended.
-        let file = match self.house.open_unread(&reserve.name) {
+        let file = match self.background.open_unread(&reserve.name) {
             Err(error) if is_no_space(&error) => return Ok(false),
             file => file?,
         };
@@ -127,7 +127,7 @@ impl<D: Directory> Snapshots<D> {
 
     /// Drops the current draft and makes its file the reserve. Removes the reserve if it is far too large for `bytes`,
     /// and returns whether it did.
-    pub(crate) fn make_way(&mut self, bytes: u64) -> Result<bool, StorageError> {
+    pub(crate) fn release_draft(&mut self, bytes: u64) -> Result<bool, StorageError> {
         if let Some(draft) = self.draft.take() {
             self.reserve = Some(Reserve { size: draft.file.size(), name: draft.file.name });
         }
@@ -136,24 +136,24 @@ impl<D: Directory> Snapshots<D> {
         let Some(oversized) = self.reserve.take_if(|reserve| is_oversized(reserve.size, bytes)) else {
             return Ok(false);
         };
-        self.house.remove(&oversized.name)?;
+        self.background.remove(&oversized.name)?;
         Ok(true)
     }
 
     /// A temporary name that is not in use.
     fn free_name(&self) -> String {
-        let is_free = |name: &&&str| self.spoilt.as_deref() != Some(**name);
+        let is_free = |name: &&&str| self.corrupt_file.as_deref() != Some(**name);
         (*SNAPSHOT_TEMPORARIES.iter().find(is_free).expect("one of two is free")).to_owned()
     }
 
     /// Creates or extends the reserve to at least `size`. Returns `false` if there is no space.
-    fn make_place(&mut self, size: usize) -> Result<bool, StorageError> {
+    fn reserve_file(&mut self, size: usize) -> Result<bool, StorageError> {
         let (name, made) = match &self.reserve {
             Some(reserve) if reserve.size >= size => return Ok(true),
-            Some(Reserve { name, .. }) => (name.clone(), self.house.resize(name, size)),
+            Some(Reserve { name, .. }) => (name.clone(), self.background.resize(name, size)),
             None => {
                 let name = self.free_name();
-                let made = self.house.create(&name, size).map(drop);
+                let made = self.background.create(&name, size).map(drop);
                 (name, made)
             }
         };
@@ -166,14 +166,14 @@ impl<D: Directory> Snapshots<D> {
     }
 
     /// Removes the file of a corrupt draft to free its space. Returns whether there was one.
-    pub(crate) fn remove_spoilt(&mut self) -> Result<bool, StorageError> {
-        let Some(name) = self.spoilt.take() else { return Ok(false) };
-        self.house.remove(&name)?;
+    pub(crate) fn remove_corrupt(&mut self) -> Result<bool, StorageError> {
+        let Some(name) = self.corrupt_file.take() else { return Ok(false) };
+        self.background.remove(&name)?;
         Ok(true)
     }
 
     /// Whether there is a draft at this stage.
-    pub(crate) fn is_at(&self, stage: Stage) -> bool {
+    pub(crate) fn is_at(&self, stage: DraftStage) -> bool {
         self.draft.as_ref().is_some_and(|draft| draft.stage == stage)
     }
 
@@ -196,13 +196,13 @@ impl<D: Directory> Snapshots<D> {
             return Ok(SnapshotProgress::Damaged);
         }
         match draft.stage {
-            Stage::Content => draft.finish(owner)?,
-            Stage::Header => {
-                draft.stage = Stage::Name;
-                self.house.give_name(&mut draft.file, &snapshot_name(meta.last))?;
+            DraftStage::Content => draft.finish(owner)?,
+            DraftStage::Header => {
+                draft.stage = DraftStage::Name;
+                self.background.commit_name(&mut draft.file, &snapshot_name(meta.last))?;
                 self.retire_newest(meta.bytes)?;
             }
-            Stage::Name => {
+            DraftStage::Name => {
                 let mut file = self.draft.take().expect("checked above").file;
                 file.seal();
                 self.newest = Some(SnapshotFile { meta, file });
@@ -218,19 +218,19 @@ impl<D: Directory> Snapshots<D> {
         let Some(newest) = &self.newest else { return Ok(()) };
         let (old_name, size) = (&newest.file.name, newest.file.size());
         if is_oversized(size, bytes) {
-            return self.house.remove(old_name);
+            return self.background.remove(old_name);
         }
         let name = self.free_name();
-        self.house.rename(old_name, &name)?;
+        self.background.rename(old_name, &name)?;
         self.reserve = Some(Reserve { name, size });
         // After a crash, a reused file must not reappear with its old name and new content.
-        self.house.sync_names()
+        self.background.sync_names()
     }
 
     /// Drops a draft that failed verification. Its file is kept, so that the next draft does not get the same blocks.
-    pub(crate) fn drop_spoilt(&mut self) {
-        self.is_spoilt = false;
-        self.spoilt = self.draft.take().map(|draft| draft.file.name);
+    pub(crate) fn drop_corrupt(&mut self) {
+        self.is_corrupt = false;
+        self.corrupt_file = self.draft.take().map(|draft| draft.file.name);
     }
 
     /// Drops the draft. Its file becomes the reserve if it is useful.

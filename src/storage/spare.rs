@@ -29,7 +29,7 @@ use crate::storage::write_behind::{OpenFile, WriteBehind};
 const NAME_PREFIX: &str = "spare-";
 const NAME_SUFFIX: &str = ".tmp";
 /// A full disk counts as having space again once this many spare files exist.
-const FILES_WITH_ROOM: usize = 2;
+const FILES_WHEN_NOT_FULL: usize = 2;
 
 fn spare_name(number: u64) -> String {
     format!("{NAME_PREFIX}{number}{NAME_SUFFIX}")
@@ -43,10 +43,10 @@ pub(crate) fn parse_spare_name(name: &str) -> Option<u64> {
 
 /// The spare files: those of the usual size, and at most one larger file for a large entry.
 #[derive(Debug)]
-pub(crate) struct Spare<D: Directory> {
+pub(crate) struct SpareFiles<D: Directory> {
     pub(crate) directory: WriteBehind<D>,
     /// The same directory with its own helper, for work that must not delay the log.
-    pub(crate) house: WriteBehind<D>,
+    pub(crate) background: WriteBehind<D>,
     /// Size of a usual segment in bytes.
     usual: usize,
     /// The files of the usual size, in the order in which they will be used.
@@ -57,17 +57,18 @@ pub(crate) struct Spare<D: Directory> {
     next: u64,
     /// The name and size of the larger file, if there is one.
     large: Option<(String, usize)>,
-    refusal: Option<Refusal>,
+    /// Set while the disk is believed to be full.
+    no_space: Option<NoSpace>,
 }
 
 #[derive(Debug)]
 struct SpareFile {
     name: String,
-    stage: Stage,
+    stage: SpareStage,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
+enum SpareStage {
     /// The file reads as zeros, but its blocks were never written.
     Allocated,
     /// A helper is writing zeros.
@@ -88,25 +89,25 @@ pub(crate) struct NewFile<D: Directory> {
 
 /// An allocation that failed because the disk was full.
 #[derive(Clone, Copy, Debug)]
-struct Refusal {
+struct NoSpace {
     /// The smallest file size that failed, in bytes.
     size: usize,
     /// How many calls since then were refused without a new attempt.
     calls: u32,
 }
 
-impl<D: Directory> Spare<D> {
+impl<D: Directory> SpareFiles<D> {
     /// Starts without any files.
-    pub(crate) fn none(directory: &WriteBehind<D>, usual: usize) -> Spare<D> {
-        Spare {
+    pub(crate) fn none(directory: &WriteBehind<D>, usual: usize) -> SpareFiles<D> {
+        SpareFiles {
             directory: directory.clone(),
-            house: directory.apart(),
+            background: directory.with_own_helper(),
             usual,
             files: VecDeque::new(),
             files_max: REUSED_SEGMENTS_MIN,
             next: 1,
             large: None,
-            refusal: None,
+            no_space: None,
         }
     }
 
@@ -117,7 +118,7 @@ impl<D: Directory> Spare<D> {
 
     /// Whether the disk had no space for a usual segment at the last attempt.
     pub(crate) fn is_full(&self) -> bool {
-        self.refusal.is_some_and(|refusal| refusal.size <= self.usual)
+        self.no_space.is_some_and(|no_space| no_space.size <= self.usual)
     }
 
     fn next_name(&mut self) -> String {
@@ -128,7 +129,7 @@ impl<D: Directory> Spare<D> {
     /// Adopts a file from the last process. Its name is durable.
     pub(crate) fn keep(&mut self, number: u64) {
         self.next = self.next.max(number + 1);
-        self.files.push_back(SpareFile { name: spare_name(number), stage: Stage::Used });
+        self.files.push_back(SpareFile { name: spare_name(number), stage: SpareStage::Used });
     }
 
     /// Takes the files of segments that a snapshot of `snapshot_bytes` has replaced, oldest first, and removes those
@@ -146,7 +147,7 @@ impl<D: Directory> Spare<D> {
             if segment.file.size() == self.usual && self.files.len() < self.files_max {
                 let new_name = self.next_name();
                 self.directory.rename(&name, &new_name)?;
-                self.files.push_back(SpareFile { name: new_name, stage: Stage::Used });
+                self.files.push_back(SpareFile { name: new_name, stage: SpareStage::Used });
             } else {
                 self.directory.remove(&name)?;
             }
@@ -156,8 +157,8 @@ impl<D: Directory> Spare<D> {
         self.directory.sync_names()?;
         // A full disk may have space now.
         self.try_again();
-        if self.files.len() >= FILES_WITH_ROOM {
-            self.refusal = self.refusal.filter(|refusal| refusal.size > self.usual);
+        if self.files.len() >= FILES_WHEN_NOT_FULL {
+            self.no_space = self.no_space.filter(|no_space| no_space.size > self.usual);
         }
         Ok(())
     }
@@ -173,22 +174,22 @@ impl<D: Directory> Spare<D> {
         Ok(had_more)
     }
 
-    /// Ensures that entries of `bytes` in total can be appended when the active segment has `room` bytes left. With 0
+    /// Ensures that entries of `bytes` in total can be appended when the active segment has `free_bytes` bytes left. With 0
     /// `bytes`, ensures that a segment can be started. For growth, one spare file must be left afterwards.
     ///
     /// # Errors
     /// When the disk fails. A full disk is not an error.
     pub(crate) fn reserve(
         &mut self,
-        room: usize,
+        free_bytes: usize,
         bytes: usize,
         purpose: Purpose,
     ) -> Result<bool, StorageError> {
         let needed = if bytes == 0 { 0 } else { records_bytes_most(bytes) };
-        let fits = bytes > 0 && needed <= room;
+        let fits = bytes > 0 && needed <= free_bytes;
         let is_large = !fits && needed > self.usual - SEGMENT_HEADER_BYTES;
         let is_growth = purpose == Purpose::Growth;
-        if is_growth && self.is_full() && !self.has_files(FILES_WITH_ROOM)? {
+        if is_growth && self.is_full() && !self.has_files(FILES_WHEN_NOT_FULL)? {
             return Ok(false);
         }
         let files = usize::from(is_growth) + usize::from(!fits && !is_large);
@@ -202,7 +203,7 @@ impl<D: Directory> Spare<D> {
             if !self.try_to_create(&name, self.usual)? {
                 return Ok(false);
             }
-            self.files.push_back(SpareFile { name, stage: Stage::Allocated });
+            self.files.push_back(SpareFile { name, stage: SpareStage::Allocated });
         }
         Ok(true)
     }
@@ -229,21 +230,21 @@ impl<D: Directory> Spare<D> {
 
     /// Creates a file. Returns `false` if the disk is full, or was recently.
     fn try_to_create(&mut self, name: &str, size: usize) -> Result<bool, StorageError> {
-        if let Some(refusal) = self.refusal.as_mut().filter(|refusal| size >= refusal.size) {
-            refusal.calls += 1;
-            if refusal.calls < RESERVE_TRIES_APART {
+        if let Some(no_space) = self.no_space.as_mut().filter(|no_space| size >= no_space.size) {
+            no_space.calls += 1;
+            if no_space.calls < RESERVE_TRIES_APART {
                 return Ok(false);
             }
-            refusal.calls = 0;
+            no_space.calls = 0;
         }
         match self.directory.create(name, size) {
             Ok(_) => {
-                self.refusal = self.refusal.filter(|refusal| refusal.size > size);
+                self.no_space = self.no_space.filter(|no_space| no_space.size > size);
                 Ok(true)
             }
             Err(error) if error.is_disk_full() => {
-                let size = self.refusal.map_or(size, |refusal| refusal.size.min(size));
-                self.refusal = Some(Refusal { size, calls: 0 });
+                let size = self.no_space.map_or(size, |no_space| no_space.size.min(size));
+                self.no_space = Some(NoSpace { size, calls: 0 });
                 Ok(false)
             }
             Err(error) => Err(error),
@@ -252,8 +253,8 @@ impl<D: Directory> Spare<D> {
 
     /// Ends the backoff after a full disk: the next call that needs a file tries to create it.
     pub(crate) fn try_again(&mut self) {
-        if let Some(refusal) = &mut self.refusal {
-            refusal.calls = RESERVE_TRIES_APART;
+        if let Some(no_space) = &mut self.no_space {
+            no_space.calls = RESERVE_TRIES_APART;
         }
     }
 
@@ -262,27 +263,27 @@ impl<D: Directory> Spare<D> {
     ///
     /// # Errors
     /// When the disk fails. A full disk is not an error.
-    pub(crate) fn look_after(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn maintain(&mut self) -> Result<(), StorageError> {
         self.remove_large()?;
-        self.refusal = self.refusal.filter(|refusal| refusal.size <= self.usual);
+        self.no_space = self.no_space.filter(|no_space| no_space.size <= self.usual);
         self.try_again();
-        let files = if self.is_full() { FILES_WITH_ROOM } else { 1 };
+        let files = if self.is_full() { FILES_WHEN_NOT_FULL } else { 1 };
         self.has_files(files).map(drop)
     }
 
-    /// Handles the end of the helper's batch. Returns whether that batch filled a file. `has_room` is false if filling
+    /// Handles the end of the helper's batch. Returns whether that batch filled a file. `has_space` is false if filling
     /// failed: the file system does not reserve the space that it allocates, and is full.
     ///
     /// # Errors
     /// When the disk fails.
-    pub(crate) fn on_filled(&mut self, has_room: bool) -> Result<bool, StorageError> {
-        let Some(place) = self.files.iter().position(|file| file.stage == Stage::Filling) else {
+    pub(crate) fn on_filled(&mut self, has_space: bool) -> Result<bool, StorageError> {
+        let Some(position) = self.files.iter().position(|file| file.stage == SpareStage::Filling) else {
             return Ok(false);
         };
-        self.files[place].stage = Stage::Filled;
-        if !has_room && let Some(file) = self.files.remove(place) {
-            self.house.remove(&file.name)?;
-            self.refusal = Some(Refusal { size: self.usual, calls: 0 });
+        self.files[position].stage = SpareStage::Filled;
+        if !has_space && let Some(file) = self.files.remove(position) {
+            self.background.remove(&file.name)?;
+            self.no_space = Some(NoSpace { size: self.usual, calls: 0 });
         }
         Ok(true)
     }
@@ -295,14 +296,14 @@ impl<D: Directory> Spare<D> {
         if !self.is_full() {
             self.has_files(1)?;
         }
-        let Some(file) = self.files.iter_mut().find(|file| file.stage == Stage::Allocated) else {
+        let Some(file) = self.files.iter_mut().find(|file| file.stage == SpareStage::Allocated) else {
             return Ok(());
         };
-        let mut open = self.house.open_unread(&file.name)?;
+        let mut open = self.background.open_unread(&file.name)?;
         open.fill()?;
         open.sync()?;
-        file.stage = Stage::Filling;
-        self.house.begin()
+        file.stage = SpareStage::Filling;
+        self.background.begin()
     }
 
     /// Takes a file, under its temporary name, for a segment that can hold an entry of `entry_bytes`. Creates one if
@@ -318,15 +319,15 @@ impl<D: Directory> Spare<D> {
         }
         if size == self.usual && !self.files.is_empty() {
             // Creating another file is faster than waiting for the helper, unless the disk is full.
-            if self.files.iter().all(|file| file.stage == Stage::Filling) {
+            if self.files.iter().all(|file| file.stage == SpareStage::Filling) {
                 self.has_files(self.files.len() + 1)?;
             }
-            let ready = self.files.iter().position(|file| file.stage != Stage::Filling);
+            let ready = self.files.iter().position(|file| file.stage != SpareStage::Filling);
             let SpareFile { name, stage } = self.files.remove(ready.unwrap_or(0)).expect("there is one");
-            if stage == Stage::Filling {
-                self.house.settle()?;
+            if stage == SpareStage::Filling {
+                self.background.settle()?;
             }
-            let stale_end = if stage == Stage::Used { size } else { 0 };
+            let stale_end = if stage == SpareStage::Used { size } else { 0 };
             return Ok(NewFile { file: self.directory.open_unread(&name)?, stale_end });
         }
         let name = self.next_name();
@@ -347,7 +348,7 @@ mod tests {
 
     /// The reserved space holds the records, however the bytes are divided among entries.
     #[test]
-    fn what_is_reserved_is_enough() {
+    fn the_reserved_space_is_enough() {
         for entries in [1, 2, 3, 100, 10_000] {
             for entry in (ENTRY_HEADER_BYTES..ENTRY_HEADER_BYTES + 40).chain([1000, 100_000, 20 << 20]) {
                 if entries == 1 || entries * entry <= APPEND_ENTRIES_BYTES_MAX {

@@ -52,7 +52,7 @@ pub(crate) fn read_stamp<D: Directory>(
         return Ok(None);
     }
     let version = version_of(block);
-    if version == OLD_FORMAT_VERSION && file.is_to_be_saved() {
+    if version == OLD_FORMAT_VERSION && file.is_salvage() {
         return Ok(Some(NodeId(u64_at(block, 40))));
     }
     check_version(version, &file.path)?;
@@ -107,11 +107,12 @@ pub(crate) fn check_version(version: u16, path: &str) -> Result<(), StorageError
 }
 
 /// The advice when a running node has lost a part of its log, and other nodes have it.
-pub(crate) const START_AGAIN: &str =
+pub(crate) const RESTART_ADVICE: &str =
     "Start the node again: it sets its files aside and gets all data from the other nodes.";
 
 /// The advice when one of the two copies of the hard state is damaged.
-pub(crate) const START_MENDS: &str = "Start the node again: it uses the other copy, and writes both again.";
+pub(crate) const HARD_STATE_ADVICE: &str =
+    "Start the node again: it uses the other copy, and writes both again.";
 
 /// Adds advice to an error about damage. Other errors are returned unchanged.
 pub(crate) fn with_advice(error: StorageError, advice: &str) -> StorageError {
@@ -124,6 +125,6 @@ pub(crate) fn with_advice(error: StorageError, advice: &str) -> StorageError {
 }
 
 /// The advice when a node has lost data that it promised to keep, and cannot repair that itself.
-pub(crate) const REPLACE: &str = "This node must not run without the lost data, because it promised to keep it: put the \
-    undamaged file back. Or, if the rest of the cluster works, empty the working directory: the node gets all data from \
-    the other nodes, and then votes again.";
+pub(crate) const RESTORE_ADVICE: &str = "This node promised to keep the lost data and must not run without it: \
+    put the undamaged file back. Or, if the rest of the cluster works, empty the working directory: the node gets all \
+    data from the other nodes, and then votes again.";

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use crate::limits::BEHIND_BYTES_MAX;
 use crate::raft::storage::{DiskSpace, StorageError, Wake};
-use crate::storage::directory::{Change, Directory, Helper, damaged, io_error};
+use crate::storage::directory::{Directory, DiskChange, Helper, damaged, io_error};
 use crate::storage::region::{Region, Unreadable};
 
 /// The files of a working directory: see the module documentation. Errors name the action and the file.
@@ -41,7 +41,7 @@ struct Queue<D: Directory> {
     directory: D,
     helper: Option<Box<dyn Helper<D>>>,
     /// The next batch.
-    changes: Vec<Change<D>>,
+    changes: Vec<DiskChange<D>>,
     /// Bytes that the next batch writes.
     bytes: usize,
     /// The number of the next batch, starting at 1.
@@ -53,13 +53,13 @@ struct Queue<D: Directory> {
 }
 
 impl<D: Directory> Queue<D> {
-    fn change(&mut self, change: Change<D>) -> io::Result<()> {
+    fn change(&mut self, change: DiskChange<D>) -> io::Result<()> {
         if self.helper.is_none() {
-            let is_right = Change::carry_out(&[change], &mut self.directory)?;
-            self.has_mismatch |= !is_right;
+            let checks_passed = DiskChange::carry_out(&[change], &mut self.directory)?;
+            self.has_mismatch |= !checks_passed;
             return Ok(());
         }
-        if let Change::Write(_, _, bytes) = &change {
+        if let DiskChange::Write(_, _, bytes) = &change {
             self.bytes += bytes.len();
         }
         self.changes.push(change);
@@ -72,7 +72,7 @@ impl<D: Directory> Queue<D> {
         let Some(helper) = self.helper.as_mut().filter(|_| !self.changes.is_empty()) else { return Ok(()) };
         let batch = std::mem::take(&mut self.changes);
         self.bytes = 0;
-        self.in_flight = Some(batch.iter().flat_map(Change::names).cloned().collect());
+        self.in_flight = Some(batch.iter().flat_map(DiskChange::names).cloned().collect());
         self.next += 1;
         helper.begin(batch);
         Ok(())
@@ -120,7 +120,7 @@ impl<D: Directory> WriteBehind<D> {
     }
 
     /// The same directory with a separate queue and helper, so that neither waits for the other's work.
-    pub(crate) fn apart(&self) -> WriteBehind<D> {
+    pub(crate) fn with_own_helper(&self) -> WriteBehind<D> {
         WriteBehind::new(self.0.borrow().directory.clone())
     }
 
@@ -138,7 +138,7 @@ impl<D: Directory> WriteBehind<D> {
 
     /// Creates a file of zeros: see [`Directory::create`].
     pub(crate) fn create(&self, name: &str, size: usize) -> Result<OpenFile<D>, StorageError> {
-        let created = self.on_the_spot(name, |directory| directory.create(name, size));
+        let created = self.open_now(name, |directory| directory.create(name, size));
         created.map_err(io_error("create", self.path(name)))
     }
 
@@ -155,24 +155,24 @@ impl<D: Directory> WriteBehind<D> {
 
     /// See [`Directory::open`].
     pub(crate) fn try_open(&self, name: &str) -> io::Result<OpenFile<D>> {
-        self.on_the_spot(name, |directory| directory.open(name))
+        self.open_now(name, |directory| directory.open(name))
     }
 
     /// Opens a file that is going to be overwritten: see [`Directory::open_unread`].
     pub(crate) fn open_unread(&self, name: &str) -> Result<OpenFile<D>, StorageError> {
-        let opened = self.on_the_spot(name, |directory| directory.open_unread(name));
+        let opened = self.open_now(name, |directory| directory.open_unread(name));
         opened.map_err(io_error("open", self.path(name)))
     }
 
     /// Creates or opens a file now, after waiting for any queued change to its name.
-    fn on_the_spot(
+    fn open_now(
         &self,
         name: &str,
         action: impl FnOnce(&mut D) -> io::Result<D::Region>,
     ) -> io::Result<OpenFile<D>> {
         let mut queue = self.0.borrow_mut();
         let in_flight = queue.in_flight.iter().flatten();
-        if in_flight.chain(queue.changes.iter().flat_map(Change::names)).any(|other| other == name) {
+        if in_flight.chain(queue.changes.iter().flat_map(DiskChange::names)).any(|other| other == name) {
             queue.settle()?;
         }
         Ok(OpenFile {
@@ -187,20 +187,20 @@ impl<D: Directory> WriteBehind<D> {
 
     /// Renames a file that is not open.
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
-        self.change(Change::Rename(from.to_owned(), to.to_owned()), "rename", from)
+        self.change(DiskChange::Rename(from.to_owned(), to.to_owned()), "rename", from)
     }
 
     /// Removes a file.
     pub(crate) fn remove(&self, name: &str) -> Result<(), StorageError> {
-        self.change(Change::Remove(name.to_owned()), "remove", name)
+        self.change(DiskChange::Remove(name.to_owned()), "remove", name)
     }
 
     /// Makes all names durable.
     pub(crate) fn sync_names(&self) -> Result<(), StorageError> {
-        self.change(Change::SyncNames, "sync the names in", "")
+        self.change(DiskChange::SyncNames, "sync the names in", "")
     }
 
-    fn change(&self, change: Change<D>, action: &str, name: &str) -> Result<(), StorageError> {
+    fn change(&self, change: DiskChange<D>, action: &str, name: &str) -> Result<(), StorageError> {
         let changed = self.0.borrow_mut().change(change);
         changed.map_err(io_error(action, self.path(name)))
     }
@@ -216,14 +216,14 @@ impl<D: Directory> WriteBehind<D> {
     /// Syncs the file, gives it its final name, and syncs the name. So the final name never refers to a half-written file.
     pub(crate) fn publish(&self, file: &mut OpenFile<D>, name: &str) -> Result<(), StorageError> {
         file.sync()?;
-        self.give_name(file, name)
+        self.commit_name(file, name)
     }
 
     /// Gives a complete and durable file its final name, and syncs the name.
-    pub(crate) fn give_name(&self, file: &mut OpenFile<D>, name: &str) -> Result<(), StorageError> {
+    pub(crate) fn commit_name(&self, file: &mut OpenFile<D>, name: &str) -> Result<(), StorageError> {
         let temporary = std::mem::replace(&mut file.name, name.to_owned());
         file.path = self.path(name);
-        self.change(Change::Rename(temporary, name.to_owned()), "rename a file to", name)?;
+        self.change(DiskChange::Rename(temporary, name.to_owned()), "rename a file to", name)?;
         self.sync_names()
     }
 
@@ -241,8 +241,8 @@ impl<D: Directory> WriteBehind<D> {
     pub(crate) fn start_helper(&self, wake: Wake) -> Result<(), StorageError> {
         let mut queue = self.0.borrow_mut();
         let helper = queue.directory.helper(wake);
-        let place = queue.directory.path("");
-        queue.helper = Some(helper.map_err(io_error("start the disk thread for", place))?);
+        let path = queue.directory.path("");
+        queue.helper = Some(helper.map_err(io_error("start the disk thread for", path))?);
         Ok(())
     }
 
@@ -253,20 +253,20 @@ impl<D: Directory> WriteBehind<D> {
 
     /// Passes the queued changes to the helper without waiting. The previous batch must have finished.
     pub(crate) fn begin(&self) -> Result<(), StorageError> {
-        self.of_helper(Queue::begin)
+        self.with_queue(Queue::begin)
     }
 
     /// Whether the helper is still executing its batch. An error means that a change failed, and no later one was executed.
     pub(crate) fn is_busy(&self) -> Result<bool, StorageError> {
-        self.of_helper(Queue::is_busy)
+        self.with_queue(Queue::is_busy)
     }
 
     /// Waits until all queued changes are executed.
     pub(crate) fn settle(&self) -> Result<(), StorageError> {
-        self.of_helper(Queue::settle)
+        self.with_queue(Queue::settle)
     }
 
-    fn of_helper<T>(&self, action: impl FnOnce(&mut Queue<D>) -> io::Result<T>) -> Result<T, StorageError> {
+    fn with_queue<T>(&self, action: impl FnOnce(&mut Queue<D>) -> io::Result<T>) -> Result<T, StorageError> {
         let result = action(&mut self.0.borrow_mut());
         // This runs several times per turn, so the path is built only for an error.
         result.map_err(|error| io_error("write to the files in", self.path(""))(error))
@@ -316,9 +316,9 @@ impl<D: Directory> OpenFile<D> {
         }
     }
 
-    /// See [`Directory::is_to_be_saved`].
-    pub(crate) fn is_to_be_saved(&self) -> bool {
-        self.queue.borrow().directory.is_to_be_saved()
+    /// See [`Directory::is_salvage`].
+    pub(crate) fn is_salvage(&self) -> bool {
+        self.queue.borrow().directory.is_salvage()
     }
 
     /// See [`Region::will_read`].
@@ -341,7 +341,7 @@ impl<D: Directory> OpenFile<D> {
         assert!(!self.is_sealed && offset + bytes.len() <= self.size(), "a write stays in an open file");
         self.catch_up();
         let bytes = Arc::new(bytes);
-        self.change("write", |file| Change::Write(file, offset, Arc::clone(&bytes)))?;
+        self.change("write", |file| DiskChange::Write(file, offset, Arc::clone(&bytes)))?;
         let queue = self.queue.borrow();
         if queue.helper.is_some() {
             self.written.push((queue.next, offset, bytes));
@@ -353,21 +353,25 @@ impl<D: Directory> OpenFile<D> {
 
     /// Makes everything written durable.
     pub(crate) fn sync(&mut self) -> Result<(), StorageError> {
-        self.change("sync", Change::Sync)
+        self.change("sync", DiskChange::Sync)
     }
 
     /// Fills the file with zeros: see [`Writer::fill`](super::region::Writer::fill).
     pub(crate) fn fill(&mut self) -> Result<(), StorageError> {
         let size = self.size();
-        self.change("fill", |file| Change::Fill(file, size))
+        self.change("fill", |file| DiskChange::Fill(file, size))
     }
 
     /// Reads synced bytes back from the disk and compares their CRC-32C: see [`WriteBehind::take_mismatch`].
     pub(crate) fn check(&mut self, offset: usize, len: usize, crc: u32) -> Result<(), StorageError> {
-        self.change("read", |file| Change::Check(file, offset, len, crc))
+        self.change("read", |file| DiskChange::Check(file, offset, len, crc))
     }
 
-    fn change(&self, action: &str, change: impl FnOnce(D::Writer) -> Change<D>) -> Result<(), StorageError> {
+    fn change(
+        &self,
+        action: &str,
+        change: impl FnOnce(D::Writer) -> DiskChange<D>,
+    ) -> Result<(), StorageError> {
         let changed = self.queue.borrow_mut().change(change(D::writer(&self.region)));
         changed.map_err(io_error(action, &self.path))
     }
@@ -381,8 +385,8 @@ impl<D: Directory> OpenFile<D> {
     /// Frees the buffers of the writes that the helper has finished.
     pub(crate) fn catch_up(&mut self) {
         let done = self.queue.borrow().done();
-        let carried_out = self.written.partition_point(|(batch, ..)| *batch <= done);
-        for (_, offset, bytes) in self.written.drain(..carried_out) {
+        let finished = self.written.partition_point(|(batch, ..)| *batch <= done);
+        for (_, offset, bytes) in self.written.drain(..finished) {
             D::show(&mut self.region, offset, &bytes);
         }
         if self.is_sealed && self.written.is_empty() {

@@ -9,7 +9,7 @@ use crate::storage::directory::Directory;
 impl<D: Directory> NodeStorage for LogStorage<D> {
     fn start_helper(&mut self, wake: Wake) -> Result<(), StorageError> {
         self.directory.start_helper(wake.clone())?;
-        self.house.start_helper(wake)
+        self.background.start_helper(wake)
     }
 
     fn set_sole_voter(&mut self, is_sole_voter: bool) -> Result<(), StorageError> {
@@ -32,7 +32,7 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
     }
 
     fn log_bytes_behind(&self, covered: Index) -> u64 {
-        self.log.bytes_behind(covered)
+        self.log.bytes_after(covered)
     }
 
     fn prepare(&mut self) -> Result<(), StorageError> {
@@ -46,18 +46,14 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 
     fn maintain(&mut self, has_all: bool) -> Result<(), StorageError> {
         self.attempt(|storage| {
-            storage.log.spare.look_after()?;
+            storage.log.spare.maintain()?;
             storage.log.segments.iter().for_each(|segment| segment.file.release());
             storage.snapshots.release();
             if has_all {
-                storage.is_freeing |= storage.give_space_back()?;
+                storage.is_freeing |= storage.remove_set_aside()?;
             }
-            storage.scrub.advance(
-                &storage.log,
-                &storage.snapshots,
-                &storage.hard_state_file,
-                SCRUB_BYTES_PER_SECOND,
-            )
+            let LogStorage { scrub, log, snapshots, hard_state_file, .. } = storage;
+            scrub.advance(log, snapshots, hard_state_file, SCRUB_BYTES_PER_SECOND)
         })
     }
 
@@ -70,9 +66,9 @@ impl<D: Directory> LogStorage<D> {
     /// Removes the files that were set aside, and returns whether there were any. Called when the node has caught up,
     /// or when a full disk prevents that. The second case is safe too: only a leader sends it data, so the cluster
     /// works and has every committed entry.
-    pub(super) fn give_space_back(&mut self) -> Result<bool, StorageError> {
+    pub(super) fn remove_set_aside(&mut self) -> Result<bool, StorageError> {
         let had_some = self.has_set_aside();
-        self.set_aside.drain(..).try_for_each(|name| self.house.remove(&name))?;
+        self.set_aside.drain(..).try_for_each(|name| self.background.remove(&name))?;
         Ok(had_some)
     }
 }

@@ -14,9 +14,9 @@ use crate::storage::hard_state::{HARD_STATE_NAME, HardStateFile, Slot};
 use crate::storage::log::Log;
 use crate::storage::scrub::Scrub;
 use crate::storage::set_aside::set_aside_names;
-use crate::storage::snapshot_draft::Stage;
+use crate::storage::snapshot_draft::DraftStage;
 use crate::storage::snapshots::Snapshots;
-use crate::storage::stamp::{REPLACE, START_AGAIN, START_MENDS, with_advice};
+use crate::storage::stamp::{HARD_STATE_ADVICE, RESTART_ADVICE, RESTORE_ADVICE, with_advice};
 use crate::storage::write_behind::WriteBehind;
 use crate::util::rng::Rng;
 
@@ -42,12 +42,14 @@ pub struct StorageOptions {
 /// that the hard state does not know. A term without entries is harmless; the reverse is not.
 #[derive(Debug)]
 pub struct LogStorage<D: Directory> {
+    /// The working directory. Its helper writes the log and the hard state.
     directory: WriteBehind<D>,
     /// The same directory with its own helper, for work that must not delay the log: snapshots, filling and removing files.
-    house: WriteBehind<D>,
+    background: WriteBehind<D>,
     log: Log<D>,
     snapshots: Snapshots<D>,
     hard_state_file: HardStateFile<D>,
+    /// The hard state as Raft last set it.
     hard_state: HardState,
     /// `hard_state` is newer than what was written to the file.
     hard_state_dirty: bool,
@@ -56,11 +58,12 @@ pub struct LogStorage<D: Directory> {
     set_aside: Vec<String>,
     /// This node's last own snapshot found no space. Growth is refused then: it would use up the remaining space, and
     /// no snapshot could ever free any.
-    lacks_snapshot: bool,
+    own_snapshot_failed: bool,
     /// The leader's snapshot found no space. The leader retries, unless it can send entries instead.
-    lacks_received: bool,
+    received_failed: bool,
     /// Files were removed since both helpers were last idle, so a full disk may have space again.
     is_freeing: bool,
+    /// Counters for the metrics.
     usage: StorageUse,
     /// When the sync in flight started.
     began: Option<Duration>,
@@ -90,7 +93,7 @@ impl<D: Directory> LogStorage<D> {
         }
         let names = log.spare.directory.list()?;
         let slot =
-            Slot { durable: log.durable_mark(), clean: false, setting_aside: 0, ..slot.begun(process_id) };
+            Slot { durable: log.durable_mark(), clean: false, setting_aside: 0, ..slot.started(process_id) };
         let hard_state_file = match opened {
             Some(mut file) => {
                 file.replace(slot)?;
@@ -101,7 +104,7 @@ impl<D: Directory> LogStorage<D> {
         };
         Ok(LogStorage {
             directory: log.spare.directory.clone(),
-            house: log.spare.house.clone(),
+            background: log.spare.background.clone(),
             log,
             snapshots,
             hard_state_file,
@@ -109,8 +112,8 @@ impl<D: Directory> LogStorage<D> {
             hard_state_dirty: false,
             scrub: Scrub::start(),
             set_aside: set_aside_names(&names),
-            lacks_snapshot: false,
-            lacks_received: false,
+            own_snapshot_failed: false,
+            received_failed: false,
             is_freeing: false,
             usage: StorageUse::default(),
             began: None,
@@ -165,8 +168,10 @@ impl<D: Directory> LogStorage<D> {
     fn advise(&self, error: StorageError) -> StorageError {
         let hard_state = self.directory.path(HARD_STATE_NAME);
         match &error {
-            StorageError::Damaged { file, .. } if *file == hard_state => with_advice(error, START_MENDS),
-            _ => with_advice(error, if self.is_sole_voter() { REPLACE } else { START_AGAIN }),
+            StorageError::Damaged { file, .. } if *file == hard_state => {
+                with_advice(error, HARD_STATE_ADVICE)
+            }
+            _ => with_advice(error, if self.is_sole_voter() { RESTORE_ADVICE } else { RESTART_ADVICE }),
         }
     }
 
@@ -191,43 +196,43 @@ impl<D: Directory> LogStorage<D> {
     /// Waits for both helpers.
     fn settle(&mut self) -> Result<(), StorageError> {
         self.is_freeing = false;
-        self.house.settle()?;
+        self.background.settle()?;
         self.directory.settle()
     }
 
     /// Whether the background helper is busy. If it is idle, this handles its last result and gives it the queued changes.
     fn is_maintenance_busy(&mut self) -> Result<bool, StorageError> {
-        if self.house.is_busy()? {
+        if self.background.is_busy()? {
             return Ok(true);
         }
-        let is_right = !self.house.take_mismatch();
-        if !self.log.spare.on_filled(is_right)? && !is_right {
-            self.snapshots.is_spoilt = true;
+        let checks_passed = !self.background.take_mismatch();
+        if !self.log.spare.on_filled(checks_passed)? && !checks_passed {
+            self.snapshots.is_corrupt = true;
         }
-        self.house.begin()?;
-        self.house.is_busy()
+        self.background.begin()?;
+        self.background.is_busy()
     }
 
     fn try_to_begin_draft(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
         // A log that lacks the entry will restart after it, in a new file. Reserve that file first, so that the draft
         // does not fail at the end for lack of space.
         self.log.spare.try_again();
-        let has_room = self.log.has(last) || self.log.reserve(0, Purpose::Upkeep)?;
-        Ok(has_room && self.snapshots.begin(last, bytes)?)
+        let has_space = self.log.has(last) || self.log.reserve(0, Purpose::Upkeep)?;
+        Ok(has_space && self.snapshots.begin(last, bytes)?)
     }
 
     /// Frees all space that can be freed, and tries again to begin the draft.
     fn begin_draft_on_full_disk(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
-        if self.is_freeing || self.house.has_changes() {
+        if self.is_freeing || self.background.has_changes() {
             self.settle()?;
             if self.try_to_begin_draft(last, bytes)? {
                 return Ok(true);
             }
         }
-        let is_freed = self.snapshots.make_way(bytes)?
-            | self.snapshots.remove_spoilt()?
+        let is_freed = self.snapshots.release_draft(bytes)?
+            | self.snapshots.remove_corrupt()?
             | self.log.spare.shorten(1)?
-            | self.give_space_back()?;
+            | self.remove_set_aside()?;
         if !is_freed {
             return Ok(false);
         }
@@ -237,8 +242,8 @@ impl<D: Directory> LogStorage<D> {
 
     /// Completes a draft whose rename is already queued: that cannot be undone.
     fn finish_naming(&mut self) -> Result<(), StorageError> {
-        if self.snapshots.is_at(Stage::Name) {
-            self.house.settle()?;
+        if self.snapshots.is_at(DraftStage::Name) {
+            self.background.settle()?;
             self.advance_finish(None)?;
         }
         Ok(())
@@ -247,7 +252,7 @@ impl<D: Directory> LogStorage<D> {
     /// Begins the next stage of finishing the draft.
     fn advance_finish(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
         let owner = self.log.maker.owner;
-        if expected.is_some() && self.snapshots.is_at(Stage::Header) {
+        if expected.is_some() && self.snapshots.is_at(DraftStage::Header) {
             // The hard state must know the snapshot's term first. The spare file for the new log must be durable too,
             // in case the disk is full at the next start.
             self.write_hard_state()?;
@@ -337,7 +342,7 @@ impl<D: Directory> Storage for LogStorage<D> {
 
     fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<bool, StorageError> {
         self.attempt(|storage| {
-            if storage.lacks_snapshot && purpose == Purpose::Growth {
+            if storage.own_snapshot_failed && purpose == Purpose::Growth {
                 return Ok(false);
             }
             if storage.log.reserve(bytes, purpose)? {
@@ -345,7 +350,7 @@ impl<D: Directory> Storage for LogStorage<D> {
             }
             // A large entry does not fit in a spare file of the usual size, so give up those files for their space.
             let is_freeing = storage.log.spare.shorten(1)? | storage.is_freeing;
-            if !is_freeing && !storage.give_space_back()? {
+            if !is_freeing && !storage.remove_set_aside()? {
                 return Ok(false);
             }
             storage.settle()?;
@@ -355,7 +360,7 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn is_full(&self) -> bool {
-        self.log.spare.is_full() || self.lacks_snapshot || self.lacks_received
+        self.log.spare.is_full() || self.own_snapshot_failed || self.received_failed
     }
 
     fn snapshot(&self) -> Option<SnapshotMeta> {
@@ -376,8 +381,8 @@ impl<D: Directory> Storage for LogStorage<D> {
             }
             // The node's own snapshot covers entries of its own log.
             let is_own = storage.log.has(last);
-            storage.lacks_snapshot = !begun && (is_own || storage.lacks_snapshot);
-            storage.lacks_received = !begun && !is_own;
+            storage.own_snapshot_failed = !begun && (is_own || storage.own_snapshot_failed);
+            storage.received_failed = !begun && !is_own;
             Ok(begun)
         })
     }
@@ -403,8 +408,8 @@ impl<D: Directory> Storage for LogStorage<D> {
     fn finish_snapshot(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
         self.attempt(|storage| {
             while !storage.is_maintenance_busy()? {
-                if storage.snapshots.is_spoilt {
-                    storage.snapshots.drop_spoilt();
+                if storage.snapshots.is_corrupt {
+                    storage.snapshots.drop_corrupt();
                     return Ok(SnapshotProgress::Damaged);
                 }
                 let progress = storage.advance_finish(expected)?;
@@ -413,7 +418,7 @@ impl<D: Directory> Storage for LogStorage<D> {
                 }
                 if expected.is_some() {
                     // The leader's snapshot replaces everything, so it is finished in one call.
-                    storage.house.settle()?;
+                    storage.background.settle()?;
                 }
             }
             Ok(SnapshotProgress::More)
@@ -452,7 +457,7 @@ impl<D: Directory> Storage for LogStorage<D> {
         self.attempt(|storage| {
             storage.write_hard_state()?;
             storage.log.append(entry)?;
-            storage.lacks_received = false;
+            storage.received_failed = false;
             storage.note_new_segment();
             Ok(())
         })

@@ -29,9 +29,8 @@ impl<S: NodeStorage> Replica<S> {
         let (outcome, bytes) = match read.request {
             Request::Barrier | Request::OwnBarrier => (Outcome::Reached, 0),
             Request::Read { key, .. } => {
-                let item = self.store.get(&key).cloned();
-                let bytes = item.as_ref().map_or(0, |item| item.value.len());
-                (Outcome::Value(item), bytes)
+                let item = self.store.get(&key);
+                (Outcome::Value(item.cloned()), item.map_or(0, |item| item.value.len()))
             }
             Request::List { range, listing: Listing::Page { limit, with_values }, .. } => {
                 let page = self.store.page(&range, limit, with_values);
@@ -46,7 +45,9 @@ impl<S: NodeStorage> Replica<S> {
                 self.await_removal(read.ticket, name, read.deadline);
                 return ANSWER_OVERHEAD_BYTES;
             }
-            Request::List { listing: Listing::Count, .. } => unreachable!("`take_ready` does not return counts"),
+            Request::List { listing: Listing::Count, .. } => {
+                unreachable!("`take_ready` does not return counts")
+            }
             Request::Write(_) => unreachable!("writes are not queued as reads"),
         };
         self.answer(read.ticket, outcome);

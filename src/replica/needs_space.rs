@@ -104,7 +104,7 @@ mod tests {
 
     /// A full disk accepts writes that shrink the data or keep its size.
     #[test]
-    fn growth_is_told_apart() {
+    fn only_writes_that_add_bytes_grow() {
         let mut store = Store::default();
         for (seq, key, value) in [(1, "five", "12345"), (2, "n", "9")] {
             let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq };

@@ -17,10 +17,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::{JOIN_ERRORS_TOLD, JOIN_PAUSE_MS, MEMBERS_MAX};
-use crate::raft::members::{Configuration, Member, Membership, list_crc};
+use crate::raft::members::{Configuration, Member, Membership};
 use crate::raft::message::{JoinError, Message};
 use crate::raft::storage::{NodeStorage, StorageError};
-use crate::raft::types::{ClusterId, Index, NodeId};
+use crate::raft::types::{ClusterId, NodeId};
 use crate::replica::replica::Replica;
 use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
@@ -61,7 +61,9 @@ pub struct PeerInfo {
 /// The state of the search for a cluster. Apart from `config.own`, it is unused once the node has joined.
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
-    beginning: BootstrapConfig,
+    /// The settings. `own` gets the address at which the peers see this node, if it has none of its own.
+    pub(super) config: BootstrapConfig,
+    /// This node's own [`PeerInfo::digest`].
     digest: u64,
     /// Since when enough nodes have been present to found a cluster. `None`: they are not a majority.
     ready_since: Option<Millis>,
@@ -70,8 +72,11 @@ pub(crate) struct Bootstrap {
     /// Hosts of keva.toml that run an incompatible version. A host is taken out when its handshake succeeds.
     other_versions: BTreeSet<String>,
     /// The nodes that were last logged as missing.
-    told_missing: Vec<String>,
+    logged_missing: Vec<String>,
+    /// When this node next asks to join.
     ask_at: Millis,
+    /// When the timers were last checked. A pause that ended before that needs no further turn.
+    checked_at: Millis,
     /// The cluster has answered since the last request to join.
     is_answered: bool,
     /// Why the cluster does not accept this node, and how many times in a row that was the reason.
@@ -79,23 +84,19 @@ pub(crate) struct Bootstrap {
 }
 
 impl Bootstrap {
-    pub(crate) fn new(beginning: BootstrapConfig, digest: u64, now: Millis) -> Bootstrap {
+    pub(crate) fn new(config: BootstrapConfig, digest: u64, now: Millis) -> Bootstrap {
         Bootstrap {
-            beginning,
+            config,
             digest,
             ready_since: Some(now),
             met: BTreeMap::new(),
             other_versions: BTreeSet::new(),
-            told_missing: Vec::new(),
+            logged_missing: Vec::new(),
             ask_at: now,
+            checked_at: now,
             is_answered: true,
             error: None,
         }
-    }
-
-    /// This node.
-    pub(super) fn own(&self) -> &Member {
-        &self.beginning.own
     }
 
     fn may_found_with(&self, other: &PeerInfo) -> bool {
@@ -103,7 +104,7 @@ impl Bootstrap {
     }
 
     /// Records a node. Logs the reason if no cluster can be founded with it.
-    fn meet(&mut self, other: PeerInfo) {
+    pub(super) fn meet(&mut self, other: PeerInfo) {
         let name = other.member.name.clone();
         self.other_versions.remove(&name);
         if self.met.len() >= MEMBERS_MAX && !self.met.contains_key(&name) {
@@ -130,17 +131,17 @@ impl Bootstrap {
     }
 
     /// The nodes that this node waits for before it founds a cluster.
-    pub(super) fn missing(&self) -> &[String] {
-        &self.told_missing
+    pub(crate) fn missing(&self) -> &[String] {
+        &self.logged_missing
     }
 
     /// Whether this node has met other nodes, and none of them has a cluster.
-    pub(super) fn is_among_new(&self) -> bool {
+    pub(crate) fn is_among_new(&self) -> bool {
         !self.met.is_empty() && self.met.values().all(|other| other.membership.is_none())
     }
 
     /// The reason why joining has failed for several seconds.
-    pub(super) fn lasting_error(&self) -> Option<JoinError> {
+    pub(crate) fn lasting_error(&self) -> Option<JoinError> {
         self.error.filter(|(_, count)| *count >= JOIN_ERRORS_TOLD).map(|(error, _)| error)
     }
 
@@ -150,15 +151,15 @@ impl Bootstrap {
         let count = self.error.filter(|(known, _)| *known == error).map_or(1, |(_, count)| count + 1);
         self.error = Some((error, count));
         if count == JOIN_ERRORS_TOLD {
-            let namesake = self.met.get(&self.own().name).filter(|_| error == JoinError::NameInUse);
-            let place = namesake.map_or(String::new(), |other| format!(" ({})", other.member.place()));
-            log::warn!("cannot join the cluster: {}{place}", describe(error));
+            let same_name = self.met.get(&self.config.own.name).filter(|_| error == JoinError::NameInUse);
+            let address = same_name.map_or(String::new(), |other| format!(" ({})", other.member.place()));
+            log::warn!("cannot join the cluster: {}{address}", describe(error));
         }
     }
 
     /// The first configuration of a new cluster, if it is time to found one.
     fn founders(&mut self, now: Millis) -> Option<Configuration> {
-        let BootstrapConfig { own, others, cluster_name, cluster, pause_ms, has_lost_data } = &self.beginning;
+        let BootstrapConfig { own, others, cluster_name, cluster, pause_ms, has_lost_data } = &self.config;
         if self.digest == 0 || *has_lost_data || !self.other_versions.is_empty() {
             return None;
         }
@@ -174,7 +175,7 @@ impl Bootstrap {
             return None;
         }
         if !missing.is_empty() && (pause_ms > 0 || !is_majority) {
-            if missing != self.told_missing {
+            if missing != self.logged_missing {
                 let next = match is_majority {
                     true => {
                         format!("continuing in {} s, missing nodes can join later", pause_ms.div_ceil(1_000))
@@ -182,7 +183,7 @@ impl Bootstrap {
                     false => "more than half of the nodes are needed".into(),
                 };
                 log::info!("first start: not seen yet: {}; {next}", missing.join(", "));
-                self.told_missing = missing;
+                self.logged_missing = missing;
             }
             self.ready_since = is_majority.then_some(since);
             return None;
@@ -193,55 +194,12 @@ impl Bootstrap {
     }
 }
 
-/// What a peer has said about its membership. See [`Replica::tell_address`].
-#[derive(Clone, Debug, Default)]
-pub(super) struct Claim {
-    name: String,
-    membership: Option<Membership>,
-    /// The peer has accepted this process as a successor of the one that it knew.
-    trusts: bool,
-    /// The peer's configuration was compared with this node's log since its last handshake.
-    is_compared: bool,
-}
-
 impl<S: NodeStorage> Replica<S> {
-    /// Handles the handshake of a new link to or from another node.
-    ///
-    /// # Errors
-    /// When the storage fails.
-    pub fn handle_peer_info(&mut self, now: Millis, other: PeerInfo) -> Result<(), StorageError> {
-        let (id, process_id) = (other.member.id, other.member.process_id);
-        if self.raft.leader() == Some(id) {
-            // The leader may have opened a new link. Responses on the old one are lost then.
-            self.reads.ask_again();
-        }
-        if let Some(known) =
-            self.raft.last_met(id).map(|member| member.process_id).filter(|known| *known != process_id)
-        {
-            self.known_before.entry(id).or_insert(known);
-            self.known_before.retain(|id, _| self.raft.has_peer(*id));
-        }
-        if self.bootstrap.beginning.own.see_at(&other.seen_at) {
-            self.raft.learn(now, self.bootstrap.beginning.own.clone())?;
-        }
-        self.raft.learn(now, other.member.clone())?;
-        if !self.has_arrived() {
-            self.bootstrap.meet(other);
-            return self.advance_bootstrap(now);
-        }
-        if self.claims.len() >= 2 * MEMBERS_MAX && !self.claims.contains_key(&id) {
-            self.claims.clear();
-        }
-        let claim = self.claims.entry(id).or_default();
-        (claim.name, claim.membership, claim.is_compared) = (other.member.name, other.membership, false);
-        self.tell_address(id)
-    }
-
     /// Records that a node has answered with an incompatible protocol version. Silence does not prove that such a node
     /// is gone, so it blocks the founding until its handshake succeeds or this node restarts.
     pub fn handle_other_version(&mut self, name: &str) {
-        let Bootstrap { beginning, other_versions, .. } = &mut self.bootstrap;
-        if beginning.others.iter().any(|other| other.name == name) && other_versions.insert(name.to_owned()) {
+        let Bootstrap { config, other_versions, .. } = &mut self.bootstrap;
+        if config.others.iter().any(|other| other.name == name) && other_versions.insert(name.to_owned()) {
             log::warn!(
                 "first start: {name} runs an incompatible version of Keva and may have the keys of your cluster, so this \
                  node founds no new one. To keep the keys, stop this node and follow the steps for the first version in \
@@ -250,60 +208,20 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// A peer has accepted this process as a successor of the one that it knew.
-    pub(super) fn on_trusted(&mut self, by: NodeId) -> Result<(), StorageError> {
-        self.claims.entry(by).or_default().trusts = true;
-        self.tell_address(by)
-    }
-
-    /// Tells a peer that it was removed or replaced. No leader tells a member that was offline at that time.
-    ///
-    /// This node might itself run on an outdated copy of its directory, from a time with other members. So it speaks
-    /// only if the peer trusts this process, and if this node's log has the configuration that the peer names (or does
-    /// not reach back that far).
-    pub(super) fn tell_address(&mut self, id: NodeId) -> Result<(), StorageError> {
-        let Some(Claim { name, membership: Some(theirs), trusts: true, .. }) = self.claims.get(&id) else {
-            return Ok(());
-        };
-        let Some((index, _, settled)) = self.raft.settled_configuration()? else { return Ok(()) };
-        let is_over = (Index(1)..=index).contains(&theirs.listed) && settled.get(id).is_none();
-        if is_over && list_crc(self.raft.storage(), theirs.listed)?.is_none_or(|own| own == theirs.list_crc) {
-            let has_successor = settled.members().iter().any(|member| member.name == *name);
-            let message = if has_successor { Message::Replaced } else { Message::Removed };
-            self.raft.send(id, message);
-        }
-        Ok(())
-    }
-
-    /// Checks, once after each handshake, that this log has the configuration that the peer named: see
-    /// [`Raft::compare_list`](crate::raft::raft::Raft::compare_list).
-    pub(super) fn compare_with(&mut self, peer: NodeId) -> Result<(), StorageError> {
-        if let Some(Claim { membership: Some(theirs), is_compared, .. }) = self.claims.get_mut(&peer)
-            && !*is_compared
-            && self.membership.is_some_and(|own| own.cluster == theirs.cluster)
-        {
-            *is_compared = self.raft.compare_list(peer, theirs.listed, theirs.list_crc)?;
-        }
-        Ok(())
-    }
-
-    /// Whether a committed configuration has listed this node.
-    pub(super) fn has_arrived(&self) -> bool {
-        self.membership.is_some_and(|membership| membership.listed > Index(0))
+    /// Checks the timers of the bootstrap.
+    pub(crate) fn on_bootstrap_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
+        self.bootstrap.checked_at = now;
+        self.advance_bootstrap(now)
     }
 
     /// Founds a cluster or asks to join one, while this node belongs to none.
     pub(super) fn advance_bootstrap(&mut self, now: Millis) -> Result<(), StorageError> {
-        if self.has_arrived() {
+        if self.has_joined() {
             self.bootstrap.met.clear();
             return Ok(());
         }
-        let hosts = self
-            .bootstrap
-            .met
-            .values()
-            .filter_map(|other| Some((other.membership?.cluster, other.member.id)));
-        let hosts: Vec<(ClusterId, NodeId)> = hosts.collect();
+        let cluster_of = |other: &PeerInfo| Some((other.membership?.cluster, other.member.id));
+        let hosts: Vec<(ClusterId, NodeId)> = self.bootstrap.met.values().filter_map(cluster_of).collect();
         let Some((cluster, _)) = hosts.first().copied() else {
             let founders = self.bootstrap.founders(now);
             return founders.map_or(Ok(()), |founders| self.raft.set_founders(now, Some(founders)));
@@ -319,7 +237,7 @@ impl<S: NodeStorage> Replica<S> {
                 self.bootstrap.handle_error(JoinError::Unanswered);
             }
             for (_, host) in hosts {
-                let member = Box::new(self.bootstrap.beginning.own.clone());
+                let member = Box::new(self.bootstrap.config.own.clone());
                 self.raft.send(host, Message::Join { member });
             }
         }
@@ -327,21 +245,21 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// When [`Replica::advance_bootstrap`] is next due without any input.
-    pub(super) fn bootstrap_deadline(&self) -> Millis {
-        let Bootstrap { beginning, ready_since, met, ask_at, .. } = &self.bootstrap;
-        if self.has_arrived() {
+    pub(crate) fn bootstrap_deadline(&self) -> Millis {
+        let Bootstrap { config, ready_since, met, ask_at, .. } = &self.bootstrap;
+        if self.has_joined() {
             return Millis::NEVER;
         }
         if met.values().any(|other| other.membership.is_some()) {
             return *ask_at;
         }
         // After the pause only a new handshake can change anything, and that is input.
-        let ready_at = ready_since.map(|since| since.after(beginning.pause_ms));
-        ready_at.filter(|time| *time > self.arrival_looked_at).unwrap_or(Millis::NEVER)
+        let ready_at = ready_since.map(|since| since.after(config.pause_ms));
+        ready_at.filter(|time| *time > self.bootstrap.checked_at).unwrap_or(Millis::NEVER)
     }
 
     /// Handles a new node's request to join. A follower forwards it to the leader, but only once.
-    pub(super) fn on_join(
+    pub(crate) fn on_join(
         &mut self,
         now: Millis,
         from: NodeId,
@@ -370,13 +288,13 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Handles the refusal of a request to join, or forwards it to the node that asked.
-    pub(super) fn on_join_response(&mut self, id: NodeId, error: JoinError) {
+    pub(crate) fn on_join_response(&mut self, id: NodeId, error: JoinError) {
         if id != self.raft.id() {
             return self.raft.send(id, Message::JoinResponse { id, error });
         }
         if error == JoinError::Removed {
             self.is_removed = true;
-        } else if !self.has_arrived() {
+        } else if !self.has_joined() {
             self.bootstrap.is_answered = true;
             self.bootstrap.handle_error(error);
         }
@@ -384,14 +302,14 @@ impl<S: NodeStorage> Replica<S> {
 }
 
 /// Refuses a working directory whose cluster does not match the settings of this node.
-pub(super) fn check_cluster(
+pub(crate) fn check_cluster(
     kept: &Configuration,
     wanted: &BootstrapConfig,
     is_alone: bool,
 ) -> Result<(), StorageError> {
     // With the options of a single node, the others could not reach it, and it would require no token.
-    let is_slip = is_alone && is_loopback(&wanted.own.address) && kept.members().len() > 1;
-    if let Some(own) = kept.get(wanted.own.id).filter(|it| is_slip && !is_loopback(&it.address)) {
+    let is_mistake = is_alone && is_loopback(&wanted.own.address) && kept.members().len() > 1;
+    if let Some(own) = kept.get(wanted.own.id).filter(|it| is_mistake && !is_loopback(&it.address)) {
         return Err(StorageError::Refused(format!(
             "{} belongs to a cluster, which knows it at {}: start it with --join or --config-file, as before",
             own.name, own.address
@@ -457,7 +375,7 @@ mod tests {
     }
 
     fn bootstrap(has_lost_data: bool) -> Bootstrap {
-        let beginning = BootstrapConfig {
+        let config = BootstrapConfig {
             own: member(1, "a"),
             others: vec![member(91, "b"), member(92, "c")],
             cluster_name: None,
@@ -465,7 +383,7 @@ mod tests {
             pause_ms: PAUSE.0,
             has_lost_data,
         };
-        Bootstrap::new(beginning, 11, Millis(0))
+        Bootstrap::new(config, 11, Millis(0))
     }
 
     fn new_node(id: u64, name: &str) -> PeerInfo {
@@ -502,7 +420,7 @@ mod tests {
             }
         }
         let mut alone = bootstrap(false);
-        alone.beginning.others.clear();
+        alone.config.others.clear();
         let founds = [Millis(PAUSE.0 - 1), PAUSE].map(|now| alone.founders(now).is_some());
         assert_eq!(founds, [false, true], "members of a lost cluster may still connect");
     }

@@ -1,0 +1,211 @@
+//! The cluster that this node belongs to, and what its peers say about themselves in the handshake. Comparing the two
+//! detects an outdated copy of a working directory, and a member that does not know that it was removed.
+
+use std::collections::BTreeMap;
+
+use crate::limits::MEMBERS_MAX;
+use crate::raft::members::{Configuration, Membership, list_crc};
+use crate::raft::message::Message;
+use crate::raft::storage::{NodeStorage, StorageError};
+use crate::raft::types::{Index, NodeId, ProcessId};
+use crate::replica::cluster::bootstrap::PeerInfo;
+use crate::replica::replica::Replica;
+use crate::util::time::Millis;
+
+/// What this node knows about its own membership and that of its peers.
+#[derive(Debug, Default)]
+pub(crate) struct MembershipState {
+    /// The cluster that the working directory durably belongs to. Once it is set, the cluster's ID never changes.
+    own: Option<Membership>,
+    /// The index of the committed configuration that `own` was taken from. 0: none yet.
+    settled: Index,
+    /// What each peer has said about its membership. Cleared when handshakes have filled it to twice [`MEMBERS_MAX`].
+    claims: BTreeMap<NodeId, PeerClaim>,
+    /// For each restarted peer: its process that was on record before any newer one connected to this process.
+    known_before: BTreeMap<NodeId, ProcessId>,
+    /// The process of each peer that the last outgoing link led to.
+    connected: BTreeMap<NodeId, ProcessId>,
+}
+
+/// What a peer has said about its membership. See [`Replica::notify_if_removed`].
+#[derive(Clone, Debug, Default)]
+struct PeerClaim {
+    /// The peer's node name.
+    name: String,
+    /// The cluster and the configuration that the peer has on disk.
+    membership: Option<Membership>,
+    /// The peer has accepted this process as a successor of the one that it knew.
+    trusts: bool,
+    /// The peer's configuration was compared with this node's log since its last handshake.
+    is_compared: bool,
+}
+
+impl<S: NodeStorage> Replica<S> {
+    /// The cluster that the data belongs to. `None`: this node has not promised to keep anything yet.
+    #[must_use]
+    pub fn membership(&self) -> Option<Membership> {
+        self.membership.own
+    }
+
+    /// Whether a committed configuration has listed this node.
+    pub(crate) fn has_joined(&self) -> bool {
+        self.membership.own.is_some_and(|membership| membership.listed > Index(0))
+    }
+
+    /// Makes durable that a configuration is committed, so that a later start knows its cluster. Also records whether
+    /// this node is the only voter, because then no other node has what this one may lose.
+    ///
+    /// The acknowledgements of a turn are sent after this, and a leader proposes no client write before the first entry
+    /// of its term is committed. So a working directory that has promised to keep anything always knows its cluster.
+    ///
+    /// # Panics
+    /// When the directory belongs to another cluster, whose data would be overwritten. Links to such nodes are refused.
+    pub(crate) fn record_membership(&mut self) -> Result<(), StorageError> {
+        let MembershipState { own: earlier, settled, .. } = self.membership;
+        let index = self.raft.configuration_index();
+        let commit_index = self.raft.commit_index().min(self.raft.synced_index());
+        if index == settled || commit_index == Index(0) || index > commit_index && earlier.is_some() {
+            return Ok(());
+        }
+        let Some((index, crc, configuration)) = self.raft.settled_configuration()? else { return Ok(()) };
+        if let Some(Membership { cluster: kept, .. }) = earlier {
+            let found = configuration.cluster;
+            assert_eq!(kept, found, "data of cluster {found} reached the directory of another cluster");
+        }
+        // Peers that are connected already do not repeat the handshake, so check against the configuration.
+        if let Some(own) = configuration.get(self.raft.id()) {
+            self.check_process_id(own.process_id)?;
+        }
+        // With a checkpoint, a later start also knows that this configuration is committed.
+        if self.raft.storage().hard_state().commit_index < index {
+            self.raft.checkpoint()?;
+        }
+        let is_sole_voter = configuration.voters().eq([self.raft.id()]);
+        self.raft.storage_mut().set_sole_voter(is_sole_voter)?;
+        self.membership.settled = index;
+        let (listed, list_crc) = if configuration.get(self.raft.id()).is_some() {
+            (index, crc)
+        } else {
+            earlier.map_or((Index(0), 0), |earlier| (earlier.listed, earlier.list_crc))
+        };
+        let Configuration { cluster, before, level, .. } = configuration;
+        self.membership.own = Some(Membership { cluster, before, level, listed, list_crc });
+        // Peers that connected before this configuration was committed do not repeat the handshake.
+        let claims: Vec<NodeId> = self.membership.claims.keys().copied().collect();
+        claims.into_iter().try_for_each(|id| self.notify_if_removed(id))
+    }
+
+    /// Handles the handshake of a new link to or from another node.
+    ///
+    /// # Errors
+    /// When the storage fails.
+    pub fn handle_peer_info(&mut self, now: Millis, other: PeerInfo) -> Result<(), StorageError> {
+        let (id, process_id) = (other.member.id, other.member.process_id);
+        if self.raft.leader() == Some(id) {
+            // The leader may have opened a new link. Responses on the old one are lost then.
+            self.reads.ask_again();
+        }
+        if let Some(known) = self.raft.last_met(id).filter(|known| known.process_id != process_id) {
+            self.membership.known_before.entry(id).or_insert(known.process_id);
+            self.membership.known_before.retain(|id, _| self.raft.has_peer(*id));
+        }
+        if self.bootstrap.config.own.see_at(&other.seen_at) {
+            self.raft.learn(now, self.bootstrap.config.own.clone())?;
+        }
+        self.raft.learn(now, other.member.clone())?;
+        if !self.has_joined() {
+            self.bootstrap.meet(other);
+            return self.advance_bootstrap(now);
+        }
+        let claims = &mut self.membership.claims;
+        if claims.len() >= 2 * MEMBERS_MAX && !claims.contains_key(&id) {
+            claims.clear();
+        }
+        let claim = claims.entry(id).or_default();
+        (claim.name, claim.membership, claim.is_compared) = (other.member.name, other.membership, false);
+        self.notify_if_removed(id)
+    }
+
+    /// Handles a new outgoing link to a peer. `process_id` is from its handshake. Messages on an earlier link may be lost.
+    ///
+    /// A higher incarnation than before means that the peer was restarted. A lower one, or the same one with another
+    /// process, means that its disk was replaced by an older copy.
+    pub fn handle_peer_connected(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
+        // Only the peer's own disk can tell whether its process succeeds the known one, or runs on an older copy.
+        let known = self.raft.last_met(peer).map(|member| member.process_id);
+        let known = self.membership.known_before.get(&peer).copied().or(known).unwrap_or_default();
+        self.raft.send(peer, Message::StartKnown { process_id: known });
+        if !self.raft.has_peer(peer) {
+            return;
+        }
+        let known = self.membership.connected.insert(peer, process_id).unwrap_or(process_id);
+        if process_id != known && self.raft.leader() == Some(peer) {
+            // The leader restarted so fast that this node did not see it go. It no longer leads.
+            self.raft.handle_peer_lost(now, peer);
+        }
+        if !process_id.can_follow(known) {
+            self.raft.handle_peer_rolled_back(now, peer);
+        }
+        self.raft.handle_peer_connected(peer);
+        self.refresh_view();
+        if self.raft.leader() == Some(peer) {
+            self.writes.offer_again();
+            self.reads.ask_again();
+            self.cluster_requests.resend_transfers();
+        }
+    }
+
+    /// Checks a process of this node that other nodes have met against the working directory.
+    ///
+    /// # Errors
+    /// When that process is later than this one, or never ran on this directory: the directory is an outdated copy.
+    pub(crate) fn check_process_id(&mut self, known: ProcessId) -> Result<(), StorageError> {
+        if self.bootstrap.config.own.process_id.can_follow(known) && self.raft.storage().may_have_had(known) {
+            return Ok(());
+        }
+        let error = self.raft.handle_rolled_back();
+        if matches!(error, StorageError::Refused(_)) {
+            // The directory is certainly outdated, and must not serve again.
+            self.raft.storage_mut().set_removed(true)?;
+        }
+        Err(error)
+    }
+
+    /// A peer has accepted this process as a successor of the one that it knew.
+    pub(crate) fn on_trusted(&mut self, by: NodeId) -> Result<(), StorageError> {
+        self.membership.claims.entry(by).or_default().trusts = true;
+        self.notify_if_removed(by)
+    }
+
+    /// Tells a peer that it was removed or replaced. No leader tells a member that was offline at that time.
+    ///
+    /// This node might itself run on an outdated copy of its directory, from a time with other members. So it speaks
+    /// only if the peer trusts this process, and if this node's log has the configuration that the peer names (or does
+    /// not reach back that far).
+    fn notify_if_removed(&mut self, id: NodeId) -> Result<(), StorageError> {
+        let claim = self.membership.claims.get(&id).filter(|claim| claim.trusts);
+        let Some(PeerClaim { name, membership: Some(theirs), .. }) = claim else { return Ok(()) };
+        let Some((index, _, settled)) = self.raft.settled_configuration()? else { return Ok(()) };
+        let is_removed = (Index(1)..=index).contains(&theirs.listed) && settled.get(id).is_none();
+        if is_removed
+            && list_crc(self.raft.storage(), theirs.listed)?.is_none_or(|own| own == theirs.list_crc)
+        {
+            let has_successor = settled.members().iter().any(|member| member.name == *name);
+            let message = if has_successor { Message::Replaced } else { Message::Removed };
+            self.raft.send(id, message);
+        }
+        Ok(())
+    }
+
+    /// Checks, once after each handshake, that this log has the configuration that the peer named: see
+    /// [`Raft::compare_list`](crate::raft::raft::Raft::compare_list).
+    pub(crate) fn compare_configuration(&mut self, peer: NodeId) -> Result<(), StorageError> {
+        if let Some(claim) = self.membership.claims.get_mut(&peer).filter(|claim| !claim.is_compared)
+            && let Some(theirs) = claim.membership
+            && self.membership.own.is_some_and(|own| own.cluster == theirs.cluster)
+        {
+            claim.is_compared = self.raft.compare_list(peer, theirs.listed, theirs.list_crc)?;
+        }
+        Ok(())
+    }
+}

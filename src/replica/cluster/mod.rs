@@ -1,0 +1,16 @@
+//! Changes to the cluster itself, as one node sees them. Raft decides and replicates them; these modules start them and
+//! wait for the result.
+//!
+//! | module | subject |
+//! |---|---|
+//! | [`bootstrap`] | a new node founds a cluster or joins one |
+//! | [`removal`] | an operator removes a member |
+//! | [`transfer_leader`] | an operator transfers leadership |
+//! | [`requests`] | the one list of client requests that wait for a removal or a transfer |
+//! | [`membership`] | the cluster that this node belongs to, and what its peers say about themselves |
+
+pub mod bootstrap;
+pub(super) mod membership;
+mod removal;
+pub(super) mod requests;
+mod transfer_leader;

@@ -1,0 +1,80 @@
+//! The client requests that wait for a change to the cluster: a transfer of leadership, or the removal of a member.
+//!
+//! Each of them first waited as a linearizable read, so this node's view of the cluster is at least as new as the request.
+
+use crate::raft::storage::NodeStorage;
+use crate::raft::types::{NodeId, Term};
+use crate::replica::io::{Outcome, Reply, Ticket};
+use crate::replica::replica::Replica;
+use crate::util::time::Millis;
+
+/// The waiting requests of this node's clients. Usually empty.
+#[derive(Debug, Default)]
+pub(crate) struct ClusterRequests {
+    /// Requests of the same kind are in the order of their arrival. The limit on client connections bounds the list.
+    pub(super) waiting: Vec<ClusterRequest>,
+}
+
+/// One waiting request.
+#[derive(Debug)]
+pub(super) struct ClusterRequest {
+    pub(super) ticket: Ticket,
+    /// When the request ends with [`Outcome::OutcomeUnknown`].
+    pub(super) deadline: Millis,
+    pub(super) change: ClusterChange,
+}
+
+/// What a request waits for.
+#[derive(Debug)]
+pub(super) enum ClusterChange {
+    /// `from`, the leader of `term`, is replaced by `to` (`None`: by any other node). `is_sent`: the leader was asked,
+    /// over the current link.
+    Transfer { from: NodeId, term: Term, to: Option<NodeId>, is_sent: bool },
+    /// The member `name` is removed. The request is sent again at `send_at`, because the leader may have changed.
+    Removal { name: String, send_at: Millis },
+}
+
+impl ClusterRequests {
+    pub(super) fn add(&mut self, ticket: Ticket, deadline: Millis, change: ClusterChange) {
+        self.waiting.push(ClusterRequest { ticket, deadline, change });
+    }
+
+    /// Drops the request of a client that has gone.
+    pub(crate) fn cancel(&mut self, ticket: Ticket) {
+        self.waiting.retain(|request| request.ticket != ticket);
+    }
+
+    pub(crate) fn tickets(&self) -> impl Iterator<Item = Ticket> {
+        self.waiting.iter().map(|request| request.ticket)
+    }
+
+    /// When a request next times out or must be sent again.
+    pub(crate) fn next_deadline(&self) -> Millis {
+        let due = |request: &ClusterRequest| match request.change {
+            ClusterChange::Transfer { .. } => request.deadline,
+            ClusterChange::Removal { send_at, .. } => request.deadline.min(send_at),
+        };
+        self.waiting.iter().map(due).min().unwrap_or(Millis::NEVER)
+    }
+
+    /// Marks all transfers to be sent again, because a broken link may have lost them.
+    pub(super) fn resend_transfers(&mut self) {
+        for request in &mut self.waiting {
+            if let ClusterChange::Transfer { is_sent, .. } = &mut request.change {
+                *is_sent = false;
+            }
+        }
+    }
+}
+
+impl<S: NodeStorage> Replica<S> {
+    /// Answers and removes the requests for which `outcome_of` returns an outcome.
+    pub(super) fn end_requests(&mut self, outcome_of: impl Fn(&ClusterRequest) -> Option<Outcome>) {
+        let revision = self.store.applied_index();
+        self.cluster_requests.waiting.retain(|request| {
+            let Some(outcome) = outcome_of(request) else { return true };
+            self.replies.push(Reply { ticket: request.ticket, revision, outcome });
+            false
+        });
+    }
+}

@@ -1,0 +1,141 @@
+//! Transfers leadership at a client's request, which any node accepts.
+//!
+//! ```text
+//!  the node that was asked                                the leader
+//!  confirms the leader       ── ReadIndex ─────────────>  confirms that it still leads
+//!  requests the transfer     ── TransferLeader ────────>  starts the transfer
+//!  answers its client        <── as a follower ─────────  success: another node leads
+//!  answers its client        <── TransferLeaderResponse   failure: refused, or timed out
+//! ```
+//!
+//! The first step is needed because a node may not know yet that leadership has just moved. It would then report
+//! success wrongly, or depose the wrong leader. The leader's own clients take the same path, without the messages.
+
+use crate::raft::message::{Message, TransferError};
+use crate::raft::storage::NodeStorage;
+use crate::raft::types::{NodeId, Term};
+use crate::replica::cluster::requests::{ClusterChange, ClusterRequest};
+use crate::replica::io::{NotApplied, Outcome, Ticket};
+use crate::replica::leadership::TransferRequest;
+use crate::replica::replica::Replica;
+use crate::util::time::Millis;
+
+/// The outcome of a transfer, if it has ended. Any new leader ends it: the successor may have lost the election.
+fn outcome(request: &ClusterRequest, now: Millis, term: Term, leader: Option<NodeId>) -> Option<Outcome> {
+    let ClusterChange::Transfer { from, term: asked_in, to, .. } = request.change else { return None };
+    match leader {
+        Some(leader) if to.map_or(leader != from, |to| leader == to) => Some(Outcome::HandedOver(leader)),
+        Some(_) if term > asked_in => Some(Outcome::NotHandedOver(to, TransferError::GivenUp)),
+        _ => (request.deadline <= now).then_some(Outcome::OutcomeUnknown),
+    }
+}
+
+impl<S: NodeStorage> Replica<S> {
+    /// Starts to wait for a transfer. The leader was confirmed after the client's request arrived.
+    pub(crate) fn await_transfer(&mut self, ticket: Ticket, to: Option<NodeId>, deadline: Millis) {
+        let Some(from) = self.raft.leader() else {
+            return self.answer(ticket, Outcome::NotApplied(NotApplied::NoLeader));
+        };
+        let change = ClusterChange::Transfer { from, term: self.raft.term(), to, is_sent: false };
+        self.cluster_requests.add(ticket, deadline, change);
+    }
+
+    /// Handles a transfer that a client of node `from` has requested. Only the leader of `term` acts on it, so a late
+    /// or duplicate message cannot depose a later leader.
+    pub(crate) fn on_transfer_request(&mut self, from: NodeId, term: Term, to: Option<NodeId>) {
+        let is_addressed = self.raft.is_leader() && term == self.raft.term();
+        let is_known = self.leadership.transfers.iter().any(|it| (it.from, it.to) == (from, to));
+        if is_addressed && (from == self.raft.id() || self.raft.has_peer(from)) && !is_known {
+            self.leadership.transfers.push(TransferRequest { from, to, is_begun: false });
+        }
+    }
+
+    /// Handles the failure of a transfer: the leader of `term` keeps its leadership.
+    pub(crate) fn on_transfer_response(&mut self, term: Term, to: Option<NodeId>, error: TransferError) {
+        self.end_requests(|request| {
+            let ClusterChange::Transfer { term: asked_in, to: wanted, .. } = request.change else {
+                return None;
+            };
+            ((asked_in, wanted) == (term, to)).then_some(Outcome::NotHandedOver(to, error))
+        });
+    }
+
+    /// Sends the requests of this node's clients to the leader. On the leader: starts the requested transfers, and reports
+    /// those that have failed.
+    pub(crate) fn advance_transfers(&mut self, now: Millis) {
+        let (id, term) = (self.raft.id(), self.raft.term());
+        let unsent = |request: &mut ClusterRequest| {
+            let ClusterChange::Transfer { from, term: asked_in, to, is_sent } = &mut request.change else {
+                return None;
+            };
+            (*asked_in == term && !std::mem::replace(is_sent, true)).then_some((*from, *to))
+        };
+        for (leader, to) in self.cluster_requests.waiting.iter_mut().filter_map(unsent).collect::<Vec<_>>() {
+            if leader == id {
+                self.on_transfer_request(id, term, to);
+            } else {
+                self.raft.send(leader, Message::TransferLeader { to });
+            }
+        }
+        for TransferRequest { from, to, is_begun } in std::mem::take(&mut self.leadership.transfers) {
+            let result = match is_begun {
+                false => self.begin_transfer(now, to),
+                true if self.raft.is_transferring() => Ok(()),
+                true => Err(TransferError::GivenUp),
+            };
+            match result {
+                Ok(()) => self.leadership.transfers.push(TransferRequest { from, to, is_begun: true }),
+                Err(error) if from == id => self.on_transfer_response(term, to, error),
+                Err(error) => self.raft.send(from, Message::TransferLeaderResponse { to, error }),
+            }
+        }
+    }
+
+    /// Starts a transfer. Writes wait until the successor leads or an election timeout has passed.
+    fn begin_transfer(&mut self, now: Millis, to: Option<NodeId>) -> Result<(), TransferError> {
+        self.raft.transfer_leadership(now, to);
+        match self.raft.successor() {
+            Some(successor) if to.is_none_or(|to| to == successor) => Ok(()),
+            Some(_) => Err(TransferError::Busy),
+            None => Err(TransferError::NoSuccessor),
+        }
+    }
+
+    /// Answers the transfers that have ended or are past their deadline.
+    pub(crate) fn end_transfers(&mut self, now: Millis) {
+        let (term, leader) = (self.raft.term(), self.raft.leader());
+        self.end_requests(|request| outcome(request, now, term, leader));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_ends_with_a_new_leader_or_at_its_deadline() {
+        let [old, wanted, third] = [1, 2, 3].map(NodeId);
+        let given_up = |to| Some(Outcome::NotHandedOver(to, TransferError::GivenUp));
+        let done = |leader| Some(Outcome::HandedOver(leader));
+        let rows = [
+            (99, 5, Some(old), None, None),
+            (100, 5, Some(old), Some(Outcome::OutcomeUnknown), Some(Outcome::OutcomeUnknown)),
+            (99, 6, None, None, None),
+            (100, 6, None, Some(Outcome::OutcomeUnknown), Some(Outcome::OutcomeUnknown)),
+            (100, 6, Some(wanted), done(wanted), done(wanted)),
+            (99, 6, Some(third), given_up(Some(wanted)), done(third)),
+            (99, 7, Some(old), given_up(Some(wanted)), given_up(None)),
+        ];
+        for (now, term, leader, named, unnamed) in rows {
+            for (to, expected) in [(Some(wanted), named), (None, unnamed)] {
+                let change = ClusterChange::Transfer { from: old, term: Term(5), to, is_sent: true };
+                let request = ClusterRequest { ticket: Ticket(1), deadline: Millis(100), change };
+                assert_eq!(
+                    outcome(&request, Millis(now), Term(term), leader),
+                    expected,
+                    "{now} {term} {leader:?}"
+                );
+            }
+        }
+    }
+}
