@@ -1,103 +1,105 @@
-//! The replica: raft, the state machine and the waiting requests of one node, as one deterministic machine.
+//! The replica: Raft, the state machine and the waiting requests of one node, as one deterministic machine.
 //!
-//! One turn of its owner: any number of `handle_*`, `submit` and `cancel`; [`Replica::handle_deadline`];
-//! [`Replica::drain_immediate`]; [`Replica::sync`]; `drain_immediate` again.
-
-use std::collections::BTreeMap;
+//! In each turn, the owner calls `handle_*`, `submit` and `cancel` any number of times, then
+//! [`Replica::handle_deadline`], [`Replica::drain_immediate`], [`Replica::sync`], and `drain_immediate` again.
 
 use crate::kv::history::History;
 use crate::kv::store::Store;
 use crate::limits::WRITE_SEQ_START_BITS;
-use crate::raft::members::Membership;
 use crate::raft::message::{Envelope, Message, Trouble};
 use crate::raft::raft::{Config, Raft};
 use crate::raft::storage::{NodeStorage, StorageError};
-use crate::raft::types::{Index, NodeId, ProcessId, Term};
-use crate::replica::bootstrap::{Bootstrap, BootstrapConfig, Claim, check_cluster};
+use crate::raft::types::{NodeId, Term};
 use crate::replica::clock::Clock;
-use crate::replica::io::{NotApplied, Outcome, Reply, Request, Ticket, TurnOutput};
+use crate::replica::cluster::bootstrap::{Bootstrap, BootstrapConfig, check_cluster};
+use crate::replica::cluster::membership::MembershipState;
+use crate::replica::cluster::requests::ClusterRequests;
+use crate::replica::io::{Item, NotApplied, Outcome, Reply, Request, Ticket, TurnOutput};
 use crate::replica::leadership::Leadership;
 use crate::replica::reads::{Reads, before_first_context};
-use crate::replica::removal::Removal;
 use crate::replica::restore::{Restoring, restore};
 use crate::replica::snapshots::Snapshots;
-use crate::replica::transfer_leader::Transfers;
 use crate::replica::writes::Writes;
 use crate::util::time::{LogicalTime, Millis};
 
-/// What a replica needs to know from the start.
+/// The settings of a replica.
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
-    /// For the protocol.
+    /// The settings of Raft.
     pub raft: Config,
-    /// This node, and for one that belongs to no cluster yet, the others.
+    /// This node and, in case it belongs to no cluster yet, the other nodes.
     pub beginning: BootstrapConfig,
     /// See [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
     pub digest: u64,
-    /// Bytes of the log behind which a snapshot is taken at the earliest; with more data, a third of
-    /// the data's size.
+    /// The minimum log size in bytes at which a snapshot is taken. With more data, the threshold is a third of the
+    /// data's size.
     pub snapshot_log_bytes: u64,
-    /// Bytes of past changes that are kept for those who follow them.
+    /// Bytes of past changes that are kept for watches.
     pub history_bytes: usize,
-    /// Keys that one turn removes for an entry that removes all keys with a prefix, counts for requests that ask how
-    /// many there are, and reads from a snapshot of the leader.
+    /// How many keys one turn processes for a prefix delete, for count requests, and when it loads the leader's snapshot.
     pub keys_per_turn: usize,
 }
 
-/// See the module's text.
+/// One node's Raft, state machine and waiting requests. See the module documentation.
+///
+/// Every waiting ticket is in exactly one of `writes`, `reads`, `cluster_requests` and `replies`.
 pub struct Replica<S: NodeStorage> {
+    /// The protocol, which owns the storage.
     pub(super) raft: Raft<S>,
+    /// The state machine. Its applied index never decreases, and never exceeds Raft's commit index.
     pub(super) store: Store,
-    /// The state that takes its place, as soon as it was read.
+    /// The leader's snapshot while it is being loaded. Nothing is applied to `store` until it has been replaced.
     pub(super) restoring: Option<Restoring>,
-    pub(super) writes: Writes,
-    pub(super) reads: Reads,
-    pub(super) leadership: Leadership,
-    pub(super) transfers: Transfers,
-    pub(super) removals: Vec<Removal>,
-    /// The others have removed this node.
-    pub(super) is_removed: bool,
-    /// Of a peer: the process that was known before all that have greeted this one.
-    pub(super) known_before: BTreeMap<NodeId, ProcessId>,
-    /// What others have said of their place.
-    pub(super) claims: BTreeMap<NodeId, Claim>,
-    pub(super) bootstrap: Bootstrap,
-    /// When the arrival was looked at last.
-    pub(super) arrival_looked_at: Millis,
-    /// The cluster that the working directory is known to belong to.
-    pub(super) membership: Option<Membership>,
-    /// The newest committed list of members that was looked at.
-    pub(super) settled: Index,
-    pub(super) clock: Clock,
+    /// The latest changes to `store`, without gaps, for watches.
     pub(super) history: History,
-    pub(super) keys_per_turn: usize,
-    /// The term and leader that everything offered and asked was meant for.
-    view: (Term, Option<NodeId>),
-    /// The members that do not count, as that leader said last.
-    pub(super) reported: Vec<Trouble>,
-    /// How large a state this node has memory for, once that was measured.
-    pub(super) state_bytes_max: Option<u64>,
+    /// The logical time by which keys expire.
+    pub(super) clock: Clock,
+    /// This node's own snapshots of `store`.
     pub(super) snapshots: Snapshots,
-    /// The last life of each peer that this process met.
-    lives: BTreeMap<NodeId, ProcessId>,
-    /// Answers found since the last turn's end.
+    /// See [`ReplicaConfig::keys_per_turn`].
+    pub(super) keys_per_turn: usize,
+    /// The largest state that this node has memory for, in bytes. `None` until memory was measured.
+    pub(super) state_bytes_max: Option<u64>,
+
+    /// Client writes that wait for their entry to be applied.
+    pub(super) writes: Writes,
+    /// All other client requests, while they wait for their read index.
+    pub(super) reads: Reads,
+    /// Transfers and removals that have left `reads`, and wait for the change itself.
+    pub(super) cluster_requests: ClusterRequests,
+    /// Replies that the next [`Replica::sync`] returns.
     pub(super) replies: Vec<Reply>,
+
+    /// The term and leader that the offered writes and read queries were sent to. See [`Replica::refresh_view`].
+    view: (Term, Option<NodeId>),
+    /// What this node tracks as the leader of `view`. Reset when `view` changes.
+    pub(super) leadership: Leadership,
+    /// The unhealthy members, from the last heartbeat of the leader of `view`. Cleared when `view` changes.
+    pub(super) leader_troubles: Vec<Trouble>,
+
+    /// This node's own description, and its search for a cluster while it is new.
+    pub(super) bootstrap: Bootstrap,
+    /// The cluster that this node belongs to, and what its peers have said about themselves.
+    pub(super) membership: MembershipState,
+    /// The cluster has removed this node. Never reset: the node stops once `replies` is empty.
+    pub(super) is_removed: bool,
+    /// A clean stop has begun. Never reset.
     stopping: bool,
-    /// The term in which this node, while stopping, began to hand its leadership over.
+    /// The last term in which this node, while stopping, began to transfer its leadership. It tries once per term.
     transferred_in: Option<Term>,
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// Starts from what the storage holds: the newest snapshot is read, and entries known to be committed are applied
-    /// from the first turns on.
+    /// Starts from what the storage holds. The newest snapshot is loaded now; entries known to be committed are applied
+    /// in the first turns.
     ///
     /// # Errors
     /// When the storage fails, or this version of Keva cannot read the snapshot.
     ///
     /// # Panics
-    /// When this node was never started.
+    /// When the incarnation of this node is 0.
     pub fn new(config: ReplicaConfig, storage: S, now: Millis) -> Result<Replica<S>, StorageError> {
-        assert!(config.beginning.own.is_met(), "starts are counted from 1");
+        assert!(config.beginning.own.is_met(), "incarnations start at 1");
         let mut store = restore(&storage)?;
         store.set_changes_max(config.history_bytes);
         let Config { id, seed, election_timeout_ms, .. } = config.raft;
@@ -108,29 +110,23 @@ impl<S: NodeStorage> Replica<S> {
         raft.learn(now, config.beginning.own.clone())?;
         let incarnation = config.beginning.own.process_id.incarnation;
         let mut replica = Replica {
-            // Numbered from anywhere on: after a disk was set back, the same incarnation may have been used before, and
-            // the same numbers must not be.
+            // Sequence numbers start at a random value: after a disk was rolled back, an incarnation may be used twice,
+            // but a write ID must not.
             writes: Writes::new(id, incarnation, seed >> (u64::BITS - WRITE_SEQ_START_BITS)),
-            // After an election timeout without an answer the leader would have been given up anyway.
+            // After an election timeout without a response, this node would give up on the leader anyway.
             reads: Reads::new(before_first, election_timeout_ms),
             leadership: Leadership::default(),
-            transfers: Transfers::default(),
-            removals: Vec::new(),
+            cluster_requests: ClusterRequests::default(),
             is_removed: raft.storage().is_removed(),
-            known_before: BTreeMap::new(),
-            claims: BTreeMap::new(),
             bootstrap: Bootstrap::new(config.beginning, config.digest, now),
-            arrival_looked_at: now,
-            membership: None,
-            settled: Index(0),
+            membership: MembershipState::default(),
             clock: Clock::starting_at(store.logical_time(), now),
             history: History::new(store.applied_index(), config.history_bytes),
             keys_per_turn: config.keys_per_turn,
             view: (raft.term(), raft.leader()),
-            reported: Vec::new(),
+            leader_troubles: Vec::new(),
             state_bytes_max: None,
             snapshots: Snapshots::new(config.snapshot_log_bytes),
-            lives: BTreeMap::new(),
             replies: Vec::new(),
             stopping: false,
             transferred_in: None,
@@ -138,12 +134,12 @@ impl<S: NodeStorage> Replica<S> {
             restoring: None,
             raft,
         };
-        // So that the first greeting says it.
-        replica.keep_cluster()?;
+        // The first handshake must already name the cluster.
+        replica.record_membership()?;
         Ok(replica)
     }
 
-    /// Takes a message from a peer; the link's greeting has made sure that the sender is who it says.
+    /// Handles a message from a peer. The link's handshake has verified the sender.
     ///
     /// # Errors
     /// When the storage fails.
@@ -167,10 +163,10 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// What the protocol says to itself. The leader's heartbeats also say what time it is, and which members count.
+    /// Passes a message to Raft. Heartbeats also carry the leader's time and the health of the members.
     fn step(&mut self, now: Millis, mut envelope: Envelope) -> Result<(), StorageError> {
         let Envelope { from, to, term, .. } = envelope;
-        let news = match &mut envelope.message {
+        let heartbeat = match &mut envelope.message {
             Message::Heartbeat { time, troubles, .. } => Some((*time, std::mem::take(troubles))),
             Message::HeartbeatResponse { state_max: Some(bytes), .. } if self.raft.has_peer(from) => {
                 self.leadership.state_bytes_max.insert(from, *bytes);
@@ -179,12 +175,11 @@ impl<S: NodeStorage> Replica<S> {
             _ => None,
         };
         self.raft.step(now, envelope)?;
-        self.compare_with(from)?;
-        self.on_view();
-        if let Some((time, troubles)) =
-            news.filter(|_| to == self.raft.id() && self.view == (term, Some(from)))
-        {
-            self.reported = troubles;
+        self.compare_configuration(from)?;
+        self.refresh_view();
+        let is_from_leader = to == self.raft.id() && self.view == (term, Some(from));
+        if is_from_leader && let Some((time, troubles)) = heartbeat {
+            self.leader_troubles = troubles;
             if time > LogicalTime::default() {
                 self.clock.hear(term, time);
             }
@@ -192,53 +187,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// A (new) outgoing link to the peer stands, and its greeting said which life of the peer it leads to. What was in
-    /// flight on an earlier link may be lost.
-    ///
-    /// A larger incarnation than before means that the process was restarted; a smaller one, or the same one of another
-    /// process, that an older copy of the disk was put in its place.
-    pub fn handle_peer_connected(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
-        // Only the peer's own disk can tell whether its process comes after that one, or runs on an older copy.
-        let known = self.raft.last_met(peer).map(|member| member.process_id);
-        let known = self.known_before.get(&peer).copied().or(known).unwrap_or_default();
-        self.raft.send(peer, Message::StartKnown { process_id: known });
-        if !self.raft.has_peer(peer) {
-            return;
-        }
-        let known = self.lives.insert(peer, process_id).unwrap_or(process_id);
-        if process_id != known && self.raft.leader() == Some(peer) {
-            // The leader's process came back so fast that nobody saw it gone. It leads no more.
-            self.raft.handle_peer_lost(now, peer);
-        }
-        if !process_id.can_follow(known) {
-            self.raft.handle_peer_rolled_back(now, peer);
-        }
-        self.raft.handle_peer_connected(peer);
-        self.on_view();
-        if self.raft.leader() == Some(peer) {
-            self.writes.offer_again();
-            self.reads.ask_again();
-            self.transfers.tell_again();
-        }
-    }
-
-    /// Others have met this process of this node.
-    ///
-    /// # Errors
-    /// When it was a later one, or one that this working directory never had: it is an older copy.
-    pub(super) fn check_process_id(&mut self, known: ProcessId) -> Result<(), StorageError> {
-        if self.bootstrap.own().process_id.can_follow(known) && self.raft.storage().may_have_had(known) {
-            return Ok(());
-        }
-        let error = self.raft.handle_rolled_back();
-        if matches!(error, StorageError::Refused(_)) {
-            // It must not serve again, and there is no doubt.
-            self.raft.storage_mut().set_removed(true)?;
-        }
-        Err(error)
-    }
-
-    /// A new cluster was made of this peer's data (`keva recover`). See [`Raft::handle_separation`].
+    /// A new cluster was made from this peer's data (`keva recover`). See [`Raft::handle_separation`].
     ///
     /// # Errors
     /// When the storage fails.
@@ -246,8 +195,7 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.handle_separation(now, peer)
     }
 
-    /// Whether a cluster that was made of this one's data has taken its place, as far as this node knows. What is written or
-    /// read here may not be what clients use by now.
+    /// Whether this node knows that a recovered cluster has replaced this one. Clients may be using the other cluster now.
     pub(super) fn is_given_up(&self) -> bool {
         self.raft.separated().next().is_some()
     }
@@ -255,21 +203,19 @@ impl<S: NodeStorage> Replica<S> {
     /// The peer's process is known to have ended: its link broke and a new connection was refused.
     pub fn handle_peer_lost(&mut self, now: Millis, peer: NodeId) {
         self.raft.handle_peer_lost(now, peer);
-        self.on_view();
+        self.refresh_view();
     }
 
-    /// Takes a client's request. The answer comes, with the same ticket, in some later [`TurnOutput`], perhaps this
-    /// turn's, at the latest in the first turn at or after `deadline`. There is exactly one answer per ticket, unless
-    /// it is cancelled.
+    /// Accepts a client's request. Each ticket gets exactly one reply, unless it is cancelled. The reply comes in a
+    /// [`TurnOutput`]: possibly in this turn, and at the latest in the first turn at or after `deadline`.
     ///
     /// # Panics
     /// When a write breaks a rule of [`Command::check`](crate::kv::command::Command::check), or the ticket is waiting
     /// already.
     pub fn submit(&mut self, now: Millis, ticket: Ticket, request: Request, deadline: Millis) {
         let waits = self.writes.has_ticket(ticket) || self.reads.has_ticket(ticket);
-        let waits = waits || self.transfers.waiting.iter().any(|waiting| waiting.ticket == ticket);
-        let waits = waits || self.removals.iter().any(|removal| removal.ticket == ticket);
-        assert!(!waits, "{ticket:?} is waiting already; a ticket names one request");
+        let waits = waits || self.cluster_requests.tickets().any(|other| other == ticket);
+        assert!(!waits, "{ticket:?} is waiting already; each request needs its own ticket");
         if let Some(reason) = self.refusal(now, &request, deadline) {
             return self.answer(ticket, Outcome::NotApplied(reason));
         }
@@ -282,9 +228,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Why this node does not take the request at all.
-    ///
-    /// One that belongs to no cluster yet has nothing to serve.
+    /// Why this node refuses the request immediately, if it does.
     fn refusal(&self, now: Millis, request: &Request, deadline: Millis) -> Option<NotApplied> {
         let is_transfer = matches!(request, Request::TransferLeader { .. });
         let is_about_members = is_transfer || matches!(request, Request::Remove { .. });
@@ -298,37 +242,35 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// The client went away; no answer will come. A write that may be in some log goes on; one that surely is in none
-    /// is dropped. Unknown tickets are ignored: their answer may just have been given.
+    /// Drops the request of a client that has gone; no reply follows. A write that may be in some log continues, any
+    /// other is dropped. Unknown tickets are ignored, because their reply may just have been sent.
     pub fn cancel(&mut self, ticket: Ticket) {
         self.replies.retain(|reply| reply.ticket != ticket);
         let _ = self.writes.cancel(ticket) || self.reads.cancel(ticket);
-        // What the leader was told stays said.
-        self.transfers.waiting.retain(|waiting| waiting.ticket != ticket);
-        self.removals.retain(|removal| removal.ticket != ticket);
+        // A change that the leader was already asked for is not withdrawn.
+        self.cluster_requests.cancel(ticket);
     }
 
-    /// Does what is due. Called after the turn's input, so that a message that has arrived counts before a timeout.
+    /// Runs the timers that are due. Called after the turn's input, so that a message that has arrived prevents a timeout.
     ///
     /// # Errors
     /// When the storage fails.
     pub fn handle_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
-        // Who has asked for that is answered first.
+        // The client that asked for the removal is answered first.
         if self.is_removed && self.replies.is_empty() {
             if !self.raft.storage().is_removed() {
                 self.raft.storage_mut().set_removed(true)?;
             }
             return Err(StorageError::Removed);
         }
-        self.arrival_looked_at = now;
-        self.advance_bootstrap(now)?;
+        self.on_bootstrap_deadline(now)?;
         self.raft.handle_deadline(now)?;
-        self.on_view();
+        self.refresh_view();
         self.reads.maybe_ask_again(now);
         Ok(())
     }
 
-    /// When the next turn is due without any input. [`Millis`] 0 when work is left over.
+    /// When the next turn is due without any input. 0 when work is left over.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
         let left_over = self.restoring.is_some()
@@ -341,17 +283,16 @@ impl<S: NodeStorage> Replica<S> {
             return Millis(0);
         }
         let waiting = self.writes.next_deadline().min(self.reads.next_deadline());
-        let waiting = waiting.min(self.transfers.next_deadline()).min(self.bootstrap_deadline());
-        let waiting = waiting.min(self.removal_deadline());
+        let waiting = waiting.min(self.cluster_requests.next_deadline()).min(self.bootstrap_deadline());
         self.raft.next_deadline().min(waiting).min(self.upkeep_deadline())
     }
 
-    /// Offers the waiting writes and asks for the waiting reads, then gives out the messages that may leave before the
-    /// turn's sync. Called twice a turn: before the sync, and after it, when a new commit index is announced and what
-    /// the sync made possible is begun.
+    /// Offers the waiting writes, sends a query for the waiting reads, and returns the messages that may leave before
+    /// the turn's sync. Called twice per turn: the call after the sync announces a new commit index and starts the work
+    /// that the sync has enabled.
     ///
-    /// `now` was read from the clock after the turn's input was: what is ordered here gets its time, and a life must
-    /// not begin before the client has asked for it. The same goes for [`Replica::sync`].
+    /// `now` must have been read after the turn's input. It becomes the time of the entries proposed here, and a TTL
+    /// must not start before the client has sent its request. The same holds for [`Replica::sync`].
     ///
     /// # Errors
     /// When the storage fails.
@@ -374,7 +315,8 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// The turn's one durable point; applies what is committed; gives promises and answers out.
+    /// Makes the turn's changes durable, applies the committed entries, and returns the messages and replies that
+    /// waited for that.
     ///
     /// # Errors
     /// When the storage fails, or when this version of Keva cannot read a committed entry.
@@ -387,42 +329,41 @@ impl<S: NodeStorage> Replica<S> {
         for (context, index) in synced.reads {
             self.reads.confirm(context, index);
         }
-        self.on_view();
+        self.refresh_view();
         self.maybe_transfer(now);
         self.leadership.uncommitted.free_to(self.raft.commit_index());
         self.apply_committed(now)?;
-        self.keep_cluster()?;
+        self.record_membership()?;
         self.maybe_start_leading(now);
         self.answer_ready_reads();
         self.give_up_when_behind();
         self.store.free_discarded(self.keys_per_turn);
         self.end_transfers(now);
         self.advance_removals(now);
-        // Last, so that an answer that is there after a long turn is given instead of "too late".
+        // Deadlines come last, so that a result that is ready after a long turn is returned instead of a timeout.
         let revision = self.store.applied_index();
         self.writes.expire(now, revision, &mut self.replies);
         self.reads.expire(now, revision, &mut self.replies);
         Ok(TurnOutput { messages: synced.messages, replies: std::mem::take(&mut self.replies) })
     }
 
-    /// Begins a clean stop: hands leadership over, and lets the waiting requests end, also those that were on their
-    /// way.
+    /// Begins a clean stop: transfers leadership, and lets the waiting requests finish, including those still in transit.
     pub fn start_shutdown(&mut self, now: Millis) {
         self.stopping = true;
         self.maybe_transfer(now);
     }
 
-    /// After [`Replica::start_shutdown`]: no client waits, and leadership is handed over or could not be.
+    /// Whether the stop is complete: no client waits, and the transfer of leadership has succeeded or failed.
     #[must_use]
     pub fn is_shut_down(&self) -> bool {
         let waits = self.writes.has_clients() || self.reads.in_flight() > 0 || !self.replies.is_empty();
-        let waits = waits || !self.transfers.waiting.is_empty() || !self.removals.is_empty();
-        let keeps_office = self.raft.is_leader()
+        let waits = waits || self.cluster_requests.tickets().next().is_some();
+        let keeps_leadership = self.raft.is_leader()
             && (self.transferred_in != Some(self.raft.term()) || self.raft.is_transferring());
-        self.stopping && !waits && !keeps_office
+        self.stopping && !waits && !keeps_leadership
     }
 
-    /// The last act of a clean stop: notes durably how far the log is committed.
+    /// The last step of a clean stop: makes the commit index durable.
     ///
     /// # Errors
     /// When the storage fails.
@@ -430,10 +371,29 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.checkpoint()
     }
 
-    /// The state as it is: for answers that no promise is given for, and for checks.
+    /// The current state, without any guarantee of freshness. For status pages and checks.
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// Begins a backup of the current state, which the client reads piece by piece while later entries are applied. Drops
+    /// any earlier backup. Call it right after a read was answered: the state is settled then.
+    ///
+    /// # Panics
+    /// When the state is not settled.
+    pub fn begin_backup(&mut self) {
+        self.store.begin_backup();
+    }
+
+    /// See [`Store::advance_backup`].
+    pub fn advance_backup(&mut self, budget: usize, visit: impl FnMut(&str, &Item) -> usize) -> Option<bool> {
+        self.store.advance_backup(budget, visit)
+    }
+
+    /// Drops the rest of the backup.
+    pub fn end_backup(&mut self) {
+        self.store.end_backup();
     }
 
     /// The latest changes of keys, in the order of the log.
@@ -448,29 +408,28 @@ impl<S: NodeStorage> Replica<S> {
         &self.raft
     }
 
-    /// The storage, when the replica is done.
+    /// Consumes the replica and returns its storage.
     #[must_use]
     pub fn into_storage(self) -> S {
         self.raft.into_storage()
     }
 
-    /// After anything that may have changed the term or the leader: what was offered to or asked from an earlier
-    /// leader may be lost, and a leadership's books are only good for that leadership.
-    fn on_view(&mut self) {
+    /// Must be called after anything that may change the term or the leader. Writes and queries sent to an earlier
+    /// leader may be lost, and [`Leadership`] is valid for one leadership only.
+    pub(super) fn refresh_view(&mut self) {
         let view = (self.raft.term(), self.raft.leader());
         if view == self.view {
             return;
         }
         self.view = view;
-        self.reported.clear();
+        self.leader_troubles.clear();
         self.writes.offer_again();
         self.reads.ask_again();
         self.leadership = Leadership::default();
-        self.transfers.wishes.clear();
     }
 
-    /// A stopping leader hands over, once in a term, also when it was elected after the stop began. It waits until it
-    /// has committed in its term: only then does it know which of the others are there to take over.
+    /// Lets a stopping leader transfer leadership, once per term, even if it was elected after the stop began. It first
+    /// waits for a commit in its term, because only then does it know which nodes can take over.
     fn maybe_transfer(&mut self, now: Millis) {
         let term = self.raft.term();
         if self.stopping && self.raft.has_committed_in_term() && self.transferred_in != Some(term) {
@@ -479,7 +438,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// As long as there is no space for what the leader sends, there is nothing to wait for.
+    /// Fails the waiting requests while the disk has no space for the leader's entries: they could only time out.
     fn give_up_when_behind(&mut self) {
         if self.raft.falls_behind() {
             let revision = self.store.applied_index();

@@ -1,4 +1,4 @@
-//! What a replica says about itself.
+//! The status that a replica reports.
 
 use crate::raft::message::Trouble;
 use crate::raft::progress::Progress;
@@ -29,12 +29,12 @@ impl<S: NodeStorage> Replica<S> {
             log_start: storage.log_start(),
             snapshot: storage.snapshot(),
             snapshot_draft: storage.snapshot_draft(),
-            standing: self.standing(),
-            cluster: self.membership.map(|membership| membership.cluster),
+            standing: self.member_status(),
+            cluster: self.membership().map(|membership| membership.cluster),
             configuration_index: self.raft.configuration_index(),
             is_full: storage.is_full(),
             falls_behind: self.raft.falls_behind(),
-            join_error: self.bootstrap.lasting_error().filter(|_| !self.has_arrived()),
+            join_error: self.bootstrap.lasting_error().filter(|_| !self.has_joined()),
             separated: self.raft.separated().map(|member| member.id).collect(),
             is_among_new: self.bootstrap.is_among_new(),
             awaits: if self.raft.is_member() { Vec::new() } else { self.bootstrap.missing().to_vec() },
@@ -45,11 +45,11 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// The members that do not count, as the leader sees them. A leader of an older version tells of none.
+    /// The unhealthy members, as the leader sees them. A leader of an older version reports none.
     #[must_use]
     pub fn troubles(&self, now: Millis) -> Vec<Trouble> {
         if !self.raft.is_leader() {
-            return self.reported.clone();
+            return self.leader_troubles.clone();
         }
         let mut troubles = self.raft.troubles(now);
         for id in self.out_of_memory(0) {
@@ -59,8 +59,8 @@ impl<S: NodeStorage> Replica<S> {
         troubles
     }
 
-    /// What this node is to its cluster.
-    pub(super) fn standing(&self) -> MemberStatus {
+    /// This node's part in its cluster.
+    pub(super) fn member_status(&self) -> MemberStatus {
         let members = self.raft.configuration();
         match members.get(self.raft.id()) {
             Some(own) if own.votes => MemberStatus::Voter,
@@ -71,7 +71,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// How much waits on this node.
+    /// The requests and bytes that wait on this node.
     #[must_use]
     pub fn in_flight(&self) -> InFlight {
         let (writes, write_bytes) = self.writes.in_flight();

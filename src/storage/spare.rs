@@ -1,19 +1,19 @@
-//! Files of segments to come, made ahead of time: so that a segment that is full has its successor at once, and so that
-//! a full disk is known before anything is promised.
+//! Preallocated files for future segments. With them a full segment has its successor immediately, and a full disk is
+//! detected before anything is promised.
 //!
-//! At least one file of the usual size lies ready at all times, if the disk has room. The last one is also the reserve:
-//! entries that make the data grow are refused when a new segment for them would leave none behind, so that there is
-//! always a place for the entries that make it smaller, for those of a new leader, and for the removal of a suffix.
+//! At least one file of the usual size is always ready, if the disk has space. The last one is the reserve: an entry
+//! that grows the data is refused if no spare file would be left after it. So there is always space for entries that
+//! shrink the data, for those of a new leader, and for truncating the log.
 //!
-//! Making a file takes its space and no more; a helper then fills it with zeros. The first write to merely allocated
-//! blocks makes the file system note that they are in use, which doubles the time of a sync. A file that is not filled
-//! serves as well.
+//! Creating a file only allocates its space; a helper then fills it with zeros. The first write to an allocated but
+//! unwritten block makes the file system update its metadata, which doubles the time of a sync. An unfilled file still
+//! works.
 //!
-//! Segments that leave the log become the files of segments to come, as many as the log is likely to need until the next
-//! snapshot. They are taken as they are: their blocks are in use, and what is in them passes for nothing (see
-//! [`segment`](crate::storage::segment)). Filling them would double the bytes that the log writes. The oldest leaves
-//! first. So what a crash leaves is the end of the old log, in front of the new one: recovery finds a log that begins
-//! earlier, or, where the new log has declared the old one void, files that count for nothing.
+//! Segments that leave the log become spare files, as many as the log is likely to need until the next snapshot. They
+//! are not filled, which would double the bytes that the log writes: their blocks are written already, and their old
+//! content never passes as valid (see [`segment`](crate::storage::segment)). The oldest segment leaves first, so a
+//! crash leaves the end of the old log before the new one. Recovery then finds a log that begins earlier, or files that
+//! the new log has invalidated.
 
 use std::collections::VecDeque;
 
@@ -28,54 +28,54 @@ use crate::storage::write_behind::{OpenFile, WriteBehind};
 
 const NAME_PREFIX: &str = "spare-";
 const NAME_SUFFIX: &str = ".tmp";
-/// So many files are there at least while the disk is known to have room.
-const FILES_WITH_ROOM: usize = 2;
+/// A full disk counts as having space again once this many spare files exist.
+const FILES_WHEN_NOT_FULL: usize = 2;
 
 fn spare_name(number: u64) -> String {
     format!("{NAME_PREFIX}{number}{NAME_SUFFIX}")
 }
 
-/// The number in the name of a file that waits to become a segment. Names that only resemble such a file's are somebody
-/// else's.
+/// The number in the name of a spare file. `None` for other files, including those whose names only resemble one.
 pub(crate) fn parse_spare_name(name: &str) -> Option<u64> {
     let number = name.strip_prefix(NAME_PREFIX)?.strip_suffix(NAME_SUFFIX)?.parse().ok()?;
     (spare_name(number) == name).then_some(number)
 }
 
-/// The files of segments to come: those of the usual size, and a larger one that was asked for.
+/// The spare files: those of the usual size, and at most one larger file for a large entry.
 #[derive(Debug)]
-pub(crate) struct Spare<D: Directory> {
+pub(crate) struct SpareFiles<D: Directory> {
     pub(crate) directory: WriteBehind<D>,
-    /// The same one, with a helper of its own for what has time.
-    pub(crate) house: WriteBehind<D>,
+    /// The same directory with its own helper, for work that must not delay the log.
+    pub(crate) background: WriteBehind<D>,
     /// Size of a usual segment in bytes.
     usual: usize,
-    /// The next segment's file first.
+    /// The files of the usual size, in the order in which they will be used.
     files: VecDeque<SpareFile>,
-    /// How many there are at most.
+    /// The maximum number of old segments to keep in `files`.
     files_max: usize,
-    /// The number in the next one's name.
+    /// The number in the name of the next file.
     next: u64,
-    /// The name and size of a larger one, if it is there.
+    /// The name and size of the larger file, if there is one.
     large: Option<(String, usize)>,
-    refusal: Option<Refusal>,
+    /// Set while the disk is believed to be full.
+    no_space: Option<NoSpace>,
 }
 
 #[derive(Debug)]
 struct SpareFile {
     name: String,
-    stage: Stage,
+    stage: SpareStage,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
-    /// It reads as zeros, and its blocks are not in use.
+enum SpareStage {
+    /// The file reads as zeros, but its blocks were never written.
     Allocated,
-    /// A helper writes zeros.
+    /// A helper is writing zeros.
     Filling,
-    /// It is all zeros.
+    /// Zeros were written to all of it.
     Filled,
-    /// It holds what an earlier life has left.
+    /// It holds bytes from a previous use.
     Used,
 }
 
@@ -83,42 +83,42 @@ enum Stage {
 #[derive(Debug)]
 pub(crate) struct NewFile<D: Directory> {
     pub(crate) file: OpenFile<D>,
-    /// Up to here it may hold bytes of an earlier life; behind, it reads as zeros.
+    /// Up to this offset the file may hold bytes from a previous use. The rest reads as zeros.
     pub(crate) stale_end: usize,
 }
 
-/// The disk had no room.
+/// An allocation that failed because the disk was full.
 #[derive(Clone, Copy, Debug)]
-struct Refusal {
-    /// For a file of this size.
+struct NoSpace {
+    /// The smallest file size that failed, in bytes.
     size: usize,
-    /// Calls since then that were answered without trying again.
+    /// How many calls since then were refused without a new attempt.
     calls: u32,
 }
 
-impl<D: Directory> Spare<D> {
-    /// No file yet.
-    pub(crate) fn none(directory: &WriteBehind<D>, usual: usize) -> Spare<D> {
-        Spare {
+impl<D: Directory> SpareFiles<D> {
+    /// Starts without any files.
+    pub(crate) fn none(directory: &WriteBehind<D>, usual: usize) -> SpareFiles<D> {
+        SpareFiles {
             directory: directory.clone(),
-            house: directory.apart(),
+            background: directory.with_own_helper(),
             usual,
             files: VecDeque::new(),
             files_max: REUSED_SEGMENTS_MIN,
             next: 1,
             large: None,
-            refusal: None,
+            no_space: None,
         }
     }
 
-    /// Whether this is one of the files.
+    /// Whether this is the name of a spare file.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.files.iter().any(|file| file.name == name)
     }
 
-    /// Whether the disk had no room for a usual segment when it was last asked.
+    /// Whether the disk had no space for a usual segment at the last attempt.
     pub(crate) fn is_full(&self) -> bool {
-        self.refusal.is_some_and(|refusal| refusal.size <= self.usual)
+        self.no_space.is_some_and(|no_space| no_space.size <= self.usual)
     }
 
     fn next_name(&mut self) -> String {
@@ -126,15 +126,15 @@ impl<D: Directory> Spare<D> {
         spare_name(self.next - 1)
     }
 
-    /// Takes a file that the last run left. Its name is durable.
+    /// Adopts a file from the last process. Its name is durable.
     pub(crate) fn keep(&mut self, number: u64) {
         self.next = self.next.max(number + 1);
-        self.files.push_back(SpareFile { name: spare_name(number), stage: Stage::Used });
+        self.files.push_back(SpareFile { name: spare_name(number), stage: SpareStage::Used });
     }
 
-    /// Takes the files of segments that a snapshot with so many bytes of content has taken the place of, the oldest
-    /// first, and removes those that are of no use. The next snapshot is due when the log has grown to a share of that,
-    /// and it goes on growing while that one is written; many more files are not needed until then.
+    /// Takes the files of segments that a snapshot of `snapshot_bytes` has replaced, oldest first, and removes those
+    /// that are not needed. The next snapshot is due when the log has grown to a fraction of that size, and the log
+    /// keeps growing while it is written. That determines how many files to keep.
     pub(crate) fn retire(&mut self, old: Vec<Segment<D>>, snapshot_bytes: u64) -> Result<(), StorageError> {
         let log_bytes = snapshot_bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE;
         let segments = usize::try_from(log_bytes.div_ceil(self.usual as u64)).unwrap_or(usize::MAX);
@@ -147,23 +147,23 @@ impl<D: Directory> Spare<D> {
             if segment.file.size() == self.usual && self.files.len() < self.files_max {
                 let new_name = self.next_name();
                 self.directory.rename(&name, &new_name)?;
-                self.files.push_back(SpareFile { name: new_name, stage: Stage::Used });
+                self.files.push_back(SpareFile { name: new_name, stage: SpareStage::Used });
             } else {
                 self.directory.remove(&name)?;
             }
         }
         self.shorten(self.files_max)?;
-        // What is used again must not come back under its old name with its new content.
+        // After a crash, a reused file must not reappear with its old name and new content.
         self.directory.sync_names()?;
-        // What is asked of a disk that was full may be there.
+        // A full disk may have space now.
         self.try_again();
-        if self.files.len() >= FILES_WITH_ROOM {
-            self.refusal = self.refusal.filter(|refusal| refusal.size > self.usual);
+        if self.files.len() >= FILES_WHEN_NOT_FULL {
+            self.no_space = self.no_space.filter(|no_space| no_space.size > self.usual);
         }
         Ok(())
     }
 
-    /// Removes files until so many are left, and says whether there was one.
+    /// Removes files until at most `left` remain. Returns whether any was removed.
     pub(crate) fn shorten(&mut self, left: usize) -> Result<bool, StorageError> {
         let had_more = self.files.len() > left;
         while self.files.len() > left
@@ -174,48 +174,48 @@ impl<D: Directory> Spare<D> {
         Ok(had_more)
     }
 
-    /// Makes sure that entries of `bytes` in all can be appended behind a segment with `room` left, or with 0 bytes
-    /// that a segment can be begun. For growth, a spare must be left afterwards.
+    /// Ensures that entries of `bytes` in total can be appended when the active segment has `free_bytes` bytes left. With 0
+    /// `bytes`, ensures that a segment can be started. For growth, one spare file must be left afterwards.
     ///
     /// # Errors
-    /// When the disk fails. A full disk is no error.
+    /// When the disk fails. A full disk is not an error.
     pub(crate) fn reserve(
         &mut self,
-        room: usize,
+        free_bytes: usize,
         bytes: usize,
         purpose: Purpose,
     ) -> Result<bool, StorageError> {
         let needed = if bytes == 0 { 0 } else { records_bytes_most(bytes) };
-        let fits = bytes > 0 && needed <= room;
+        let fits = bytes > 0 && needed <= free_bytes;
         let is_large = !fits && needed > self.usual - SEGMENT_HEADER_BYTES;
         let is_growth = purpose == Purpose::Growth;
-        if is_growth && self.is_full() && !self.has_files(FILES_WITH_ROOM)? {
+        if is_growth && self.is_full() && !self.has_files(FILES_WHEN_NOT_FULL)? {
             return Ok(false);
         }
         let files = usize::from(is_growth) + usize::from(!fits && !is_large);
         Ok(self.has_files(files)? && (!is_large || self.has_large(needed)?))
     }
 
-    /// Whether there are `count` usual files, after making those that are missing.
+    /// Creates usual files until there are `count`. Returns `false` if the disk is full.
     fn has_files(&mut self, count: usize) -> Result<bool, StorageError> {
         while self.files.len() < count {
             let name = self.next_name();
             if !self.try_to_create(&name, self.usual)? {
                 return Ok(false);
             }
-            self.files.push_back(SpareFile { name, stage: Stage::Allocated });
+            self.files.push_back(SpareFile { name, stage: SpareStage::Allocated });
         }
         Ok(true)
     }
 
-    /// Whether there is a file for `needed` bytes of records, after making it.
+    /// Creates a file for `needed` bytes of records, unless one exists. Returns `false` if the disk is full.
     fn has_large(&mut self, needed: usize) -> Result<bool, StorageError> {
         let size = (SEGMENT_HEADER_BYTES + needed).next_multiple_of(SEGMENT_HEADER_BYTES);
         if self.large.as_ref().is_some_and(|(_, large)| *large >= size) {
             return Ok(true);
         }
         let name = self.next_name();
-        // What is there may be all that a full disk has, and is kept until there is a larger one.
+        // The existing file may be all that a full disk has, so it is kept until the larger one exists.
         if !self.try_to_create(&name, size)? {
             return Ok(false);
         }
@@ -228,106 +228,106 @@ impl<D: Directory> Spare<D> {
         self.large.take().map_or(Ok(()), |(name, _)| self.directory.remove(&name))
     }
 
-    /// Makes a file. `false`: the disk is full, or was a short while ago.
+    /// Creates a file. Returns `false` if the disk is full, or was recently.
     fn try_to_create(&mut self, name: &str, size: usize) -> Result<bool, StorageError> {
-        if let Some(refusal) = self.refusal.as_mut().filter(|refusal| size >= refusal.size) {
-            refusal.calls += 1;
-            if refusal.calls < RESERVE_TRIES_APART {
+        if let Some(no_space) = self.no_space.as_mut().filter(|no_space| size >= no_space.size) {
+            no_space.calls += 1;
+            if no_space.calls < RESERVE_TRIES_APART {
                 return Ok(false);
             }
-            refusal.calls = 0;
+            no_space.calls = 0;
         }
         match self.directory.create(name, size) {
             Ok(_) => {
-                self.refusal = self.refusal.filter(|refusal| refusal.size > size);
+                self.no_space = self.no_space.filter(|no_space| no_space.size > size);
                 Ok(true)
             }
             Err(error) if error.is_disk_full() => {
-                let size = self.refusal.map_or(size, |refusal| refusal.size.min(size));
-                self.refusal = Some(Refusal { size, calls: 0 });
+                let size = self.no_space.map_or(size, |no_space| no_space.size.min(size));
+                self.no_space = Some(NoSpace { size, calls: 0 });
                 Ok(false)
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Has the next call that needs a file try to make it, though the disk was full a short while ago.
+    /// Ends the backoff after a full disk: the next call that needs a file tries to create it.
     pub(crate) fn try_again(&mut self) {
-        if let Some(refusal) = &mut self.refusal {
-            refusal.calls = RESERVE_TRIES_APART;
+        if let Some(no_space) = &mut self.no_space {
+            no_space.calls = RESERVE_TRIES_APART;
         }
     }
 
-    /// Now and then: makes the file that should be there, and another one to see whether a full disk has room again.
-    /// A large one that nobody used is removed.
+    /// Periodic work: removes an unused large file, and creates the spare file if it is missing. On a full disk it
+    /// tries to create a second one, to see whether there is space again.
     ///
     /// # Errors
-    /// When the disk fails. A full disk is no error.
-    pub(crate) fn look_after(&mut self) -> Result<(), StorageError> {
+    /// When the disk fails. A full disk is not an error.
+    pub(crate) fn maintain(&mut self) -> Result<(), StorageError> {
         self.remove_large()?;
-        self.refusal = self.refusal.filter(|refusal| refusal.size <= self.usual);
+        self.no_space = self.no_space.filter(|no_space| no_space.size <= self.usual);
         self.try_again();
-        let files = if self.is_full() { FILES_WITH_ROOM } else { 1 };
+        let files = if self.is_full() { FILES_WHEN_NOT_FULL } else { 1 };
         self.has_files(files).map(drop)
     }
 
-    /// The helper has done all that it was given. Says whether that was to fill a file. Not `has_room`: the file system
-    /// does not reserve what it has allocated, and is full.
+    /// Handles the end of the helper's batch. Returns whether that batch filled a file. `has_space` is false if filling
+    /// failed: the file system does not reserve the space that it allocates, and is full.
     ///
     /// # Errors
     /// When the disk fails.
-    pub(crate) fn on_filled(&mut self, has_room: bool) -> Result<bool, StorageError> {
-        let Some(place) = self.files.iter().position(|file| file.stage == Stage::Filling) else {
+    pub(crate) fn on_filled(&mut self, has_space: bool) -> Result<bool, StorageError> {
+        let Some(position) = self.files.iter().position(|file| file.stage == SpareStage::Filling) else {
             return Ok(false);
         };
-        self.files[place].stage = Stage::Filled;
-        if !has_room && let Some(file) = self.files.remove(place) {
-            self.house.remove(&file.name)?;
-            self.refusal = Some(Refusal { size: self.usual, calls: 0 });
+        self.files[position].stage = SpareStage::Filled;
+        if !has_space && let Some(file) = self.files.remove(position) {
+            self.background.remove(&file.name)?;
+            self.no_space = Some(NoSpace { size: self.usual, calls: 0 });
         }
         Ok(true)
     }
 
-    /// Gives the helper of `house`, which has nothing to do, the next file to fill, after making that if there is none.
+    /// Gives the idle background helper the next file to fill. Creates a spare file first if there is none.
     ///
     /// # Errors
-    /// When the disk fails. A full disk is no error.
+    /// When the disk fails. A full disk is not an error.
     pub(crate) fn advance_fill(&mut self) -> Result<(), StorageError> {
         if !self.is_full() {
             self.has_files(1)?;
         }
-        let Some(file) = self.files.iter_mut().find(|file| file.stage == Stage::Allocated) else {
+        let Some(file) = self.files.iter_mut().find(|file| file.stage == SpareStage::Allocated) else {
             return Ok(());
         };
-        let mut open = self.house.open_unread(&file.name)?;
+        let mut open = self.background.open_unread(&file.name)?;
         open.fill()?;
         open.sync()?;
-        file.stage = Stage::Filling;
-        self.house.begin()
+        file.stage = SpareStage::Filling;
+        self.background.begin()
     }
 
-    /// Gives away a file for a segment that holds a record for an entry of `entry_bytes`, with the name that it has;
-    /// made on the spot if there is none.
+    /// Takes a file, under its temporary name, for a segment that can hold an entry of `entry_bytes`. Creates one if
+    /// there is none.
     ///
     /// # Errors
     /// When the disk fails or is full.
     pub(crate) fn take(&mut self, entry_bytes: usize) -> Result<NewFile<D>, StorageError> {
         let size = segment_size_for(entry_bytes, self.usual);
-        // Made for what comes: all of it fits.
+        // The large file was created for the coming entries, so all of them fit.
         if let Some((name, _)) = self.large.take_if(|(_, large)| *large >= size) {
             return Ok(NewFile { file: self.directory.open_unread(&name)?, stale_end: 0 });
         }
         if size == self.usual && !self.files.is_empty() {
-            // Another one is there at once, unless the disk is full. The helper would have to be waited for.
-            if self.files.iter().all(|file| file.stage == Stage::Filling) {
+            // Creating another file is faster than waiting for the helper, unless the disk is full.
+            if self.files.iter().all(|file| file.stage == SpareStage::Filling) {
                 self.has_files(self.files.len() + 1)?;
             }
-            let ready = self.files.iter().position(|file| file.stage != Stage::Filling);
+            let ready = self.files.iter().position(|file| file.stage != SpareStage::Filling);
             let SpareFile { name, stage } = self.files.remove(ready.unwrap_or(0)).expect("there is one");
-            if stage == Stage::Filling {
-                self.house.settle()?;
+            if stage == SpareStage::Filling {
+                self.background.settle()?;
             }
-            let stale_end = if stage == Stage::Used { size } else { 0 };
+            let stale_end = if stage == SpareStage::Used { size } else { 0 };
             return Ok(NewFile { file: self.directory.open_unread(&name)?, stale_end });
         }
         let name = self.next_name();
@@ -335,8 +335,8 @@ impl<D: Directory> Spare<D> {
     }
 }
 
-/// The most that records of entries of `bytes` in all can take. Small entries come in batches, and none is smaller than
-/// its header; a larger sum than a batch may have is one entry.
+/// An upper bound for the size of the records of entries with `bytes` in total. Small entries come in batches, and none
+/// is smaller than its header. A total above the limit for a batch is a single entry.
 fn records_bytes_most(bytes: usize) -> usize {
     bytes + bytes.min(APPEND_ENTRIES_BYTES_MAX) + 2 * ENTRY_HEADER_BYTES
 }
@@ -346,9 +346,9 @@ mod tests {
     use super::*;
     use crate::storage::record::record_bytes;
 
-    /// What is reserved holds the records, however the bytes are shared out among entries.
+    /// The reserved space holds the records, however the bytes are divided among entries.
     #[test]
-    fn what_is_reserved_is_enough() {
+    fn the_reserved_space_is_enough() {
         for entries in [1, 2, 3, 100, 10_000] {
             for entry in (ENTRY_HEADER_BYTES..ENTRY_HEADER_BYTES + 40).chain([1000, 100_000, 20 << 20]) {
                 if entries == 1 || entries * entry <= APPEND_ENTRIES_BYTES_MAX {
@@ -359,7 +359,7 @@ mod tests {
                 }
             }
         }
-        // A payload alone, without the entry's header, is enough of a measure for one entry.
+        // For a single entry, the size of the payload without the header is enough.
         for payload in [1, 15, 16, 17, 100, 1 << 20] {
             assert!(record_bytes(ENTRY_HEADER_BYTES + payload) <= records_bytes_most(payload), "{payload}");
         }

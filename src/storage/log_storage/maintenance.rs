@@ -1,4 +1,4 @@
-//! What the storage does when there is time, and what it removes when the disk is full.
+//! The storage's background work, and the files that it removes when the disk is full.
 
 use super::LogStorage;
 use crate::limits::SCRUB_BYTES_PER_SECOND;
@@ -9,7 +9,7 @@ use crate::storage::directory::Directory;
 impl<D: Directory> NodeStorage for LogStorage<D> {
     fn start_helper(&mut self, wake: Wake) -> Result<(), StorageError> {
         self.directory.start_helper(wake.clone())?;
-        self.house.start_helper(wake)
+        self.background.start_helper(wake)
     }
 
     fn set_sole_voter(&mut self, is_sole_voter: bool) -> Result<(), StorageError> {
@@ -31,8 +31,8 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
         self.change_slot(|slot| slot.is_removed = is_removed)
     }
 
-    fn log_bytes_after(&self, covered: Index) -> u64 {
-        self.log.bytes_behind(covered)
+    fn log_bytes_behind(&self, covered: Index) -> u64 {
+        self.log.bytes_after(covered)
     }
 
     fn prepare(&mut self) -> Result<(), StorageError> {
@@ -46,18 +46,14 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 
     fn maintain(&mut self, has_all: bool) -> Result<(), StorageError> {
         self.attempt(|storage| {
-            storage.log.spare.look_after()?;
+            storage.log.spare.maintain()?;
             storage.log.segments.iter().for_each(|segment| segment.file.release());
             storage.snapshots.release();
             if has_all {
-                storage.is_freeing |= storage.give_space_back()?;
+                storage.is_freeing |= storage.remove_set_aside()?;
             }
-            storage.scrub.advance(
-                &storage.log,
-                &storage.snapshots,
-                &storage.hard_state_file,
-                SCRUB_BYTES_PER_SECOND,
-            )
+            let LogStorage { scrub, log, snapshots, hard_state_file, .. } = storage;
+            scrub.advance(log, snapshots, hard_state_file, SCRUB_BYTES_PER_SECOND)
         })
     }
 
@@ -67,12 +63,12 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 }
 
 impl<D: Directory> LogStorage<D> {
-    /// Removes the files that were set aside, and says whether there were any: once the node has got back what was in
-    /// them, or when a full disk keeps it from that. Only a leader gives it anything: so the cluster works, and has all
-    /// that counts.
-    pub(super) fn give_space_back(&mut self) -> Result<bool, StorageError> {
+    /// Removes the files that were set aside, and returns whether there were any. Called when the node has caught up,
+    /// or when a full disk prevents that. The second case is safe too: only a leader sends it data, so the cluster
+    /// works and has every committed entry.
+    pub(super) fn remove_set_aside(&mut self) -> Result<bool, StorageError> {
         let had_some = self.has_set_aside();
-        self.set_aside.drain(..).try_for_each(|name| self.house.remove(&name))?;
+        self.set_aside.drain(..).try_for_each(|name| self.background.remove(&name))?;
         Ok(had_some)
     }
 }

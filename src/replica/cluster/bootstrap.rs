@@ -1,0 +1,427 @@
+//! Bootstrap and joining: how a new node finds its cluster. It asks every node whose address it knows.
+//!
+//! | what the node finds | what it does |
+//! |---|---|
+//! | a node that belongs to a cluster | asks to join that cluster, repeatedly, until it is a member |
+//! | all nodes of its keva.toml are new too | founds a cluster with them |
+//! | more than half of them are new | founds a cluster after a pause; the others join later |
+//!
+//! The pause is for hosts that boot later: one of them may hold an existing cluster, and a second cluster would be
+//! founded beside it. A node that is alone in its keva.toml also waits a moment: if it has lost its data, the other
+//! members of its cluster will connect to it.
+//!
+//! A node founds no cluster in two cases:
+//! - It held data before. The operator may still want that data.
+//! - A host of its keva.toml runs an incompatible version of Keva. That host may hold a cluster that is being upgraded.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::limits::{JOIN_ERRORS_TOLD, JOIN_PAUSE_MS, MEMBERS_MAX};
+use crate::raft::members::{Configuration, Member, Membership};
+use crate::raft::message::{JoinError, Message};
+use crate::raft::storage::{NodeStorage, StorageError};
+use crate::raft::types::{ClusterId, NodeId};
+use crate::replica::replica::Replica;
+use crate::util::loopback::is_loopback;
+use crate::util::time::Millis;
+
+/// The settings that a node needs to find or found a cluster.
+#[derive(Clone, Debug)]
+pub struct BootstrapConfig {
+    /// This node, as its own settings describe it.
+    pub own: Member,
+    /// The other nodes in its settings. Their IDs are random placeholders until the nodes connect.
+    pub others: Vec<Member>,
+    /// The name of the cluster.
+    pub cluster_name: Option<String>,
+    /// The ID that the cluster gets if this node founds it. Drawn at every start.
+    pub cluster: ClusterId,
+    /// How long this node waits for the missing nodes, in milliseconds.
+    pub pause_ms: u64,
+    /// The working directory held data before, and those files were set aside.
+    pub has_lost_data: bool,
+}
+
+/// What another node says about itself in the handshake.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PeerInfo {
+    /// Its ID, name and address.
+    pub member: Member,
+    /// The address at which it sees this node.
+    pub seen_at: String,
+    /// The cluster that its data belongs to.
+    pub membership: Option<Membership>,
+    /// A hash of the node names in its keva.toml. Only nodes with equal digests found a cluster together. 0: the node
+    /// founds no cluster, it only joins one.
+    pub digest: u64,
+    /// See [`BootstrapConfig::has_lost_data`].
+    pub has_lost_data: bool,
+}
+
+/// The state of the search for a cluster. Apart from `config.own`, it is unused once the node has joined.
+#[derive(Debug)]
+pub(crate) struct Bootstrap {
+    /// The settings. `own` gets the address at which the peers see this node, if it has none of its own.
+    pub(super) config: BootstrapConfig,
+    /// This node's own [`PeerInfo::digest`].
+    digest: u64,
+    /// Since when enough nodes have been present to found a cluster. `None`: they are not a majority.
+    ready_since: Option<Millis>,
+    /// The nodes that have connected, by name. At most [`MEMBERS_MAX`].
+    met: BTreeMap<String, PeerInfo>,
+    /// Hosts of keva.toml that run an incompatible version. A host is taken out when its handshake succeeds.
+    other_versions: BTreeSet<String>,
+    /// The nodes that were last logged as missing.
+    logged_missing: Vec<String>,
+    /// When this node next asks to join.
+    ask_at: Millis,
+    /// When the timers were last checked. A pause that ended before that needs no further turn.
+    checked_at: Millis,
+    /// The cluster has answered since the last request to join.
+    is_answered: bool,
+    /// Why the cluster does not accept this node, and how many times in a row that was the reason.
+    error: Option<(JoinError, u32)>,
+}
+
+impl Bootstrap {
+    pub(crate) fn new(config: BootstrapConfig, digest: u64, now: Millis) -> Bootstrap {
+        Bootstrap {
+            config,
+            digest,
+            ready_since: Some(now),
+            met: BTreeMap::new(),
+            other_versions: BTreeSet::new(),
+            logged_missing: Vec::new(),
+            ask_at: now,
+            checked_at: now,
+            is_answered: true,
+            error: None,
+        }
+    }
+
+    fn may_found_with(&self, other: &PeerInfo) -> bool {
+        other.membership.is_none() && self.digest != 0 && other.digest == self.digest && !other.has_lost_data
+    }
+
+    /// Records a node. Logs the reason if no cluster can be founded with it.
+    pub(super) fn meet(&mut self, other: PeerInfo) {
+        let name = other.member.name.clone();
+        self.other_versions.remove(&name);
+        if self.met.len() >= MEMBERS_MAX && !self.met.contains_key(&name) {
+            return;
+        }
+        if other.membership.is_none() && self.met.get(&name) != Some(&other) {
+            if self.digest == 0 {
+                log::info!(
+                    "{name} has no cluster yet either. If no host has one, restart one of them, and only one, with no \
+                     option but --working-directory; then restart it with its usual options"
+                );
+            } else if other.digest != self.digest && other.digest != 0 {
+                log::warn!(
+                    "first start: the keva.toml of {name} lists other nodes or votes; make the files equal"
+                );
+            } else if other.has_lost_data {
+                log::warn!(
+                    "first start: {name} held data before, so it founds no cluster. Its damaged-* files are what is left \
+                     of that data. To found an empty cluster, empty its working directory"
+                );
+            }
+        }
+        self.met.insert(name, other);
+    }
+
+    /// The nodes that this node waits for before it founds a cluster.
+    pub(crate) fn missing(&self) -> &[String] {
+        &self.logged_missing
+    }
+
+    /// Whether this node has met other nodes, and none of them has a cluster.
+    pub(crate) fn is_among_new(&self) -> bool {
+        !self.met.is_empty() && self.met.values().all(|other| other.membership.is_none())
+    }
+
+    /// The reason why joining has failed for several seconds.
+    pub(crate) fn lasting_error(&self) -> Option<JoinError> {
+        self.error.filter(|(_, count)| *count >= JOIN_ERRORS_TOLD).map(|(error, _)| error)
+    }
+
+    /// Logs an error once it has lasted for several seconds. A brief one is normal: a leader must be elected, or must
+    /// find out that an earlier directory of this node is gone.
+    fn handle_error(&mut self, error: JoinError) {
+        let count = self.error.filter(|(known, _)| *known == error).map_or(1, |(_, count)| count + 1);
+        self.error = Some((error, count));
+        if count == JOIN_ERRORS_TOLD {
+            let same_name = self.met.get(&self.config.own.name).filter(|_| error == JoinError::NameInUse);
+            let address = same_name.map_or(String::new(), |other| format!(" ({})", other.member.place()));
+            log::warn!("cannot join the cluster: {}{address}", describe(error));
+        }
+    }
+
+    /// The first configuration of a new cluster, if it is time to found one.
+    fn founders(&mut self, now: Millis) -> Option<Configuration> {
+        let BootstrapConfig { own, others, cluster_name, cluster, pause_ms, has_lost_data } = &self.config;
+        if self.digest == 0 || *has_lost_data || !self.other_versions.is_empty() {
+            return None;
+        }
+        let met = |member: &Member| self.met.get(&member.name).filter(|other| self.may_found_with(other));
+        let missing = others.iter().filter(|member| met(member).is_none()).map(|member| member.name.clone());
+        let missing: Vec<String> = missing.collect();
+        let is_majority = 2 * missing.len() < 1 + others.len();
+        // The pause starts when there is a majority. The node that completes it may come minutes after the first one,
+        // and just before a node that has data.
+        let since = self.ready_since.filter(|_| is_majority).unwrap_or(now);
+        let pause_ms = since.after(*pause_ms) - now;
+        if others.is_empty() && pause_ms > 0 {
+            return None;
+        }
+        if !missing.is_empty() && (pause_ms > 0 || !is_majority) {
+            if missing != self.logged_missing {
+                let next = match is_majority {
+                    true => {
+                        format!("continuing in {} s, missing nodes can join later", pause_ms.div_ceil(1_000))
+                    }
+                    false => "more than half of the nodes are needed".into(),
+                };
+                log::info!("first start: not seen yet: {}; {next}", missing.join(", "));
+                self.logged_missing = missing;
+            }
+            self.ready_since = is_majority.then_some(since);
+            return None;
+        }
+        let others = others.iter().map(|member| met(member).map_or(member, |other| &other.member));
+        let members = others.chain([own]).map(|member| Member { votes: true, ..member.clone() });
+        Some(Configuration::new(*cluster, cluster_name.clone(), members.collect()))
+    }
+}
+
+impl<S: NodeStorage> Replica<S> {
+    /// Records that a node has answered with an incompatible protocol version. Silence does not prove that such a node
+    /// is gone, so it blocks the founding until its handshake succeeds or this node restarts.
+    pub fn handle_other_version(&mut self, name: &str) {
+        let Bootstrap { config, other_versions, .. } = &mut self.bootstrap;
+        if config.others.iter().any(|other| other.name == name) && other_versions.insert(name.to_owned()) {
+            log::warn!(
+                "first start: {name} runs an incompatible version of Keva and may have the keys of your cluster, so this \
+                 node founds no new one. To keep the keys, stop this node and follow the steps for the first version in \
+                 keva help disks. To start without them, stop Keva on {name}, then restart this node"
+            );
+        }
+    }
+
+    /// Checks the timers of the bootstrap.
+    pub(crate) fn on_bootstrap_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
+        self.bootstrap.checked_at = now;
+        self.advance_bootstrap(now)
+    }
+
+    /// Founds a cluster or asks to join one, while this node belongs to none.
+    pub(super) fn advance_bootstrap(&mut self, now: Millis) -> Result<(), StorageError> {
+        if self.has_joined() {
+            self.bootstrap.met.clear();
+            return Ok(());
+        }
+        let cluster_of = |other: &PeerInfo| Some((other.membership?.cluster, other.member.id));
+        let hosts: Vec<(ClusterId, NodeId)> = self.bootstrap.met.values().filter_map(cluster_of).collect();
+        let Some((cluster, _)) = hosts.first().copied() else {
+            let founders = self.bootstrap.founders(now);
+            return founders.map_or(Ok(()), |founders| self.raft.set_founders(now, Some(founders)));
+        };
+        self.raft.set_founders(now, None)?;
+        if self.bootstrap.ask_at <= now {
+            self.bootstrap.ask_at = now.after(JOIN_PAUSE_MS);
+            if hosts.iter().any(|(other, _)| *other != cluster) {
+                self.bootstrap.handle_error(JoinError::TwoClusters);
+                return Ok(());
+            }
+            if !std::mem::take(&mut self.bootstrap.is_answered) && self.raft.leader().is_none() {
+                self.bootstrap.handle_error(JoinError::Unanswered);
+            }
+            for (_, host) in hosts {
+                let member = Box::new(self.bootstrap.config.own.clone());
+                self.raft.send(host, Message::Join { member });
+            }
+        }
+        Ok(())
+    }
+
+    /// When [`Replica::advance_bootstrap`] is next due without any input.
+    pub(crate) fn bootstrap_deadline(&self) -> Millis {
+        let Bootstrap { config, ready_since, met, ask_at, .. } = &self.bootstrap;
+        if self.has_joined() {
+            return Millis::NEVER;
+        }
+        if met.values().any(|other| other.membership.is_some()) {
+            return *ask_at;
+        }
+        // After the pause only a new handshake can change anything, and that is input.
+        let ready_at = ready_since.map(|since| since.after(config.pause_ms));
+        ready_at.filter(|time| *time > self.bootstrap.checked_at).unwrap_or(Millis::NEVER)
+    }
+
+    /// Handles a new node's request to join. A follower forwards it to the leader, but only once.
+    pub(crate) fn on_join(
+        &mut self,
+        now: Millis,
+        from: NodeId,
+        member: Box<Member>,
+    ) -> Result<(), StorageError> {
+        if !member.is_sound() {
+            return Ok(());
+        }
+        let id = member.id;
+        // A member that could not be reached may have a new address since its last start.
+        if self.raft.last_met(id).is_some_and(|known| known.process_id != member.process_id) {
+            self.raft.learn(now, (*member).clone())?;
+        }
+        let result = match self.raft.leader() {
+            Some(leader) if leader == self.raft.id() => self.raft.apply_for_membership(now, *member),
+            Some(leader) if id == from => {
+                self.raft.send(leader, Message::Join { member });
+                Ok(())
+            }
+            _ => Err(JoinError::NoLeader),
+        };
+        if let Err(error) = result {
+            self.raft.send(from, Message::JoinResponse { id, error });
+        }
+        Ok(())
+    }
+
+    /// Handles the refusal of a request to join, or forwards it to the node that asked.
+    pub(crate) fn on_join_response(&mut self, id: NodeId, error: JoinError) {
+        if id != self.raft.id() {
+            return self.raft.send(id, Message::JoinResponse { id, error });
+        }
+        if error == JoinError::Removed {
+            self.is_removed = true;
+        } else if !self.has_joined() {
+            self.bootstrap.is_answered = true;
+            self.bootstrap.handle_error(error);
+        }
+    }
+}
+
+/// Refuses a working directory whose cluster does not match the settings of this node.
+pub(crate) fn check_cluster(
+    kept: &Configuration,
+    wanted: &BootstrapConfig,
+    is_alone: bool,
+) -> Result<(), StorageError> {
+    // With the options of a single node, the others could not reach it, and it would require no token.
+    let is_mistake = is_alone && is_loopback(&wanted.own.address) && kept.members().len() > 1;
+    if let Some(own) = kept.get(wanted.own.id).filter(|it| is_mistake && !is_loopback(&it.address)) {
+        return Err(StorageError::Refused(format!(
+            "{} belongs to a cluster, which knows it at {}: start it with --join or --config-file, as before",
+            own.name, own.address
+        )));
+    }
+    match (&kept.cluster_name, &wanted.cluster_name) {
+        (Some(kept), Some(wanted)) if kept != wanted => Err(StorageError::Refused(format!(
+            "the working directory holds data of the cluster '{kept}', but the configuration says '{wanted}': use the \
+             directory of that cluster or an empty one, or change the name back"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Why a node cannot join, and what the operator can do.
+#[must_use]
+pub fn describe(error: JoinError) -> &'static str {
+    match error {
+        JoinError::NoLeader => {
+            "it has no leader; start its other nodes, or check why they cannot reach each other; if more than half of them \
+             are permanently lost, see keva recover"
+        }
+        JoinError::NameInUse => {
+            "another node of this name is alive, or was half a minute ago; give this node a name of its own, or stop the \
+             other one: if the cluster has further voters, this node then replaces it"
+        }
+        JoinError::TwoClusters => {
+            "the configured nodes belong to two different clusters; list the nodes of one cluster only"
+        }
+        JoinError::Unanswered => {
+            "it was found but does not answer; check that its nodes run, have disk space, and can reach the keva_port of \
+             this node (firewall, published port of a container)"
+        }
+        JoinError::TooOld => "it uses newer formats; start a newer Keva",
+        JoinError::Full => "it has the maximum of nine nodes; remove one (keva remove)",
+        JoinError::Removed => {
+            "an operator has removed this node; to let it join again, empty its working directory"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::ProcessId;
+
+    const PAUSE: Millis = Millis(100);
+
+    fn member(id: u64, name: &str) -> Member {
+        Member {
+            id: NodeId(id),
+            name: name.into(),
+            address: name.into(),
+            keva_port: 1,
+            user_port: 2,
+            wait_time_ms: 1000,
+            votes: false,
+            may_vote: true,
+            process_id: ProcessId::default(),
+            level_max: 1,
+            is_separate: false,
+        }
+    }
+
+    fn bootstrap(has_lost_data: bool) -> Bootstrap {
+        let config = BootstrapConfig {
+            own: member(1, "a"),
+            others: vec![member(91, "b"), member(92, "c")],
+            cluster_name: None,
+            cluster: ClusterId(7),
+            pause_ms: PAUSE.0,
+            has_lost_data,
+        };
+        Bootstrap::new(config, 11, Millis(0))
+    }
+
+    fn new_node(id: u64, name: &str) -> PeerInfo {
+        let seen_at = String::from("192.0.2.1");
+        PeerInfo { member: member(id, name), seen_at, membership: None, digest: 11, has_lost_data: false }
+    }
+
+    /// Which nodes found a cluster, and when.
+    #[test]
+    fn founders() {
+        let (b, c) = (new_node(2, "b"), new_node(3, "c"));
+        let other_file = PeerInfo { digest: 12, ..c.clone() };
+        let had_data = PeerInfo { has_lost_data: true, ..c.clone() };
+        let stranger = new_node(4, "d");
+        let rows: [(&[&PeerInfo], [&[u64]; 2]); 7] = [
+            (&[], [&[], &[]]),
+            (&[&b], [&[], &[1, 2, 92]]),
+            (&[&b, &c], [&[1, 2, 3], &[1, 2, 3]]),
+            (&[&b, &other_file], [&[], &[1, 2, 92]]),
+            (&[&b, &had_data], [&[], &[1, 2, 92]]),
+            (&[&other_file], [&[], &[]]),
+            (&[&stranger], [&[], &[]]),
+        ];
+        for (met, expected) in rows {
+            for (now, expected) in [Millis(PAUSE.0 - 1), PAUSE].into_iter().zip(expected) {
+                let mut bootstrap = bootstrap(false);
+                bootstrap.met.extend(met.iter().map(|&other| (other.member.name.clone(), other.clone())));
+                let founders = bootstrap
+                    .founders(now)
+                    .map(|founders| founders.voters().map(|id| id.0).collect::<Vec<u64>>());
+                assert_eq!(founders.unwrap_or_default(), expected, "{met:?} at {now:?}");
+                let mut old = Bootstrap { met: bootstrap.met, ..self::bootstrap(true) };
+                assert_eq!(old.founders(now), None, "the operator may still want its data");
+            }
+        }
+        let mut alone = bootstrap(false);
+        alone.config.others.clear();
+        let founds = [Millis(PAUSE.0 - 1), PAUSE].map(|now| alone.founders(now).is_some());
+        assert_eq!(founds, [false, true], "members of a lost cluster may still connect");
+    }
+}
