@@ -1,29 +1,153 @@
-//! What there is to read, for people: the files in `help`, behind `keva help`, and at `/help` of every node. Their
-//! examples are executed by the tests.
+//! The help pages in `help/`, shown by `keva help` and at `/help` on every node. The tests execute their examples.
+//!
+//! `build.rs` renders each page as HTML and as plain text. Only the line breaks for a terminal are computed at run time.
 
-/// Name, content in a few words, and text in Markdown.
+use textwrap::core::display_width;
+use textwrap::{Options, WordSplitter, wrap};
+
+/// The name, description and Markdown text of each topic.
 pub const TOPICS: [(&str, &str, &str); 7] = [
-    ("api", "all that HTTP clients can ask, what answers mean, limits", include_str!("help/api.md")),
-    (
-        "recipes",
-        "locks, counters, queues of changes: with curl, or with BusyBox alone",
-        include_str!("help/recipes.md"),
-    ),
-    ("commands", "what keva does in a shell", include_str!("help/commands.md")),
-    ("members", "hosts come, move and go; a majority is lost", include_str!("help/members.md")),
-    ("disks", "slow, full, damaged and lost ones; backups", include_str!("help/disks.md")),
-    ("security", "secrets, tokens, certificates", include_str!("help/security.md")),
-    ("figures", "speed, pauses, memory, and how they were measured", include_str!("help/figures.md")),
+    ("api", "the HTTP API: requests, status codes and limits", include_str!("help/api.md")),
+    ("recipes", "locks, counters and watches with curl or BusyBox", include_str!("help/recipes.md")),
+    ("commands", "using keva in a shell", include_str!("help/commands.md")),
+    ("members", "adding, moving and removing nodes; losing a majority", include_str!("help/members.md")),
+    ("disks", "slow, full, damaged or lost disks; backups", include_str!("help/disks.md")),
+    ("security", "secrets, tokens and certificates", include_str!("help/security.md")),
+    ("figures", "measured speed, pauses and memory use", include_str!("help/figures.md")),
 ];
 
-/// The text on a topic.
+/// The name, HTML and plain text of each topic. See `to_cells` in `build.rs` for the form of the plain text.
+const RENDERED: &[(&str, &str, &str)] = include!(concat!(env!("OUT_DIR"), "/help.rs"));
+
+/// A topic as Markdown.
 #[must_use]
 pub fn text(topic: &str) -> Option<&'static str> {
     TOPICS.iter().find(|(name, ..)| *name == topic).map(|(.., text)| *text)
 }
 
-/// The topics, one in a line.
+/// A topic as an HTML `article`.
+#[must_use]
+pub fn html(topic: &str) -> Option<&'static str> {
+    RENDERED.iter().find(|(name, ..)| *name == topic).map(|(_, html, _)| *html)
+}
+
+/// The topics with their descriptions, one per line.
 #[must_use]
 pub fn list() -> String {
-    TOPICS.iter().map(|(name, content, _)| format!("  {name:<10}{content}\n")).collect()
+    TOPICS.iter().map(|(name, about, _)| format!("  {name:<10}{about}\n")).collect()
+}
+
+/// A topic for a terminal with this many columns (0 if unknown), using 40 to 100 of them. Lines of code are left for the
+/// terminal to wrap, so that a copied command is still one line.
+#[must_use]
+pub fn for_terminal(topic: &str, columns: usize) -> Option<String> {
+    let (.., text) = RENDERED.iter().find(|(name, ..)| *name == topic)?;
+    let columns = if columns == 0 { 80 } else { columns.clamp(40, 100) };
+    let rows: Vec<Vec<&str>> =
+        text.trim_end_matches('\n').lines().map(|it| it.split('\t').collect()).collect();
+    Some(rows.chunk_by(|a, b| a.len() == b.len()).map(|table| lay_out(table, columns)).collect())
+}
+
+/// Aligns rows in columns, two spaces apart, and wraps their cells. The last part of a row, after its last tab, is not a
+/// cell and is copied as it is.
+fn lay_out(rows: &[Vec<&str>], columns: usize) -> String {
+    let widest = |at: usize| rows.iter().map(|row| display_width(row[at])).fold(1, usize::max);
+    let mut widths: Vec<usize> = (0..rows[0].len() - 1).map(widest).collect();
+    while widths.iter().map(|width| width + 2).sum::<usize>() > columns + 2 {
+        *widths.iter_mut().max().expect("the sum is not 0") -= 1;
+    }
+    let options = |width| Options::new(width).word_splitter(WordSplitter::NoHyphenation);
+    let mut out = String::new();
+    for row in rows {
+        let cells: Vec<_> =
+            row.iter().zip(&widths).map(|(cell, width)| wrap(cell, options(*width))).collect();
+        for at in 0..cells.iter().map(Vec::len).fold(1, usize::max) {
+            let parts = cells.iter().map(|lines| lines.get(at).map_or("", |line| line)).zip(&widths);
+            let line =
+                parts.map(|(part, width)| part.to_owned() + &" ".repeat(width + 2 - display_width(part)));
+            out.extend([line.collect::<String>().trim_end(), row[widths.len()], "\n"]);
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a line of the terminal text is a line of code in the Markdown.
+    fn is_code(line: &str, markdown: &str) -> bool {
+        let mut code = markdown.split("```").skip(1).step_by(2).flat_map(|block| block.lines().skip(1));
+        code.any(|it| it.split_whitespace().eq(line.split_whitespace()))
+    }
+
+    /// The texts between each `start` and the next `end`.
+    fn between<'a>(text: &'a str, start: &'a str, end: char) -> impl Iterator<Item = &'a str> {
+        text.split(start).skip(1).map(move |rest| rest.split(end).next().unwrap())
+    }
+
+    #[test]
+    fn terminal_text_fits_and_has_no_markdown_marks() {
+        for (name, _, markdown) in TOPICS {
+            for (columns, width) in [(0, 80), (1, 40), (60, 60), (100, 100), (250, 100)] {
+                let text = for_terminal(name, columns).unwrap();
+                assert_eq!(text.matches("\x1b[1m").count(), text.matches("\x1b[0m").count(), "{name}");
+                for line in text.lines().filter(|line| !is_code(line, markdown)) {
+                    assert!(display_width(line) <= width, "{name}, {columns} columns: {line}");
+                    let has_mark = ["`", "**", "](", "|--", "## ", "\t"].iter().any(|it| line.contains(it));
+                    assert!(!has_mark, "{name}: {line}");
+                }
+            }
+        }
+        assert_eq!((for_terminal("other", 80), html("other")), (None, None));
+    }
+
+    #[test]
+    fn terminal_text_has_every_word_and_every_line_of_code() {
+        for (name, _, markdown) in TOPICS {
+            let text = for_terminal(name, 100).unwrap();
+            let words = markdown.lines().filter(|line| !line.contains("```")).flat_map(str::split_whitespace);
+            for word in words.filter(|word| word.chars().all(char::is_alphabetic)) {
+                assert!(text.contains(word), "{name}: {word}");
+            }
+            for line in markdown.lines().filter(|line| line.starts_with("$ ") && !line.contains('\t')) {
+                assert!(text.contains(&format!("  {line}\n")), "{name}: {line}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_widest_column_of_a_table_wraps() {
+        let rows = [vec!["200", "done", ""], vec!["504", "the outcome is not known", ""]];
+        assert_eq!(lay_out(&rows, 20), "200  done\n504  the outcome is\n     not known\n");
+    }
+
+    #[test]
+    fn every_link_and_every_entry_of_the_contents_has_a_target() {
+        for (name, ..) in TOPICS {
+            let page = html(name).unwrap();
+            assert_eq!(page.matches("<li><a href=\"#").count() > 0, page.contains("<h2"), "{name}");
+            for link in between(page, "href=\"", '"').filter(|link| !link.starts_with("https://")) {
+                let (path, anchor) = link.split_once('#').unwrap_or((link, "help"));
+                let target =
+                    if path.is_empty() { Some(page) } else { path.strip_prefix("/help/").and_then(html) };
+                let count = target.map(|page| page.matches(&format!(" id=\"{anchor}\"")).count());
+                assert_eq!(count, Some(1), "{name}: {link}");
+            }
+        }
+    }
+
+    #[test]
+    fn text_does_not_become_markup() {
+        let tags = "article nav h1 h2 h3 h4 p a ul ol li pre code em strong table thead tbody tr th td";
+        for (name, about, markdown) in TOPICS {
+            assert!(!about.contains(['<', '&']), "{name}: descriptions are put into HTML as they are");
+            let page = html(name).unwrap();
+            for tag in between(page, "<", '>') {
+                let tag = tag.trim_start_matches('/').split(' ').next().unwrap();
+                assert!(tags.split(' ').any(|known| known == tag), "{name}: <{tag}>");
+            }
+            assert_eq!(page.matches("&lt;").count(), markdown.matches('<').count(), "{name}");
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! The `keva` program: reads what the operator says, then runs one node or does what else was asked.
+//! The `keva` program: parses the command line, then runs a node or a subcommand.
 
 use std::io::Write as _;
 use std::net::{TcpStream, ToSocketAddrs as _};
@@ -34,12 +34,13 @@ use keva::storage::{
 use keva::util::entropy::entropy;
 use keva::util::loopback::is_loopback;
 use keva::util::rng::Rng;
+use rustix::termios::tcgetwinsize;
 
 /// How long `keva recover` waits for each other node to answer.
 const RECOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Ends with one line on standard error, if there is something to say. A closed standard error is no reason to panic,
-/// and a full one none to stay: whoever watches the process waits for its end to start it again.
+/// Prints the reason for a failure to standard error. That must not panic if standard error is closed, or block if it
+/// is full: a supervisor waits for the exit to restart the process.
 fn main() -> ExitCode {
     let Err(failure) = run() else { return ExitCode::SUCCESS };
     if !failure.reason.is_empty() {
@@ -67,23 +68,21 @@ fn run() -> Result<(), Failure> {
     }
 }
 
-/// Reads the rest of what the operator says, and runs the node.
+/// Reads the settings and runs the node. The loop starts it again if the storage has to start from scratch.
 fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
     let (settings, lines, is_renamed) = read_settings(arguments)?;
     logging::start(lines);
-    announce(&settings);
+    log::info!("keva {}: {}", env!("KEVA_VERSION"), describe(&settings));
+    settings.hints.iter().for_each(|hint| log::warn!("{hint}"));
     if is_renamed {
         rename(&settings.working_directory, &settings.node.identity).map_err(Failure::usage)?;
-        log::info!(
-            "this node ran alone as {IDENTITY_DEFAULT} until now, and is called {} from here on",
-            settings.node.identity
-        );
+        let name = &settings.node.identity;
+        log::info!("this node ran alone as {IDENTITY_DEFAULT} until now, and is renamed to {name}");
     }
-    watch_for_bus_errors().map_err(|error| Failure::failed(format!("cannot take over signals: {error}")))?;
+    let no_signals = |error| Failure::failed(format!("cannot install signal handlers: {error}"));
+    watch_for_bus_errors().map_err(no_signals)?;
     loop {
-        let signals = Signals::take_over()
-            .map_err(|error| Failure::failed(format!("cannot take over signals: {error}")))?;
-        match run_node(&settings, signals)? {
+        match run_node(&settings, Signals::take_over().map_err(no_signals)?)? {
             Ok(()) => return Ok(()),
             Err(RunError::Storage(StorageError::StartOver(reason))) => log::error!("{reason}"),
             Err(error @ RunError::Storage(StorageError::Refused(_))) => return Err(Failure::usage(error)),
@@ -93,7 +92,8 @@ fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
     }
 }
 
-/// What a node is to do, with every file that it needs for that. Last: its working directory has to get its name.
+/// Reads the settings and all files that they name. The flag says that the node in the working directory must be
+/// renamed.
 fn read_settings(arguments: &NodeArguments) -> Result<(Settings, env_logger::Builder, bool), Failure> {
     let lines = logging::parse_level(&arguments.log_level).map_err(Failure::usage)?;
     let renamed = settings_with_new_name(arguments);
@@ -105,16 +105,14 @@ fn read_settings(arguments: &NodeArguments) -> Result<(Settings, env_logger::Bui
     #[cfg(feature = "tls")]
     if let Some(files) = &settings.config.access.certificate_files {
         let (_, validity) = server_from_files(&files.certificate, &files.key).map_err(Failure::usage)?;
-        let problem = validity.problem_now();
-        settings
-            .hints
-            .extend(problem.map(|it| format!("the certificate {} {it}", files.certificate.display())));
+        let hint = |problem| format!("the certificate {} {problem}", files.certificate.display());
+        settings.hints.extend(validity.problem_now().map(hint));
     }
     Ok((settings, lines, is_renamed))
 }
 
-/// A node that is started alone is not asked for its name. With its first configuration, or when it is to have others, it gets
-/// the one that it would have with an empty working directory, unless the file has a table for its present name alone.
+/// A node that was started alone has the default name. When it gets a configuration or peers, it takes the name that it
+/// would have with an empty working directory. It keeps the default name if keva.toml has a table only for that name.
 fn settings_with_new_name(arguments: &NodeArguments) -> Option<Settings> {
     let directory = &arguments.working_directory;
     owner(directory).filter(|owner| owner == IDENTITY_DEFAULT)?;
@@ -130,44 +128,45 @@ fn settings_with_new_name(arguments: &NodeArguments) -> Option<Settings> {
     (members.len() == 1 && members.iter().all(is_here)).then_some(settings)
 }
 
-/// `keva ca`: the certificate goes to standard output.
+/// `keva ca`: prints the certificate of the cluster's authority.
 #[cfg(feature = "tls")]
 fn print_authority(files: &ClusterFiles) -> Result<(), Failure> {
     let config = files.read()?;
     if config.secrets.is_empty() {
-        return Err(Failure::usage("there is no secret_file in keva.toml, which the authority is made of"));
+        return Err(Failure::usage("there is no secret_file in keva.toml; the authority is derived from it"));
     }
     let authorities: String = config.secrets.iter().map(authority_pem).collect();
     write!(std::io::stdout(), "{authorities}").map_err(Failure::failed)
 }
 
-/// `keva help`: a text, or what there is to read.
+/// `keva help`: prints a topic, or the list of topics. A terminal gets formatted text, a pipe gets the Markdown.
 fn print_help(topic: Option<&str>) -> Result<(), Failure> {
-    let text = match topic {
-        None => format!(
-            "keva --help says how to call it. There is more to read with keva help TOPIC:\n{}",
-            help::list()
-        ),
-        Some(topic) => help::text(topic).map(String::from).ok_or_else(|| {
-            let is_command = Arguments::command().find_subcommand(topic).is_some();
-            let advice = if is_command {
-                format!("see keva {topic} --help")
-            } else {
-                format!("there are:\n{}", help::list().trim_end())
-            };
-            Failure::usage(format!("there is no text about {topic}; {advice}"))
-        })?,
+    let list = help::list();
+    let text = match (topic, tcgetwinsize(std::io::stdout())) {
+        (None, _) => {
+            Some(format!("keva --help lists commands and options. keva help TOPIC shows a guide:\n{list}"))
+        }
+        (Some(topic), Ok(size)) => help::for_terminal(topic, size.ws_col.into()),
+        (Some(topic), Err(_)) => help::text(topic).map(String::from),
     };
-    // Whoever reads may have seen enough.
+    let text = text.ok_or_else(|| {
+        let topic = topic.unwrap_or_default();
+        let advice = match Arguments::command().find_subcommand(topic) {
+            Some(_) => format!("see keva {topic} --help"),
+            None => format!("the topics are:\n{}", list.trim_end()),
+        };
+        Failure::usage(format!("there is no help page about {topic}; {advice}"))
+    })?;
+    // The reader may have closed the pipe.
     let _ = std::io::stdout().write_all(text.as_bytes());
     Ok(())
 }
 
-/// `keva recover`: first what there is, then what to do with it.
-fn recover_data(path: &Path, is_meant: bool) -> Result<(), Failure> {
+/// `keva recover`: reports what the node has, or with `--yes` makes a new cluster from its data.
+fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
     let rng = || Rng::new(random_seed());
     let directory = DataDir::open_to_read(path).map_err(Failure::usage)?;
-    let text = if is_meant {
+    let text = if is_confirmed {
         drop(directory);
         let directory = DataDir::open(path).map_err(Failure::usage)?;
         let (mut storage, _) = LogStorage::open_as_it_is(directory, rng()).map_err(Failure::usage)?;
@@ -177,21 +176,21 @@ fn recover_data(path: &Path, is_meant: bool) -> Result<(), Failure> {
         let index = recover(&mut storage, own, cluster).map_err(Failure::usage)?;
         storage.close().map_err(Failure::failed)?;
         format!(
-            "done: revisions go on behind {index}. Start this node as always. Empty the directories of the others before \
-             you start them. Do not run keva recover --yes on another node: that would make a second cluster"
+            "done: revisions continue after {index}. Start this node as usual. Empty the working directories of the other nodes \
+             before you start them. Do not run keva recover --yes on another node: that would make a second cluster"
         )
     } else {
-        let trial = DryRun::new(directory).map_err(Failure::usage)?;
-        let (storage, _) = LogStorage::open_as_it_is(trial, rng()).map_err(Failure::usage)?;
+        let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
+        let (storage, _) = LogStorage::open_as_it_is(dry_run, rng()).map_err(Failure::usage)?;
         let Remains { last, commit_index, members } = look(&storage).map_err(Failure::usage)?;
         check_majority_is_lost(storage.number(), !storage.is_removed(), &members)?;
         let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
         names.sort_unstable();
         names.dedup();
         format!(
-            "has everything up to entry {} of term {}, of which {commit_index} was certain; the members were {}\n\
-             run keva recover on every node that is left, and then keva recover --yes on only one of them: that with the latest \
-             term and, in it, the latest entry",
+            "has everything up to entry {} of term {}, committed up to {commit_index}; the members were {}\n\
+             run keva recover on every remaining node, then run keva recover --yes on only one: the node with the highest \
+             term and, among those, the highest entry",
             last.index,
             last.term,
             names.join(", ")
@@ -200,8 +199,8 @@ fn recover_data(path: &Path, is_meant: bool) -> Result<(), Failure> {
     writeln!(std::io::stdout(), "{text}").map_err(Failure::failed)
 }
 
-/// Data of a cluster that still works, or would if this node were started, must not become another cluster.
-/// `can_start`: this node can be; one that was removed, or is an older copy, cannot.
+/// Refuses to make a new cluster while the old one works, or would work if this node were started. `can_start` is false
+/// if this node was removed or its directory is an outdated copy.
 fn check_majority_is_lost(own: NodeId, can_start: bool, members: &[Member]) -> Result<(), Failure> {
     let answers = |member: &Member| {
         let addresses = (member.address.as_str(), member.keva_port).to_socket_addrs();
@@ -210,32 +209,33 @@ fn check_majority_is_lost(own: NodeId, can_start: bool, members: &[Member]) -> R
         })
     };
     let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
-    let is_there = |member: &&&Member| if member.id == own { can_start } else { answers(member) };
-    let there: Vec<&str> = voters.iter().filter(is_there).map(|it| it.name.as_str()).collect();
+    let is_up = |member: &&&Member| if member.id == own { can_start } else { answers(member) };
+    let there: Vec<&str> = voters.iter().filter(is_up).map(|it| it.name.as_str()).collect();
     if there.len() < majority(voters.len()) {
         return Ok(());
     }
     if voters.iter().all(|member| member.id == own) {
-        return Err(Failure::usage("this node needs no other one: start it as always"));
+        return Err(Failure::usage("this node is the only voter and needs no recovery: start it as usual"));
     }
     Err(Failure::usage(format!(
-        "something answers at the addresses of enough members ({}): if they have their data, start this node as always; if \
-         others run there by now, stop those first",
+        "a majority of the members is reachable ({}): if they still have their data, start this node as usual; if other \
+         nodes now run at their addresses, stop those first",
         there.join(", ")
     )))
 }
 
 /// `keva check`: the report goes to standard output, the verdict is the exit code.
 fn check_files(directory: &Path, is_verbose: bool) -> Result<(), Failure> {
-    // An error means that nothing was looked at: there is no verdict.
+    // An error means that nothing was checked, so it must not have the exit code of a damaged directory.
     let report = check(directory, is_verbose).map_err(Failure::usage)?;
-    // Whoever reads may have seen enough, as `keva check | head -1` has.
+    // The reader may have closed the pipe, as in `keva check | head -1`.
     let _ = writeln!(std::io::stdout(), "{report}");
     if report.is_sound() { Ok(()) } else { Err(Failure::failed("")) }
 }
 
-/// Runs the node until it is asked to stop. Nothing is left half started: the directory is locked, then ports are
-/// taken, then files are recovered, and only then the first message is sent. The inner result is how a running node ended.
+/// Runs the node until it stops. The order prevents a partial start: lock the directory, bind the ports, recover the
+/// files, and only then send messages. The outer error is a failed start; the inner result is how the running node
+/// ended.
 fn run_node(settings: &Settings, signals: Signals) -> Result<Result<(), RunError>, Failure> {
     let directory = DataDir::open(&settings.working_directory).map_err(Failure::usage)?;
     let listeners = Listeners::bind(&settings.config, &settings.node).map_err(Failure::usage)?;
@@ -268,7 +268,7 @@ fn open_storage(settings: &Settings, directory: DataDir) -> Result<LogStorage<Da
     Ok(storage)
 }
 
-/// Says so when there is much to read, so that nobody takes a long start for a hanging one.
+/// Logs a long recovery in advance, so that the operator does not mistake it for a hang.
 fn announce_recovery(directory: &Path) {
     let Ok(files) = std::fs::read_dir(directory) else { return };
     let lengths = files.filter_map(|file| file.ok()?.metadata().ok()).map(|metadata| metadata.len());
@@ -278,12 +278,12 @@ fn announce_recovery(directory: &Path) {
     }
 }
 
-/// A number that no other start has: time-outs of nodes that start together must differ.
+/// A different seed for each start, so that nodes that start together get different election timeouts.
 fn random_seed() -> u64 {
     entropy() as u64
 }
 
-/// `keva check-config`: what would run, and what may be a mistake.
+/// `keva check-config`: prints what would run, and hints at possible mistakes.
 fn check_configuration(arguments: &NodeArguments) -> Result<(), Failure> {
     let (settings, _, is_renamed) = read_settings(arguments)?;
     let name = if is_renamed { IDENTITY_DEFAULT } else { &settings.node.identity };
@@ -293,18 +293,7 @@ fn check_configuration(arguments: &NodeArguments) -> Result<(), Failure> {
 }
 
 fn describe(settings: &Settings) -> String {
-    format!(
-        "node {}, clients on {}, data in {}",
-        settings.node.identity,
-        settings.node.client_address(),
-        settings.working_directory.display()
-    )
-}
-
-/// Logs what is about to run.
-fn announce(settings: &Settings) {
-    log::info!("keva {}: {}", env!("KEVA_VERSION"), describe(settings));
-    for hint in &settings.hints {
-        log::warn!("{hint}");
-    }
+    let Settings { node, working_directory, .. } = settings;
+    let (name, address) = (&node.identity, node.client_address());
+    format!("node {name}, clients on {address}, data in {}", working_directory.display())
 }

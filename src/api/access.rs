@@ -1,8 +1,8 @@
-//! Who sends a request, and whether he may do what it asks for.
+//! Authentication and authorization of client requests.
 //!
-//! A request is judged by what it will do, and not by its path: an [`Action`] names every key that it reads or changes,
-//! and whoever adds a new kind has to say here what it needs. The answer to a request without the right to it does not
-//! depend on any key.
+//! Rights are checked against what a request will do, not against its path. An [`Action`] names every key that it reads
+//! or changes, and the matches in this file are exhaustive, so a new kind of action must declare the rights it needs. A
+//! refusal never depends on the contents of the store.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -19,29 +19,29 @@ use crate::kv::command::{Command, Operation, Transaction};
 use crate::replica::io::Request;
 use crate::secrets::TokenHash;
 
-/// Whom a node knows.
+/// The tokens that a node accepts, and the rights of clients without one.
 #[derive(Clone, Debug)]
 pub struct Access {
-    /// Those with a token. `None`: nobody is asked for one.
+    /// The grant of each token. `None`: authentication is off.
     grants: Option<BTreeMap<TokenHash, Rc<Grant>>>,
-    /// What others may do.
+    /// The grant of requests without a token.
     anonymous: Rc<Grant>,
-    /// The same for plaintext from another host. `None`: tokens are taken there, too.
+    /// The grant of plaintext requests from other hosts. `None`: tokens are accepted in plaintext too.
     plaintext: Option<Rc<Grant>>,
 }
 
-/// What somebody may do. By default nothing.
+/// The rights of one client. The default grants nothing.
 #[derive(Clone, Default, Debug)]
 pub struct Grant {
-    /// The name of the token; empty for who has shown none. `None`: nobody is told from anybody.
+    /// The name of the token, empty for a request without one. `None`: authentication is off.
     name: Option<String>,
-    /// `None`: nothing, not even to ask how the cluster is.
+    /// `None`: no rights, not even to read the cluster's status.
     rights: Option<Rights>,
-    /// For plaintext from another host, over which no token may be shown: the node's address for `https://`.
+    /// Set for plaintext requests from other hosts, which must not carry a token: the node's `https://` address.
     https_address: Option<String>,
 }
 
-/// Everybody may do everything.
+/// Authentication is off: every client has all rights.
 impl Default for Access {
     fn default() -> Access {
         let anonymous = Grant { rights: Some(Rights::all()), ..Grant::default() };
@@ -50,9 +50,9 @@ impl Default for Access {
 }
 
 impl Access {
-    /// For a node that asks who is there. `tokens` are the hashes of those that it knows, with their names and rights;
-    /// `anonymous` is for requests without one. `https_address`: host and port where clients on other hosts show them;
-    /// `None`: in plaintext as well.
+    /// Turns authentication on. `tokens` lists the hash, name and rights of each accepted token. `anonymous` holds the
+    /// rights of requests without a token. `https_address` is the host and port to which clients on other hosts must
+    /// send tokens; with `None`, tokens are accepted in plaintext too.
     #[must_use]
     pub fn guarded(
         tokens: impl IntoIterator<Item = (TokenHash, String, Rights)>,
@@ -61,7 +61,7 @@ impl Access {
     ) -> Access {
         let shared = anonymous.clone().unwrap_or_default();
         let grant = |(hash, name, mut rights): (TokenHash, String, Rights)| {
-            // Whoever shows a token may do what everybody may.
+            // A token also has all anonymous rights.
             rights.read.extend_from_slice(&shared.read);
             rights.write.extend_from_slice(&shared.write);
             (hash, Rc::new(Grant { name: Some(name), rights: Some(rights), https_address: None }))
@@ -73,16 +73,16 @@ impl Access {
         Access { grants, anonymous: Rc::new(anonymous), plaintext }
     }
 
-    /// Whether clients should show who they are.
+    /// Whether authentication is on.
     #[must_use]
     pub fn asks_for_tokens(&self) -> bool {
         self.grants.is_some()
     }
 
-    /// Finds out who sends a request. `is_private`: nobody can read it on the way.
+    /// Authenticates a request. `is_private`: the connection cannot be read by others on the network.
     ///
     /// # Errors
-    /// It shows a token that is not known, or not as a secret is shown: that is never taken for a request without one.
+    /// The token is unknown, or was sent in plaintext. Such a request is never treated as anonymous.
     pub fn admit(&self, head: &RequestHead<'_, '_>, is_private: bool) -> Result<Rc<Grant>, Problem> {
         let Some(grants) = &self.grants else { return Ok(Rc::clone(&self.anonymous)) };
         let plaintext = self.plaintext.as_ref().filter(|_| !is_private);
@@ -90,18 +90,18 @@ impl Access {
             return Ok(Rc::clone(plaintext.unwrap_or(&self.anonymous)));
         };
         if plaintext.is_some() {
-            let detail = "others may have read this token on the way: make a new one with keva token, and use https://";
+            let detail = "this token was sent unencrypted and may have been read: create a new one with keva token, and use https://";
             return Err(Problem::new(Status::FORBIDDEN, "https-needed", detail));
         }
         token_in(credentials).and_then(|token| grants.get(&TokenHash::of(&token))).cloned().ok_or_else(|| {
             let detail =
-                "this node does not know the token: it was taken back, or the new keva.toml was not copied here and the node restarted";
+                "this node does not know the token; if it was not revoked, copy the current keva.toml to this node and restart it";
             Problem::new(Status::UNAUTHORIZED, "token-unknown", detail)
         })
     }
 }
 
-/// `Bearer TOKEN` (RFC 6750), or the password of `Basic` with any name (RFC 7617).
+/// Extracts the token from `Bearer TOKEN` (RFC 6750), or from the password of `Basic` with any user name (RFC 7617).
 fn token_in(credentials: &[u8]) -> Option<Vec<u8>> {
     let space = credentials.iter().position(|byte| *byte == b' ')?;
     let (scheme, rest) = (&credentials[..space], credentials[space..].trim_ascii());
@@ -114,30 +114,32 @@ fn token_in(credentials: &[u8]) -> Option<Vec<u8>> {
 }
 
 impl Grant {
-    /// Whether it is known who asks.
+    /// Whether the request carried a valid token.
     #[must_use]
     pub fn has_token(&self) -> bool {
         self.name.as_ref().is_some_and(|name| !name.is_empty())
     }
 
-    /// For plaintext from another host: where the node takes tokens.
+    /// The address at which the node accepts tokens, if this request came in plaintext from another host.
     pub(super) fn https_address(&self) -> Option<&str> {
         self.https_address.as_deref()
     }
 
-    /// Tells the page for browsers what to offer.
-    pub(super) fn introduce(&self, action: &mut Action) {
+    /// Passes the client's rights to the status page, which offers only the actions that are allowed.
+    pub(super) fn pass_rights_to_page(&self, action: &mut Action) {
         if let Action::Describe(StatusPage::Html { rights, is_anonymous }) = action {
-            rights.clone_from(self.rights.as_ref().expect("others do not get the page"));
+            rights.clone_from(self.rights.as_ref().expect("only clients with rights get the page"));
             *is_anonymous = self.name.as_ref().is_some_and(String::is_empty);
         }
     }
 
-    /// Keeps the idempotency keys of different clients apart: nobody is given another one's outcome, nor learns which
-    /// keys he uses. Whoever has all rights is as one without a token on a node that asks for none: a request that is
-    /// repeated at another node is the same there. Whoever may write nothing, and can only read in a transaction, may repeat it
-    /// without a key: the outcomes of others are not forgotten for his.
-    pub(super) fn separate(&self, action: &mut Action) {
+    /// Gives each token its own namespace of idempotency keys, so that a client never receives another client's outcome
+    /// or learns which keys it uses.
+    ///
+    /// The root token shares the namespace of a node without authentication, so a retry is recognized on either kind of
+    /// node. A client without write rights can only read in a transaction, which is safe to repeat. Its key is dropped,
+    /// so that it cannot evict the outcomes of other clients.
+    pub(super) fn scope_idempotency_key(&self, action: &mut Action) {
         let name = self.name.as_ref().filter(|name| *name != ROOT);
         if let (Some(name), Action::Submit { request: Request::Write(write), .. }) = (name, action) {
             let may_write = self.rights.as_ref().is_some_and(|rights| !rights.write.is_empty());
@@ -148,10 +150,10 @@ impl Grant {
         }
     }
 
-    /// Refuses what goes beyond the rights. To be asked before the body is read, and again when an action has it.
+    /// Checks that the client may perform the action. Call it before the body is read, and again after.
     ///
     /// # Errors
-    /// It does.
+    /// 401 or 403 if a right is missing.
     pub fn check(&self, action: &Action) -> Result<(), Problem> {
         match action {
             Action::Answer(_) => Ok(()),
@@ -164,7 +166,7 @@ impl Grant {
                     Request::Read { key, .. } => self.may_read(key),
                     Request::List { range, .. } => self.may_read(&range.prefix),
                     Request::TransferLeader { .. } | Request::Remove { .. } => self.may_write(""),
-                    // What becomes of it tells the rest.
+                    // A barrier reveals nothing. `check_render` has checked what follows it.
                     Request::Barrier | Request::OwnBarrier => Ok(()),
                 }
             }
@@ -177,7 +179,7 @@ impl Grant {
             Render::Wait(wait) => self.may_read(&wait.subscription.range.prefix),
             Render::Backup(_) => self.may_read(""),
             Render::Ready { verbose: true } => self.check_known(),
-            // The request tells what it needs.
+            // For these, `check` derives the rights from the request.
             Render::Ready { verbose: false }
             | Render::Write { .. }
             | Render::Read { .. }
@@ -200,9 +202,9 @@ impl Grant {
         }
     }
 
-    /// Also what is not carried out: which branch is taken tells about keys.
+    /// Checks the conditions and both branches: the branch that is taken reveals something about the keys.
     fn check_transaction(&self, transaction: &Transaction) -> Result<(), Problem> {
-        // Before its body is there, it needs somebody who may do anything at all.
+        // Before the body is read, the transaction is empty. Clients without any rights are refused even then.
         self.check_known()?;
         transaction.conditions.iter().try_for_each(|(key, _)| self.may_read(key))?;
         transaction.operations().try_for_each(|operation| match operation {
@@ -213,12 +215,12 @@ impl Grant {
         })
     }
 
-    /// Refuses clients that may do nothing at all.
+    /// Refuses clients without any rights.
     pub(super) fn check_known(&self) -> Result<(), Problem> {
         if self.rights.is_some() { Ok(()) } else { Err(self.token_needed()) }
     }
 
-    /// Whether all keys that begin with this may be read.
+    /// Checks the right to read all keys with this prefix.
     fn may_read(&self, prefix: &str) -> Result<(), Problem> {
         self.may("read", prefix, Rights::may_read)
     }
@@ -238,20 +240,20 @@ impl Grant {
         let what = if prefix.is_empty() { "all keys" } else { prefix };
         let list = |keys: &[String]| if keys.is_empty() { "nothing".to_owned() } else { keys.join(", ") };
         let detail = format!(
-            "the token {token} may not {verb} {what}; it may write {} and read {} besides (see [[token]] in keva.toml)",
+            "the token {token} may not {verb} {what}; it may write {} and also read {} (see [[token]] in keva.toml)",
             list(&rights.write),
             list(&rights.read)
         );
         Err(Problem::new(Status::FORBIDDEN, "not-allowed", detail))
     }
 
-    /// 401 makes browsers ask for a password and scripts send one. In plaintext, others could read it on the way.
+    /// 401 makes browsers prompt for a password and scripts send one. Plaintext would expose it, so that gets 403.
     fn token_needed(&self) -> Problem {
         let (status, code) = match self.https_address {
             Some(_) => (Status::FORBIDDEN, "https-needed"),
             None => (Status::UNAUTHORIZED, "token-needed"),
         };
-        let detail = "this needs a token: curl -K FILE https://..., or keva --access-file FILE. The command keva token makes FILE";
+        let detail = "this needs a token: create FILE with keva token, then use curl -K FILE https://... or keva --access-file FILE";
         Problem::new(status, code, detail)
     }
 }

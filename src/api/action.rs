@@ -1,8 +1,8 @@
-//! What a request asks of the node, and what must be remembered to answer it.
+//! A parsed request, and the state that is kept to build its response.
 
 use crate::config::Rights;
 use crate::http::head::RequestHead;
-use crate::http::response::{Body, FOREIGN, Pieces, Response};
+use crate::http::response::{Body, Pieces, Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Condition, Operation, Requirement};
 use crate::metrics::Work;
@@ -10,52 +10,52 @@ use crate::raft::types::Index;
 use crate::replica::io::{Listing, Request};
 use crate::watch::Subscription;
 
-/// The answer when something was done, byte for byte what the original Keva said.
+/// The body of a successful write, byte for byte as in the original Keva.
 pub(super) const DONE: &str = "{\"done\":\"true\"}";
 
-/// What a request asks for.
+/// What the node has to do for a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[allow(clippy::large_enum_variant, reason = "almost every action is a large one, and none is kept")]
+#[allow(clippy::large_enum_variant, reason = "most actions are the large variant, and none is stored")]
 pub enum Action {
-    /// Give the request to the replica; [`super::render()`] makes the response out of its reply. Before the body is
-    /// read, the request has the place for it: see [`Action::set_body`].
+    /// Submit the request to the replica; [`super::render()`] turns the reply into the response. Values are empty until
+    /// [`Action::set_body`] fills them in.
     Submit {
         /// For `Replica::submit`.
         request: Request,
-        /// The request's deadline is this many milliseconds from now; without it, the node's usual time.
+        /// The request's timeout. `None`: the node's default.
         timeout_ms: Option<u64>,
-        /// What becomes of the reply.
+        /// How to turn the reply into a response.
         render: Render,
     },
     /// Describe the node and its cluster. Answered at once.
     Describe(StatusPage),
-    /// Give leadership to another node: a request to the replica, once it is known who is meant.
+    /// Transfer leadership. The server resolves the name to a node ID and then submits a request to the replica.
     TransferLeader {
-        /// Its identity; `None`: whoever is fit.
+        /// The name of the new leader. `None`: any suitable node.
         to: Option<String>,
         /// See [`Action::Submit`].
         timeout_ms: Option<u64>,
     },
-    /// Something that is always the same, or a refusal: the node is not asked.
+    /// A response that does not depend on the node's state.
     Answer(Response),
 }
 
-/// What a connection has to know of a request that waits for its answer.
+/// What a connection needs to know about a request in progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestOptions {
-    /// What it counts as.
+    /// The label under which the request's duration is recorded.
     pub work: Option<Work>,
-    /// Bytes of the keys and values that it brings.
+    /// Bytes of keys and values in the request.
     pub value_bytes: usize,
-    /// Many keys may be read: the answer may be long, and take long to make.
+    /// The request may read many keys, so the response may be large and slow to build.
     pub reads_many: bool,
-    /// The answer may come much later, when something changes.
+    /// The request is a long poll (`?wait=`).
     pub waits: bool,
-    /// The node is asked how it is.
+    /// The request asks for the node's status or readiness.
     pub is_probe: bool,
-    /// An EventSource asks: see [`come_back_later`](super::follow::come_back_later).
+    /// The client is a browser's EventSource: see [`come_back_later`](super::follow::come_back_later).
     pub is_event_source: bool,
-    /// The response is a stream: nothing can follow it on its connection.
+    /// The response is a stream, so it is the last one on its connection.
     pub is_streamed: bool,
 }
 
@@ -95,101 +95,101 @@ impl Action {
     }
 }
 
-/// What becomes of a reply of the replica.
+/// How to turn a reply of the replica into a response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Render {
-    /// Something was changed.
+    /// The result of a write.
     Write {
-        /// Whether it gives one key a value: that one's new revision is then the response's `ETag`.
+        /// The write sets the value of one key. The key's new revision becomes the `ETag`.
         is_put: bool,
-        /// For the message when it did not hold. `None` for a write that has an effect in any case.
+        /// Kept for the error message if the condition fails. `None` for an unconditional write.
         wanted: Option<Box<Wanted>>,
     },
-    /// A key was read.
+    /// The value of a key.
     Read {
-        /// The key, when its absence is to be reported as an error (404) and not as 204.
+        /// The key, if a missing key is to be answered with 404 instead of 204.
         missing_is_error: Option<String>,
         /// `If-Match`: 412 when it does not match. `If-None-Match`: 304 when it matches.
         condition: Condition,
     },
-    /// Keys were listed or counted.
+    /// A list or a count of keys.
     Listing {
-        /// In which form.
+        /// Text or JSON.
         form: ListingForm,
-        /// The same for the revision of the listing.
+        /// As for [`Render::Read`], but compared with the revision of the listing.
         condition: Condition,
     },
-    /// Is the node ready?
+    /// The node's readiness.
     Ready {
-        /// Say why not.
+        /// Include details, and the reason if the node is not ready.
         verbose: bool,
     },
-    /// Leadership was to be handed over.
+    /// The result of a leadership transfer.
     TransferLeader,
-    /// A member was to leave the cluster.
+    /// The result of removing a member.
     Remove {
-        /// Its name.
+        /// The member's name.
         name: String,
     },
-    /// The beginning of a stream of changes.
+    /// The start of a stream of changes.
     Watch(Box<Watch>),
-    /// Perhaps an answer, and perhaps there is one as soon as something changes.
+    /// A long poll: answered now if the reply satisfies it, otherwise after a change.
     Wait(Box<Wait>),
-    /// The beginning of a stream of everything there is.
+    /// The start of a backup stream.
     Backup(Box<Stream>),
 }
 
-/// What must hold for a write to take effect.
+/// The precondition of a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Wanted {
-    /// This, of this key.
+    /// A key and its condition.
     Condition(String, Condition),
-    /// All of these, of these keys. Without the values that were asked for: they may be long.
+    /// The conditions of a transaction, by key. Expected values are left out because they may be large.
     Requirements(Vec<(String, Requirement)>),
 }
 
-/// What a listing looks like.
+/// The format of a listing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ListingForm {
-    /// A key per line, percent-encoded.
+    /// One percent-encoded key per line.
     Text,
-    /// An object.
+    /// A JSON object.
     Json,
 }
 
-/// Which description of the node and its cluster.
+/// The ways in which a node describes itself and its cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StatusPage {
-    /// Everything, as JSON.
+    /// The full status, as JSON.
     Cluster,
-    /// The leader's identity, as text.
+    /// The leader's name, as text.
     Leader,
-    /// For people with a browser. It offers what they may do.
+    /// The page for browsers.
     Html {
-        /// What that is.
+        /// The client's rights. The page offers only what they allow.
         rights: Rights,
-        /// They have shown no token, and may do more with one.
+        /// The client sent no token, and may get more rights by logging in.
         is_anonymous: bool,
     },
-    /// What the node counts.
+    /// The metrics, for Prometheus.
     Metrics,
 }
 
-/// A response whose body comes piece by piece.
+/// A response with a streamed body.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stream {
     response: Response,
-    /// The request was `HEAD`: there is no stream behind the head.
+    /// The request was `HEAD`, so no body follows.
     pub is_head: bool,
 }
 
 impl Stream {
-    /// The answer to a request. `is_watch`: it has no end, and its form depends on `Accept`.
+    /// `is_watch`: the stream has no end, and its format depends on `Accept`.
     #[must_use]
     pub fn new(head: &RequestHead<'_, '_>, content_type: &'static str, is_watch: bool) -> Stream {
         let body = Body::Stream(Pieces { is_chunked: !head.is_http_10, is_endless: is_watch });
         let response = Response::new(Status::OK, content_type, "");
-        let response = Response { body, policy: Some(FOREIGN), is_negotiated: is_watch, ..response };
+        let response = Response { body, policy: Some(SANDBOX), is_negotiated: is_watch, ..response };
         Stream { response, is_head: head.method == "HEAD" }
     }
 
@@ -203,28 +203,28 @@ impl Stream {
 /// A stream of changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Watch {
-    /// What it is to tell.
+    /// The changes to send.
     pub subscription: Subscription,
-    /// Its client asks for server-sent events by their name, as browsers do.
+    /// The client names `text/event-stream` in `Accept`, as browsers do.
     pub is_event_source: bool,
-    /// How it is sent.
+    /// The response that carries the events.
     pub stream: Stream,
 }
 
-/// A request that is answered when something changes.
+/// A long poll: a request that is answered when something changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Wait {
-    /// What it waits for. Its time begins when the node is asked.
+    /// The change to wait for. The server sets its deadline when it handles the request.
     pub subscription: Subscription,
     /// How long it waits, in milliseconds.
     pub wait_ms: u64,
-    /// What it asks for.
+    /// What to return.
     pub goal: WaitTarget,
-    /// `If-Match`: anything else is an error at once. `If-None-Match`: what is no news.
+    /// `If-Match`: a mismatch fails at once. `If-None-Match`: the revisions that the client already has.
     pub condition: Condition,
 }
 
-/// What a waiting request asks for.
+/// What a long poll returns.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum WaitTarget {
     /// A key's value.
@@ -234,17 +234,17 @@ pub enum WaitTarget {
         /// See [`Render::Read`].
         missing_is_error: bool,
     },
-    /// A listing of the keys that it follows.
+    /// A listing of the subscribed keys.
     List {
-        /// What is wanted of them.
+        /// A page or a count.
         listing: Listing,
-        /// In which form.
+        /// Text or JSON.
         form: ListingForm,
     },
 }
 
 impl Wait {
-    /// How the answer is to look.
+    /// How to render the response once the wait is over.
     #[must_use]
     pub fn into_render(self) -> Render {
         let condition = self.condition;
@@ -258,7 +258,7 @@ impl Wait {
 }
 
 impl Render {
-    /// What follows the replica's word that this node is up to date, if that is all that is asked of it.
+    /// The subscription to start after the read barrier, for requests that need only a barrier from the replica.
     #[must_use]
     pub fn subscription(&self) -> Option<&Subscription> {
         match self {

@@ -1,4 +1,4 @@
-//! `GET /v1/snapshot`: the whole state as lines of JSON, for `keva restore` and for eyes.
+//! `GET /v1/snapshot`: all keys and values as JSON lines, which people and `keva restore` can read.
 //!
 //! ```text
 //! {"keva_snapshot":1,"revision":8421,"keys":2}
@@ -7,11 +7,11 @@
 //! {"crc32c":"1c291ca3"}
 //! ```
 //!
-//! A key's line is an operation of a transaction that brings it back (`POST /v1/storage/txn`); `ttl` is what its life
-//! has left. The last line has the checksum of all bytes before it. Without it the file is not whole.
+//! Each key's line is the transaction operation that restores it (`POST /v1/storage/txn`). `ttl` is the remaining time
+//! to live. The last line holds the checksum of all bytes before it; a file without that line is incomplete.
 //!
-//! What this leaves out: the revisions of single keys, and remembered idempotency keys. A restored key gets a new revision,
-//! after the one in the first line.
+//! Not included: the revisions of single keys, and idempotency keys. A restored key gets a new revision, higher than
+//! the one in the first line.
 
 use std::io::Write as _;
 
@@ -28,13 +28,13 @@ use crate::util::time::LogicalTime;
 const FORMAT_VERSION: u32 = 1;
 const WRITE_TO_MEMORY: &str = "writing to a Vec cannot fail";
 
-/// What a request to this path asks for. `query` is still encoded.
+/// Parses a request for a backup. `query` is still percent-encoded.
 pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     check_method(head, ALLOW_READ)?;
     let query = Query::parse(query, "consistency, timeout")?;
     let request = match query.consistency()? {
         Consistency::Linearizable => Request::Barrier,
-        // A read of nothing: answered as soon as this node has carried out an entry to its end.
+        // A dummy read: the replica answers it as soon as no entry is partly applied.
         Consistency::Stale => Request::Read { key: String::new(), consistency: Consistency::Stale },
     };
     let stream = Stream::new(head, "application/x-ndjson; charset=utf-8", false);
@@ -42,16 +42,16 @@ pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, P
     Ok(Action::Submit { request, timeout_ms: query.timeout_ms()?, render })
 }
 
-/// Writes a backup, piece by piece.
+/// Writes a backup in chunks.
 #[derive(Debug)]
 pub struct BackupWriter {
-    /// The cluster's time when it began.
+    /// The cluster time at the start of the backup.
     time: LogicalTime,
     checksum: u32,
 }
 
 impl BackupWriter {
-    /// Begins with the first line: the last entry whose effects are in it, and how many keys it has.
+    /// Writes the first line: the last applied revision and the number of keys.
     #[must_use]
     pub fn begin(revision: Index, keys: u64, time: LogicalTime, out: &mut Vec<u8>) -> BackupWriter {
         writeln!(out, "{{\"keva_snapshot\":{FORMAT_VERSION},\"revision\":{revision},\"keys\":{keys}}}")
@@ -59,7 +59,7 @@ impl BackupWriter {
         BackupWriter { time, checksum: 0 }
     }
 
-    /// Adds a key's line, and says how many bytes it has.
+    /// Writes the line of one key and returns its length in bytes.
     pub fn item(&self, key: &str, item: &Item, out: &mut Vec<u8>) -> usize {
         let start = out.len();
         out.extend_from_slice(b"{\"put\":");
@@ -70,7 +70,7 @@ impl BackupWriter {
             write_string(content_type, out);
         }
         if let Some(end) = item.expires_at {
-            // One that is over is about to go, but is there.
+            // A key that has expired but is not deleted yet gets the shortest valid TTL.
             let left_ms = end.0.saturating_sub(self.time.0).max(1);
             write!(out, ",\"ttl\":\"{left_ms}ms\"").expect(WRITE_TO_MEMORY);
         }
@@ -78,7 +78,7 @@ impl BackupWriter {
         out.len() - start
     }
 
-    /// The piece is complete: everything that was written since the last one. Adds the last line behind the last key.
+    /// Adds `piece`, everything written since the last call, to the checksum. If `is_last`, appends the checksum line.
     pub fn end_piece(&mut self, piece: &mut Vec<u8>, is_last: bool) {
         self.checksum = crc32c::crc32c_append(self.checksum, piece);
         if is_last {
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_line_by_line() {
+    fn a_backup_has_a_header_a_line_per_key_and_a_checksum() {
         let mut out = Vec::new();
         let mut writer = BackupWriter::begin(Index(8421), 3, LogicalTime(1_000), &mut out);
         let item = |value: &[u8], content_type: Option<&str>, end: Option<u64>| Item {

@@ -1,4 +1,4 @@
-//! `/v1/cluster` and `/v1/cluster/leader`.
+//! Responses for `/v1/cluster`, `/v1/cluster/leader` and `/v1/cluster/members/NAME`.
 
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
@@ -23,13 +23,12 @@ struct SnapshotJson {
 /// The cluster as JSON.
 pub(super) fn describe(view: &NodeView<'_>) -> Response {
     let mut body = Vec::new();
-    write(view, &mut serde_json::Serializer::pretty(&mut body))
-        .expect("the status is plain strings and numbers");
+    write(view, &mut serde_json::Serializer::pretty(&mut body)).expect("the status is valid JSON");
     body.push(b'\n');
     Response::new(Status::OK, JSON, body)
 }
 
-/// Clients see the members of the object in this order.
+/// Writes the fields one by one, because clients see them in this order.
 fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> {
     let (status, count) = (&view.status, view.voters().count());
     let Summary { text, spare, problems, notes } = Summary::of(view);
@@ -67,7 +66,7 @@ fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> 
 
 /// The leader's name as text.
 pub(super) fn leader(view: &NodeView<'_>) -> Response {
-    let detail = "this node knows of no leader; try again in a moment, or see /v1/cluster";
+    let detail = "this node does not know a leader; try again in a moment, or see /v1/cluster";
     match view.leader() {
         Some(leader) => Response::new(Status::OK, TEXT, format!("{leader}\n")),
         None => Problem::new(Status::SERVICE_UNAVAILABLE, "no-leader", detail).to_response(),
@@ -77,7 +76,7 @@ pub(super) fn leader(view: &NodeView<'_>) -> Response {
 /// The response to a request whose action was [`super::Action::TransferLeader`].
 ///
 /// # Panics
-/// The outcome is not one of such a request.
+/// If the outcome belongs to another kind of request.
 #[must_use]
 pub fn render_transfer(outcome: Outcome, view: &NodeView<'_>) -> Response {
     let name = |id| view.identity(id).unwrap_or("another node");
@@ -86,44 +85,36 @@ pub fn render_transfer(outcome: Outcome, view: &NodeView<'_>) -> Response {
             return Response::new(Status::OK, TEXT, format!("{}\n", name(leader)));
         }
         Outcome::NotHandedOver(_, TransferError::Busy) => {
-            let detail =
-                "leadership is being handed over to another node already; try again when that is done";
+            let detail = "leadership is being transferred to another node already; try again later";
             Problem::new(Status::SERVICE_UNAVAILABLE, "hand-over-busy", detail)
         }
         Outcome::NotHandedOver(wanted, TransferError::NoSuccessor) => {
-            let (nobody, whom) = match wanted {
-                Some(wanted) => (format!("{} cannot", name(wanted)), "it"),
-                None => (String::from("no other node can"), "any"),
-            };
+            let subject = wanted.map_or("no other node can".into(), |id| format!("{} cannot", name(id)));
             let detail = format!(
-                "{nobody} take over: the leader has not heard from {whom} lately, or has to send it a snapshot first; see \
-                 /v1/cluster"
+                "{subject} take over: the new leader must have answered recently and must not need a snapshot; see /v1/cluster"
             );
             Problem::new(Status::SERVICE_UNAVAILABLE, "no-successor", detail)
         }
-        // The message that it is to take over may still be on its way.
+        // The outcome is unknown: the message that starts the election may still arrive.
         Outcome::NotHandedOver(wanted, TransferError::GivenUp) => {
             let wanted = wanted.map_or("the other node", name);
-            let detail = format!(
-                "{wanted} did not take over in time; GET /v1/cluster/leader says who leads; try again"
-            );
+            let detail = format!("{wanted} did not take over in time; check /v1/cluster/leader, then retry");
             Problem::new(Status::GATEWAY_TIMEOUT, "hand-over-failed", detail)
         }
         Outcome::NotApplied(reason) => not_applied(reason),
         Outcome::OutcomeUnknown => {
-            let detail = "the leader was told to hand over, and no other node was seen to lead in time; GET \
-                          /v1/cluster/leader says who leads";
+            let detail = "the transfer started, but no new leader was seen in time; check /v1/cluster/leader";
             Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
         }
-        other => unreachable!("{other:?} is no end of a hand-over"),
+        other => unreachable!("{other:?} is not the outcome of a leadership transfer"),
     };
     problem.to_response()
 }
 
-/// The response to a request to remove the member of this name.
+/// The response to a request to remove the member `name`.
 ///
 /// # Panics
-/// The outcome is not one of such a request.
+/// If the outcome belongs to another kind of request.
 #[must_use]
 pub fn render_remove(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Response {
     let problem = match outcome {
@@ -138,32 +129,31 @@ pub fn render_remove(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Respo
         Outcome::NotRemoved(RemoveError::IsNeeded) => {
             let others = || view.voters().filter(|member| member.identity != name);
             let names = |members: Vec<&str>| Some(members.join(" and ")).filter(|names| !names.is_empty());
-            let down = names(others().filter(|it| !it.is_there()).map(|it| it.identity).collect());
+            let down = names(others().filter(|it| !it.is_up()).map(|it| it.identity).collect());
             let behind = names(others().filter(|it| !it.counts()).map(|it| it.identity).collect());
-            let detail = match (down, behind) {
-                (Some(down), _) => format!(
-                    "{name} is needed as long as {down} does not answer; bring {down} back, or remove that first"
-                ),
-                (None, Some(behind)) => format!(
-                    "{name} is needed until {behind} has caught up and has space on its disk; see keva status"
-                ),
-                (None, None) => format!(
-                    "{name} is needed: another node was just away, has to catch up, or has no space left; see keva status"
-                ),
+            let reason = match (down, behind) {
+                (Some(down), _) => {
+                    format!(" as long as {down} does not answer; bring {down} back, or remove that first")
+                }
+                (None, Some(slow)) => {
+                    format!(" until {slow} has caught up and has disk space; see keva status")
+                }
+                _ => {
+                    ": another node was down recently, is behind, or has a full disk; see keva status".into()
+                }
             };
-            Problem::new(Status::CONFLICT, "is-needed", detail)
+            Problem::new(Status::CONFLICT, "is-needed", format!("{name} is needed{reason}"))
         }
         Outcome::OutcomeUnknown => {
-            let detail = "the leader was asked to remove it, and that was not certain in time; GET /v1/cluster says who \
-                          belongs to the cluster";
+            let detail = "the removal was requested, but not confirmed in time; see GET /v1/cluster";
             Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
         }
-        other => unreachable!("{other:?} is no end of a removal"),
+        other => unreachable!("{other:?} is not the outcome of a removal"),
     };
     problem.to_response()
 }
 
-/// What is wrong when no node has the identity that was asked for.
+/// The error for a node name that no member has.
 #[must_use]
 pub fn no_such_node(wanted: &str, view: &NodeView<'_>) -> Problem {
     let identities: Vec<&str> = view.members.iter().map(|member| member.identity).collect();

@@ -1,4 +1,4 @@
-//! Conditional requests (RFC 9110, section 13) over revisions, and their twins among the query parameters.
+//! Conditional requests (RFC 9110, section 13) on revisions, and the equivalent query parameters.
 
 use crate::api::query::{Query, bad_parameter};
 use crate::http::head::RequestHead;
@@ -9,73 +9,72 @@ use crate::kv::command::{Condition, Matcher};
 use crate::limits::CONDITION_REVISIONS_MAX;
 use crate::raft::types::Index;
 
-/// What to add when `If-Match` lists nothing that could match.
-pub(super) const WEAK_TAG_HINT: &str = " (a tag that begins with W/ is weak, as proxies that compress make it, and matches \
-                                        nothing here; send the number in quotes without W/)";
+/// Added to the error message when `If-Match` lists no tag that could match.
+pub(super) const WEAK_TAG_HINT: &str = " (a weak tag, which a compressing proxy marks with W/, never matches; send the number in quotes without W/)";
 
-/// What Apache adds to the tag of an answer that it compresses. The revision is the same.
+/// Suffixes that Apache adds to the tag of a compressed response. They do not change the revision.
 const CODING_SUFFIXES: [&[u8]; 2] = [b"-gzip", b"-br"];
 
-/// The names of the headers.
 const IF_MATCH: &str = "if-match";
 const IF_NONE_MATCH: &str = "if-none-match";
 
 /// The condition of a write: the headers and the parameters `if_rev` and `if_absent`.
 ///
 /// # Errors
-/// One of them is malformed, or they contradict one another.
+/// A condition is malformed, or two contradict each other.
 pub(super) fn condition(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<Condition, Problem> {
-    let if_rev = match query.get("if_rev") {
-        None => None,
-        Some(text) => Some(Matcher::Revisions(vec![parse_revision(text.as_bytes()).ok_or_else(|| {
-            bad_parameter(format!(
+    let parse = |text: &str| {
+        let detail = || {
+            format!(
                 "if_rev must be a revision, a number from 1, not \"{text}\"; for a key that must be absent use if_absent"
-            ))
-        })?])),
+            )
+        };
+        parse_revision(text.as_bytes()).ok_or_else(|| bad_parameter(detail()))
     };
+    let if_rev = query.get("if_rev").map(parse).transpose()?.map(|it| Matcher::Revisions(vec![it]));
     let if_absent = query.flag("if_absent")?.then_some(Matcher::Any);
     let if_match = merge(head, IF_MATCH, if_rev, "the header If-Match and the parameter if_rev disagree")?;
     let message = "the header If-None-Match and the parameter if_absent disagree";
     let if_none_match = merge(head, IF_NONE_MATCH, if_absent, message)?;
     if if_match.is_some() && if_none_match == Some(Matcher::Any) {
-        return Err(contradiction(
-            "If-Match (or if_rev) asks for a key that exists and If-None-Match: * (or if_absent) for one that does not: \
-             they can never both hold; use one of them",
-        ));
+        let detail =
+            "If-Match (or if_rev) and If-None-Match: * (or if_absent) can never both hold; use one of them";
+        return Err(contradiction(detail));
     }
     Ok(Condition { if_match, if_none_match })
 }
 
-/// The conditions of a read: `If-Match`, and what the reader knows already, `If-None-Match`. Caches take that header
-/// off a request whose answer they want to keep, so whoever waits has twins of it: `since` with the revision (0 for
-/// none), and `if_absent` for a key that is to go.
+/// The conditions of a read: `If-Match`, and `If-None-Match` with the revisions that the client already has.
+///
+/// Caches remove `If-None-Match` from requests whose response they want to store. A long poll can therefore use
+/// parameters instead: `since` with the known revision (0 for none), or `if_absent` to wait for a deletion.
 ///
 /// # Errors
-/// One of them is malformed, or they disagree.
+/// A condition is malformed, or two contradict each other.
 pub(super) fn read_condition(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<Condition, Problem> {
     let if_absent = query.flag("if_absent")?;
     let waits = query.get("wait").is_some();
-    // With watch, since says where the stream begins.
+    // With `watch`, `since` is the start of the stream and not a condition.
     if !waits && (if_absent || query.get("since").is_some()) && query.get("watch").is_none() {
-        return Err(bad_parameter("since and if_absent are for who waits; add wait=60s, or watch"));
+        return Err(bad_parameter("since and if_absent need wait or watch; add wait=60s, for example"));
     }
     let since = if waits { since(query)?.filter(|since| *since > Index(0)) } else { None };
-    let twin = match (since, if_absent && waits) {
+    let parameter = match (since, if_absent && waits) {
         (Some(_), true) => {
-            return Err(contradiction("since and if_absent exclude one another; use one of them"));
+            return Err(contradiction("since and if_absent cannot be combined; use one of them"));
         }
         (Some(since), false) => Some(Matcher::Revisions(vec![since])),
         (None, is_any) => is_any.then_some(Matcher::Any),
     };
     let message = "the header If-None-Match and the parameter since or if_absent disagree";
-    let if_none_match = merge(head, IF_NONE_MATCH, twin, message)?;
+    let if_none_match = merge(head, IF_NONE_MATCH, parameter, message)?;
     Ok(Condition { if_match: matcher(head, IF_MATCH)?, if_none_match })
 }
 
 /// The revision in the parameter `since`.
 ///
 /// # Errors
-/// It is none.
+/// The value is not a number.
 pub(super) fn since(query: &Query<'_>) -> Result<Option<Index>, Problem> {
     let parse = |text: &str| {
         parse_since(text.as_bytes()).ok_or_else(|| {
@@ -91,47 +90,49 @@ pub(super) fn parse_since(text: &[u8]) -> Option<Index> {
     std::str::from_utf8(text).ok().filter(|_| is_number)?.parse().ok().map(Index)
 }
 
-/// Refuses conditions where they mean nothing: one must not be ignored.
+/// Refuses conditional headers where they are not supported. Ignoring one would make the write unconditional.
 ///
 /// # Errors
-/// There is one.
+/// The request has such a header.
 pub(super) fn refuse_conditions(head: &RequestHead<'_, '_>, advice: &str) -> Result<(), Problem> {
     if [IF_MATCH, IF_NONE_MATCH].into_iter().any(|name| head.values(name).next().is_some()) {
-        let detail = format!("If-Match and If-None-Match are about one key; {advice}");
+        let detail = format!("If-Match and If-None-Match apply to a single key; {advice}");
         return Err(Problem::bad_request("bad-condition", detail));
     }
     Ok(())
 }
 
-/// What the conditions of a read make of its answer, if they do: RFC 9110, section 13.2.2: `If-Match` first, then
-/// `If-None-Match`.
-pub(super) fn precluded(condition: &Condition, current: Option<Index>, what: &str) -> Option<Response> {
+/// Evaluates the conditions of a read: `If-Match` first, then `If-None-Match` (RFC 9110, section 13.2.2). Returns 412
+/// or 304, or `None` if the read proceeds.
+pub(super) fn check_read_conditions(
+    condition: &Condition,
+    current: Option<Index>,
+    what: &str,
+) -> Option<Response> {
     let Condition { if_match, if_none_match } = condition;
     if if_match.as_ref().is_some_and(|matcher| !matcher.matches(current)) {
         let lists_none = matches!(if_match, Some(Matcher::Revisions(revisions)) if revisions.is_empty());
         let hint = if lists_none { WEAK_TAG_HINT } else { "" };
-        let detail = match current {
-            Some(current) => {
-                format!("the {what} is at revision {current}, which If-Match does not list{hint}")
-            }
-            None => format!("the {what} does not exist, so If-Match cannot hold"),
-        };
+        let detail = current.map_or_else(
+            || format!("the {what} does not exist, so If-Match cannot hold"),
+            |current| format!("the {what} is at revision {current}, which If-Match does not list{hint}"),
+        );
         return Some(Problem::new(Status::PRECONDITION_FAILED, "precondition-failed", detail).to_response());
     }
     let is_known = if_none_match.as_ref().is_some_and(|matcher| matcher.matches(current));
     is_known.then(|| Response::empty(Status::NOT_MODIFIED))
 }
 
-/// A header, or the parameter that says the same.
+/// Returns the header `name` or the equivalent parameter. If both are given, they must agree.
 fn merge(
     head: &RequestHead<'_, '_>,
     name: &'static str,
-    twin: Option<Matcher>,
+    parameter: Option<Matcher>,
     message: &'static str,
 ) -> Result<Option<Matcher>, Problem> {
-    match (matcher(head, name)?, twin) {
-        (Some(header), Some(twin)) if header != twin => Err(contradiction(message)),
-        (header, twin) => Ok(header.or(twin)),
+    match (matcher(head, name)?, parameter) {
+        (Some(header), Some(parameter)) if header != parameter => Err(contradiction(message)),
+        (header, parameter) => Ok(header.or(parameter)),
     }
 }
 
@@ -154,8 +155,9 @@ fn matcher(head: &RequestHead<'_, '_>, name: &'static str) -> Result<Option<Matc
     Ok(result)
 }
 
-/// Adds the revisions of a list of entity tags. A tag that is no revision was not made here: it matches nothing. A list
-/// without a tag is an error: it comes from a script whose variable is empty, and must not make a write unconditional.
+/// Adds the revisions in a list of entity tags. A tag that is not a revision does not come from Keva and matches
+/// nothing. An empty list is an error: it usually comes from an empty shell variable, and must not make a write
+/// unconditional.
 fn parse_tags(line: &[u8], name: &'static str, revisions: &mut Vec<Index>) -> Result<(), Problem> {
     let mut rest = line;
     let mut has_tag = false;
@@ -170,7 +172,7 @@ fn parse_tags(line: &[u8], name: &'static str, revisions: &mut Vec<Index>) -> Re
             if !tag[..end].iter().all(|byte| matches!(byte, b'!'..=b'~' | 0x80..)) {
                 return Err(malformed_tags(name));
             }
-            // `If-Match` compares strongly: a weak tag equals nothing (RFC 9110, section 8.8.3.2).
+            // `If-Match` uses strong comparison, so a weak tag never matches (RFC 9110, section 8.8.3.2).
             let usable = name == IF_NONE_MATCH || !is_weak;
             let plain = CODING_SUFFIXES.iter().find_map(|suffix| tag[..end].strip_suffix(*suffix));
             let revision = parse_revision(plain.unwrap_or(&tag[..end])).filter(|_| usable);
@@ -189,23 +191,22 @@ fn parse_tags(line: &[u8], name: &'static str, revisions: &mut Vec<Index>) -> Re
         // Empty members of a list are allowed (RFC 9110, section 5.6.1.2).
         match rest.split_first() {
             None if has_tag => return Ok(()),
-            None => return Err(malformed_tags(name)),
             Some((b',', tail)) => rest = tail,
-            Some(_) => return Err(malformed_tags(name)),
+            _ => return Err(malformed_tags(name)),
         }
     }
 }
 
 fn malformed_tags(name: &str) -> Problem {
-    let twin = if name == IF_MATCH { "if_rev=5" } else { "if_absent" };
+    let parameter = if name == IF_MATCH { "if_rev=5" } else { "if_absent" };
     let detail = format!(
         "the header {name} must be * or revisions in double quotes, like {name}: \"5\"; a shell may have removed the \
-         quotes, or a variable may be empty (for a write, ?{twin} needs none)"
+         quotes, or a variable may be empty (for a write, ?{parameter} needs no quotes)"
     );
     Problem::bad_request("bad-condition", detail)
 }
 
-/// A revision in its only spelling: decimal, from 1, no leading zero.
+/// Parses a revision in canonical form: decimal, at least 1, no leading zero.
 fn parse_revision(text: &[u8]) -> Option<Index> {
     parse_since(text).filter(|_| text.first() != Some(&b'0'))
 }

@@ -1,8 +1,7 @@
-//! Requests whose answer begins with a reply of the replica and goes on from there: `?watch` is a stream of changes,
-//! and `?wait=` an answer as soon as something changes.
+//! Reads that follow changes: `?watch` is a stream of changes, and `?wait=` is a long poll.
 //!
-//! Both begin with a question to the replica, so that what is followed is linearizable: nothing that was acknowledged
-//! before the request is missed. What comes after it is what this node applies.
+//! Both start with a linearizable request to the replica, so they miss no write that was acknowledged before they
+//! began. After that they follow the entries that this node applies.
 
 use crate::api::action::{Action, ListingForm, Render, Stream, Wait, WaitTarget, Watch};
 use crate::api::condition::{parse_since, read_condition, since};
@@ -17,20 +16,20 @@ use crate::raft::types::Index;
 use crate::replica::io::{Consistency, Item, KeyRange, Listing, Request};
 use crate::watch::{Format, Kind, Subscription, WaitFor};
 
-/// The forms of a stream, and an older name of the second one.
+/// The media types of a stream. The third is an older name for the second.
 const FORMATS: [&str; 3] = ["text/event-stream", "application/x-ndjson", "application/ndjson"];
 
 impl Subscription {
-    /// Whether the replica need not be asked by a node that has applied everything up to `applied`.
+    /// Whether a node that has applied all entries up to `applied` can start without a read barrier.
     #[must_use]
     pub fn begins_at_once(&self, applied: Index) -> bool {
-        // A revision that this node does not have yet: it has to ask.
+        // A `since` that this node has not applied yet needs a barrier, even for a stale read.
         self.consistency == Consistency::Stale && self.since.is_none_or(|since| since <= applied)
     }
 }
 
-/// What an EventSource gets instead of a refusal that will pass. After an error it would never come back (WHATWG HTML,
-/// section 9.2.3); after a stream that has ended it does, in the time that `retry` says.
+/// The response to an EventSource in place of a temporary error. After an error status it would never reconnect (WHATWG
+/// HTML, section 9.2.3). After the end of a stream it reconnects in `retry` milliseconds.
 #[must_use]
 pub fn come_back_later() -> Response {
     let content_type = Format::ServerSentEvents.content_type();
@@ -38,7 +37,7 @@ pub fn come_back_later() -> Response {
 }
 
 impl Wait {
-    /// Whether a key's state is an answer.
+    /// Whether this state of the key ends the wait.
     #[must_use]
     pub fn is_answer(&self, item: Option<&Item>) -> bool {
         let Condition { if_match, if_none_match: known } = &self.condition;
@@ -48,7 +47,7 @@ impl Wait {
     }
 }
 
-/// What becomes of a `GET` of a key, with `watch`, `wait` or neither.
+/// Parses the `GET` of a key, with `watch`, `wait` or neither.
 ///
 /// # Errors
 /// The parameters are malformed or contradict one another.
@@ -68,7 +67,7 @@ pub fn follow_key(
         None => Render::Read { missing_is_error: missing_is_error.then(|| key.clone()), condition },
         Some(wait_ms) => {
             let wait_for = match &condition.if_none_match {
-                None => WaitFor::PeerHealth,
+                None => WaitFor::Presence,
                 Some(Matcher::Any) => WaitFor::Absence,
                 Some(Matcher::Revisions(_)) => WaitFor::Change,
             };
@@ -81,7 +80,7 @@ pub fn follow_key(
     Ok(Action::Submit { request: Request::Read { key, consistency }, timeout_ms, render })
 }
 
-/// What becomes of a listing, with `watch`, `wait` or neither.
+/// Parses a listing, with `watch`, `wait` or neither.
 ///
 /// # Errors
 /// The parameters are malformed or contradict one another.
@@ -102,7 +101,8 @@ pub fn follow_listing(
     let since = match &condition.if_none_match {
         Some(Matcher::Revisions(revisions)) => revisions.iter().max().copied(),
         Some(Matcher::Any) if wait_ms.is_some() => {
-            let detail = "with wait, If-None-Match is the revision of a listing, the one in its ETag; * means nothing here";
+            let detail =
+                "with wait, If-None-Match must be the revision from the ETag of a listing; * is not allowed";
             return Err(Problem::bad_request("bad-condition", detail));
         }
         Some(Matcher::Any) | None => None,
@@ -113,47 +113,38 @@ pub fn follow_listing(
             let goal = WaitTarget::List { listing, form };
             (Request::Barrier, Render::Wait(Box::new(Wait { subscription, wait_ms, goal, condition })))
         }
-        // With nothing to compare with, what there is is news.
+        // The client has no revision to compare with, so it gets the current listing at once.
         _ => (Request::List { range, listing, consistency }, Render::Listing { form, condition }),
     };
     Ok(Action::Submit { request, timeout_ms, render })
 }
 
 fn watch(head: &RequestHead<'_, '_>, query: &Query<'_>, range: KeyRange) -> Result<Action, Problem> {
-    for name in ["if-match", "if-none-match"] {
-        if head.values(name).next().is_some() {
-            let detail =
-                format!("the header {name} means nothing with watch; since=R says where the stream begins");
-            return Err(Problem::bad_request("bad-condition", detail));
-        }
+    let is_given = |name: &&'static str| head.values(name).next().is_some();
+    if let Some(name) = ["if-match", "if-none-match"].into_iter().find(is_given) {
+        let detail =
+            format!("the header {name} cannot be used with watch; since=R sets the start of the stream");
+        return Err(Problem::bad_request("bad-condition", detail));
     }
-    // Server-sent events, unless JSON lines are liked better.
+    // Server-sent events, unless the client prefers JSON lines.
     let is_json = preferred(head, &FORMATS) > 0;
     let format = if is_json { Format::JsonLines } else { Format::ServerSentEvents };
-    let watch = Watch {
-        subscription: Subscription::new(
-            range,
-            Kind::Stream(format),
-            beginning(head, query)?,
-            query.consistency()?,
-        ),
-        is_event_source: is_named(head, FORMATS[0]),
-        stream: Stream::new(head, format.content_type(), true),
-    };
+    let (since, consistency) = (stream_start(head, query)?, query.consistency()?);
+    let subscription = Subscription::new(range, Kind::Stream(format), since, consistency);
+    let stream = Stream::new(head, format.content_type(), true);
+    let watch = Watch { subscription, is_event_source: is_named(head, FORMATS[0]), stream };
     let (request, timeout_ms) = (Request::Barrier, query.timeout_ms()?);
     Ok(Action::Submit { request, timeout_ms, render: Render::Watch(Box::new(watch)) })
 }
 
 fn refuse_with_watch(query: &Query<'_>, names: &[&str]) -> Result<(), Problem> {
-    match names.iter().find(|name| query.get(name).is_some()) {
-        None => Ok(()),
-        Some(name) => Err(bad_parameter(format!("{name} means nothing with watch; leave one of them out"))),
-    }
+    let Some(name) = names.iter().find(|name| query.get(name).is_some()) else { return Ok(()) };
+    Err(bad_parameter(format!("{name} cannot be used with watch; leave one of them out")))
 }
 
-/// Where a stream goes on. A browser that lost its connection sends the id of the last event with the first request's
-/// address, so the header wins (WHATWG HTML, section 9.2.4).
-fn beginning(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<Option<Index>, Problem> {
+/// The revision after which a stream starts. A browser reconnects with the original URL and the ID of the last event,
+/// so the header takes precedence over `since` (WHATWG HTML, section 9.2.4).
+fn stream_start(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<Option<Index>, Problem> {
     let parameter = since(query)?;
     match head.single("last-event-id")? {
         None | Some(b"") => Ok(parameter),

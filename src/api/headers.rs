@@ -1,5 +1,5 @@
-//! What the head of a request says, whatever it asks for: its method, the form of the answer (`Accept`; RFC 9110,
-//! section 12.5.1), and its body.
+//! Parts of a request head that several routes use: the method, `Accept` (RFC 9110, section 12.5.1), and the headers
+//! that describe the body.
 
 use serde::de::IgnoredAny;
 
@@ -11,12 +11,12 @@ use crate::http::response::{JSON, TEXT};
 use crate::http::status::Status;
 use crate::limits::{CONTENT_SNIFF_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX};
 
-/// The methods of whatever can only be read.
+/// The methods of a read-only resource.
 pub(super) const ALLOW_READ: &str = "GET, HEAD";
 
 /// Refuses a method that is not in the list `allow`.
 pub(super) fn check_method(head: &RequestHead<'_, '_>, allow: &'static str) -> Result<(), Problem> {
-    // As bytes: a search for ", " takes 600 instructions.
+    // Compares bytes, because a string search for ", " takes 600 instructions.
     let mut allowed = allow.as_bytes().split(|byte| *byte == b',');
     let is_allowed = allowed.any(|method| method.trim_ascii_start() == head.method.as_bytes());
     if is_allowed { Ok(()) } else { Err(method_not_allowed(head.method, allow)) }
@@ -28,53 +28,53 @@ pub(super) fn method_not_allowed(method: &str, allow: &'static str) -> Problem {
     Problem { allow: Some(allow), ..problem }
 }
 
-/// How much a client wants something, in thousandths. 0: not at all.
+/// The weight of a media range, in thousandths. 0 means "not acceptable".
 type Quality = u16;
 
 const QUALITY_MAX: Quality = 1000;
 
-/// How exactly a media range names a type: the most exact one that fits decides.
+/// How specific a media range is. The most specific range that matches a type gives its weight.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fit {
+enum Specificity {
     Anything,
     MainType,
     Exact,
 }
 
-/// The position of the type that the client likes best among `offered`, which are `type/subtype` in lower case, the
-/// server's favourite first. The favourite also wins among equals, and when the client says nothing, nothing that is
-/// understood, or accepts none of them: an answer in another form serves people better than 406.
+/// The index in `offered` of the type that the client prefers. Types are `type/subtype` in lower case, with the default
+/// first. The default wins a tie, and is also used if `Accept` is missing, malformed or matches no type: a response in
+/// another format is more useful than 406.
 pub(super) fn preferred(head: &RequestHead<'_, '_>, offered: &[&str]) -> usize {
     let quality = |offer| best_fit(head, offer).map_or(0, |(_, quality)| quality);
-    // Of equals the last one counts.
+    // `max_by_key` returns the last of equal elements, hence `rev`.
     (0..offered.len()).rev().max_by_key(|position| quality(offered[*position])).unwrap_or(0)
 }
 
-/// Whether the client names this type and wants it.
+/// Whether `Accept` names this exact type with a weight above 0.
 pub(super) fn is_named(head: &RequestHead<'_, '_>, offer: &str) -> bool {
-    best_fit(head, offer).is_some_and(|(fit, quality)| fit == Fit::Exact && quality > 0)
+    best_fit(head, offer).is_some_and(|(fit, quality)| fit == Specificity::Exact && quality > 0)
 }
 
-fn best_fit(head: &RequestHead<'_, '_>, offer: &str) -> Option<(Fit, Quality)> {
+fn best_fit(head: &RequestHead<'_, '_>, offer: &str) -> Option<(Specificity, Quality)> {
     let ranges = head.members("accept").filter_map(|member| {
         let member = std::str::from_utf8(member).ok()?;
         let (range, parameters) = member.split_once(';').unwrap_or((member, ""));
         Some((fit(range.trim(), offer)?, quality(parameters)))
     });
-    // Of two equally exact ones the first counts.
+    // Of two equally specific ranges, the first wins.
     ranges.reduce(|best, next| if next.0 > best.0 { next } else { best })
 }
 
-fn fit(range: &str, offer: &str) -> Option<Fit> {
+fn fit(range: &str, offer: &str) -> Option<Specificity> {
     let main_type = offer.split('/').next()?;
     match range.strip_suffix("/*") {
-        Some("*") => Some(Fit::Anything),
-        Some(main) => main.eq_ignore_ascii_case(main_type).then_some(Fit::MainType),
-        None => range.eq_ignore_ascii_case(offer).then_some(Fit::Exact),
+        Some("*") => Some(Specificity::Anything),
+        Some(main) => main.eq_ignore_ascii_case(main_type).then_some(Specificity::MainType),
+        None => range.eq_ignore_ascii_case(offer).then_some(Specificity::Exact),
     }
 }
 
-/// `q` among the parameters of a media range. A malformed one counts as not being there.
+/// The parameter `q` of a media range. A malformed one is ignored.
 fn quality(parameters: &str) -> Quality {
     let value = parameters.split(';').find_map(|parameter| {
         let (name, value) = parameter.split_once('=')?;
@@ -97,13 +97,13 @@ fn parse_quality(text: &str) -> Option<Quality> {
     }
 }
 
-/// In which lines of a form its first part is described.
+/// The number of lines at the start of a form that are searched for the headers of its first part.
 const FORM_LINES: usize = 4;
 
-/// What curl says about any `-d`: it means nothing.
+/// The type that curl sends with every `-d`. It says nothing about the value.
 const CURL_DEFAULT: &[u8] = b"application/x-www-form-urlencoded";
 
-/// The content type that is to be kept with a value.
+/// The content type to store with a value.
 ///
 /// # Errors
 /// The header is malformed, too long or given twice.
@@ -114,18 +114,16 @@ pub(super) fn stored_content_type(head: &RequestHead<'_, '_>) -> Result<Option<S
         return Ok(None);
     }
     if !is_storable(value) {
-        let detail = format!(
-            "the header Content-Type must be visible ASCII of at most {CONTENT_TYPE_BYTES_MAX} bytes"
-        );
+        let detail = format!("Content-Type must be visible ASCII of at most {CONTENT_TYPE_BYTES_MAX} bytes");
         return Err(Problem::bad_request("bad-content-type", detail));
     }
     Ok(Some(value.iter().copied().map(char::from).collect()))
 }
 
-/// Refuses a form with its wrapping, as `curl -F` and web pages send it (RFC 7578): the value was to be what is inside.
+/// Refuses a multipart form, as sent by `curl -F` and web pages (RFC 7578). The client meant to store only its content.
 ///
 /// # Errors
-/// It is one.
+/// The body is such a form.
 pub(super) fn refuse_form(content_type: Option<&str>, value: &[u8]) -> Result<(), Problem> {
     let is_form =
         content_type.is_some_and(|name| name.to_ascii_lowercase().starts_with("multipart/form-data"));
@@ -133,16 +131,16 @@ pub(super) fn refuse_form(content_type: Option<&str>, value: &[u8]) -> Result<()
     if !is_form || !lines.any(|line| line.starts_with(b"content-disposition: form-data")) {
         return Ok(());
     }
-    let detail = "the body is a form, and not the value alone; with curl, use -T FILE or --data-binary @FILE instead of -F";
+    let detail = "the body is a multipart form, not a plain value; with curl, use -T FILE or --data-binary @FILE instead of -F";
     Err(Problem::new(Status::UNSUPPORTED_MEDIA_TYPE, "form-not-supported", detail))
 }
 
-/// Whether this can be kept with a value and be a header's value later.
+/// Whether this content type can be stored and later sent as a header value.
 pub(super) fn is_storable(name: &[u8]) -> bool {
     (1..=CONTENT_TYPE_BYTES_MAX).contains(&name.len()) && name.iter().all(|byte| matches!(byte, b' '..=b'~'))
 }
 
-/// The type of a value whose writer gave none: a JSON object or array, other text, or bytes.
+/// Guesses the type of a value that was stored without one: a JSON object or array, other text, or bytes.
 pub(super) fn guessed_content_type(value: &[u8]) -> &'static str {
     match std::str::from_utf8(value) {
         Ok(text) if is_json_container(text) => JSON,
@@ -151,7 +149,7 @@ pub(super) fn guessed_content_type(value: &[u8]) -> &'static str {
     }
 }
 
-/// Long values are not parsed: this runs for every read, and nobody else is served meanwhile.
+/// Long values are not parsed, because this runs in the event loop for every read.
 fn is_json_container(text: &str) -> bool {
     let trimmed = text.trim_ascii().as_bytes();
     let has_brackets =
@@ -159,10 +157,10 @@ fn is_json_container(text: &str) -> bool {
     has_brackets && (text.len() > CONTENT_SNIFF_BYTES_MAX || serde_json::from_str::<IgnoredAny>(text).is_ok())
 }
 
-/// `Idempotency-Key`: the client's name for a write, so that a repetition is answered and not executed.
+/// `Idempotency-Key`: the client's ID for a write. A retry with the same ID gets the first outcome and has no effect.
 ///
 /// # Errors
-/// The header is given twice, empty, too long, or not visible ASCII: who sends one relies on it.
+/// The header is given twice, empty, too long, or not visible ASCII. It is never ignored: the client relies on it.
 pub(super) fn idempotency_key(head: &RequestHead<'_, '_>) -> Result<Option<String>, Problem> {
     let Some(value) = head.single("idempotency-key")? else { return Ok(None) };
     let is_good =
@@ -170,27 +168,26 @@ pub(super) fn idempotency_key(head: &RequestHead<'_, '_>) -> Result<Option<Strin
     if !is_good {
         let detail = format!(
             "the header Idempotency-Key must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII characters without \
-             spaces; a new UUID for every write is a good one"
+             spaces; use a new UUID for every write, for example"
         );
         return Err(Problem::bad_request("bad-idempotency-key", detail));
     }
     Ok(Some(value.iter().copied().map(char::from).collect()))
 }
 
-/// Whether the request has a body, and all of it: a part of a value, or a compressed one, would be given to readers as
-/// if it were the value itself (RFC 9110, sections 9.3.4 and 14.4).
+/// Checks that the request has a complete, uncompressed body. Readers would otherwise get a part of a value, or
+/// compressed bytes, as if it were the value (RFC 9110, sections 9.3.4 and 14.4).
 pub(super) fn check_body(
     head: &RequestHead<'_, '_>,
     length: BodyLength,
     advice: &str,
 ) -> Result<(), Problem> {
     if head.values("content-range").next().is_some() {
-        let detail = "Content-Range is not supported; a body is taken as a whole";
+        let detail = "Content-Range is not supported; send the whole value";
         return Err(Problem::bad_request("partial-write-not-supported", detail));
     }
     if head.members("content-encoding").any(|coding| !coding.eq_ignore_ascii_case(b"identity")) {
-        let detail =
-            "Content-Encoding is not kept with a value; leave the header out to store the bytes as they are";
+        let detail = "Content-Encoding is not supported; leave the header out to store the bytes as they are";
         return Err(Problem::new(Status::UNSUPPORTED_MEDIA_TYPE, "content-encoding-not-supported", detail));
     }
     if length == BodyLength::None {
@@ -212,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_quality_wins_and_the_favourite_among_equals() {
+    fn the_highest_weight_wins_and_the_default_breaks_ties() {
         let offered = ["text/plain", "application/json"];
         let rows: &[(&[&str], &str)] = &[
             (&[], "text/plain"),
@@ -246,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn qualities() {
+    fn weights_are_parsed_strictly() {
         for (text, expected) in [
             ("0", Some(0)),
             ("1", Some(1000)),
@@ -267,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn guesses() {
+    fn content_types_are_guessed() {
         for json in ["{}", "[]", " {\"a\": [1, 2]}\n", "[1]"] {
             assert_eq!(guessed_content_type(json.as_bytes()), JSON, "{json}");
         }
@@ -282,6 +279,6 @@ mod tests {
         long.push(b'}');
         assert_eq!(guessed_content_type(&long), JSON);
         let deep = "[".repeat(10_000) + &"]".repeat(10_000);
-        assert_eq!(guessed_content_type(deep.as_bytes()), JSON, "depth costs no stack");
+        assert_eq!(guessed_content_type(deep.as_bytes()), JSON, "deep nesting does not overflow the stack");
     }
 }

@@ -1,4 +1,4 @@
-//! How a node is: what it may promise, whether its disk has room, how far back its files reach. `GET /readyz`.
+//! `GET /readyz`, and the health of a node as text: its vote, disk space, snapshot and log.
 
 use crate::api::failure::outcome_unknown;
 use crate::api::view::NodeView;
@@ -7,20 +7,16 @@ use crate::http::response::{Response, TEXT};
 use crate::http::status::Status;
 use crate::replica::io::{MemberStatus, NotApplied, Outcome, ReplicaStatus, Reply};
 
-/// What a node can do at the moment, besides its role: lines for people, each with its line end.
+/// The health of a node, as lines for people. Each line ends with a newline.
 #[must_use]
 pub fn health_text(status: &ReplicaStatus) -> String {
-    let snapshot = match status.snapshot {
-        Some(snapshot) => format!("up to entry {}, {} bytes", snapshot.last.index, snapshot.bytes),
-        None => String::from("none yet"),
-    };
-    let next_snapshot = match status.snapshot_draft {
-        Some(draft) => format!("next snapshot: {} of {} bytes\n", draft.written, draft.bytes),
-        None => String::new(),
-    };
+    let snapshot = status.snapshot.map(|it| format!("up to entry {}, {} bytes", it.last.index, it.bytes));
+    let draft =
+        status.snapshot_draft.map(|it| format!("next snapshot: {} of {} bytes\n", it.written, it.bytes));
+    let (snapshot, next_snapshot) = (snapshot.as_deref().unwrap_or("none yet"), draft.unwrap_or_default());
     let log = match (status.log_start.index.next(), status.last_index) {
         (first, last) if first <= last => format!("entries {first} to {last}"),
-        (first, _) => format!("empty, goes on with entry {first}"),
+        (first, _) => format!("empty, the next entry is {first}"),
     };
     let (votes, disk) = (vote_text(status.standing), disk_text(status));
     format!("votes: {votes}\ndisk: {disk}\nsnapshot: {snapshot}\n{next_snapshot}log: {log}\n")
@@ -30,39 +26,33 @@ fn vote_text(standing: MemberStatus) -> &'static str {
     match standing {
         MemberStatus::Voter => "yes",
         MemberStatus::Learner => "not yet, it is getting its data, or waits for a third node",
-        MemberStatus::Spare => {
-            "no, it is a spare, and gets a vote when a voter is removed, or with a second spare"
-        }
+        MemberStatus::Spare => "no, it is a spare until a voter is removed or a second spare joins",
         MemberStatus::ReadOnly => "no, its configuration says votes = false",
         MemberStatus::New => "not yet, it is new, or lost its data, and waits for the other nodes",
     }
 }
 
 fn disk_text(status: &ReplicaStatus) -> &'static str {
-    if status.falls_behind {
-        return "full, also for what the other nodes write; make space on this node's disk; until then it answers stale reads \
-                only, and everything else with 503";
-    }
     match (status.is_full, status.leader_is_full) {
-        (false, false) => "has room",
-        (true, false) => {
-            "full; make space on this node's disk; until then it refuses writes that need space with 507"
+        _ if status.falls_behind => {
+            "full, even for replicated writes; make space on this node's disk; until then all but stale reads get 503"
         }
-        (false, true) => "has room, but the leader's is full: writes that need space are refused with 507",
-        (true, true) => {
-            "full, and so is the leader's: writes that need space are refused with 507 until there is space"
-        }
+        (false, false) => "has space",
+        (true, false) => "full; make space on this node's disk; until then writes that need space get 507",
+        (false, true) => "has space, but the leader's is full: writes that need space are refused with 507",
+        (true, true) => "full, and so is the leader's: writes that need space are refused with 507",
     }
 }
 
-/// The response to a request that asks whether the node is ready. `verbose`: say why not.
+/// The response to `GET /readyz`. `verbose` adds details, and the reason if the node is not ready.
 #[must_use]
 pub fn render_ready(verbose: bool, reply: &Reply, view: &NodeView<'_>) -> Response {
-    // Who replaces or restarts nodes in turn waits until this one counts. One voter alone is joined by two at once.
-    let is_to_vote = view.status.standing == MemberStatus::Learner && view.voters().count() > 1;
+    // A rolling restart or replacement must wait until this node votes, so a learner is not ready. The exception is a
+    // cluster with one voter: there, the learner gets its vote only together with a third node.
+    let awaits_vote = view.status.standing == MemberStatus::Learner && view.voters().count() > 1;
     let text = match (&reply.outcome, view.leader()) {
-        // A node that has caught up for a read may have done so in memory alone.
-        (Outcome::Reached, _) if is_to_vote || view.is_disk_stalled => {
+        // With a stalled disk, the node may have caught up in memory only.
+        (Outcome::Reached, _) if awaits_vote || view.is_disk_stalled => {
             return not_ready(NotApplied::NotReady, verbose, view).to_response();
         }
         (Outcome::Reached, Some(leader)) if verbose => {
@@ -75,30 +65,22 @@ pub fn render_ready(verbose: bool, reply: &Reply, view: &NodeView<'_>) -> Respon
     Response { revision: Some(reply.revision), ..Response::new(Status::OK, TEXT, text) }
 }
 
-/// The problem of the request itself, but for the status: whoever asks whether the node is ready wants a 503.
+/// Every reason is reported as 503 `not-ready`, which is the status that readiness probes expect.
 fn not_ready(reason: NotApplied, verbose: bool, view: &NodeView<'_>) -> Problem {
     if !verbose {
         let detail = "not ready; GET /readyz?verbose says why";
         return Problem::new(Status::SERVICE_UNAVAILABLE, "not-ready", detail);
     }
-    let leader = match view.leader() {
-        Some(leader) => format!("the leader is {leader}"),
-        None => String::from("no leader is known"),
-    };
+    let leader =
+        view.leader().map_or("no leader is known".into(), |leader| format!("the leader is {leader}"));
     let why = match reason {
-        NotApplied::Overloaded => "too many requests wait on this node",
+        NotApplied::Overloaded => "this node has too many pending requests",
         NotApplied::NoLeader => "a linearizable read was not confirmed by a leader in time",
-        NotApplied::TooLate | NotApplied::DiskFull | NotApplied::OutOfMemory => {
-            "a linearizable read was not carried out"
-        }
-        NotApplied::Behind => {
-            "the disk is so full that this node does not hear of new writes: ask another node"
-        }
+        NotApplied::TooLate | NotApplied::DiskFull | NotApplied::OutOfMemory => "a linearizable read failed",
+        NotApplied::Behind => "this node's disk is too full to receive new writes: use another node",
         NotApplied::Stopping => "this node is stopping",
-        NotApplied::GivenUp => "the cluster went on without this node (keva recover)",
-        NotApplied::NotReady => {
-            "this node is new, or lost its data, or its disk hangs, and does not count yet"
-        }
+        NotApplied::GivenUp => "the cluster continued without this node (keva recover)",
+        NotApplied::NotReady => "this node is new, or lost its data, or its disk hangs",
     };
     let health = health_text(&view.status).trim_end().replace('\n', "; ");
     let detail = format!("not ready: {leader}; {why}; {health}");

@@ -1,4 +1,4 @@
-//! `/v1/storage/keys`: what a request asks for, and listings of keys as text and as JSON.
+//! `/v1/storage/keys`: parses requests for a range of keys, and writes listings as text or JSON.
 
 use std::io::Write as _;
 
@@ -11,7 +11,7 @@ use crate::api::query::{Query, bad_parameter, shortened};
 use crate::http::head::RequestHead;
 use crate::http::json::{write_string, write_value};
 use crate::http::problem::Problem;
-use crate::http::response::{FOREIGN, JSON, Response, TEXT};
+use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Write};
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};
@@ -21,12 +21,12 @@ use crate::util::percent::{percent_encode, percent_encoded};
 use crate::util::time::LogicalTime;
 
 const ALLOW: &str = "GET, HEAD, DELETE";
-/// The forms of a listing, the one for shells first.
-const FORMS: [&str; 2] = ["text/plain", "application/json"];
+/// The media types of a listing. The default comes first.
+const MEDIA_TYPES: [&str; 2] = ["text/plain", "application/json"];
 const PARAMETERS: &str =
     "after, consistency, count, end, limit, prefix, since, start, timeout, values, wait, watch";
 
-/// What a request to this path asks for. `query` is still encoded.
+/// Parses a request to list or delete keys. `query` is still percent-encoded.
 pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     check_method(head, ALLOW)?;
     if head.method == "DELETE" { delete(head, query) } else { list(head, query) }
@@ -49,12 +49,10 @@ fn list(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     } else {
         Listing::Page { limit: limit(&query)?, with_values }
     };
-    let form = match preferred(head, &FORMS) {
-        // With watch, they mean nothing in any form; that is said there.
+    let form = match preferred(head, &MEDIA_TYPES) {
+        // With `watch`, `follow_listing` refuses `values` in every format.
         0 if with_values && query.get("watch").is_none() => {
-            return Err(bad_parameter(
-                "values are listed as JSON only; send Accept: application/json, or read the keys one by one",
-            ));
+            return Err(bad_parameter("values are listed as JSON only; send Accept: application/json"));
         }
         0 => ListingForm::Text,
         _ => ListingForm::Json,
@@ -62,7 +60,7 @@ fn list(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     follow_listing(head, &query, range, listing, form)
 }
 
-/// A bound of the keys that are meant. An empty one is none, so that `after=$next` is right on the first page, too.
+/// A bound of the key range. An empty one is ignored, so that `after=$next` also works for the first page.
 fn bound(query: &Query<'_>, name: &'static str) -> Result<Option<String>, Problem> {
     let Some(text) = query.get(name).filter(|text| !text.is_empty()) else { return Ok(None) };
     if text.len() > KEY_BYTES_MAX {
@@ -76,9 +74,9 @@ fn limit(query: &Query<'_>) -> Result<usize, Problem> {
     let Some(text) = query.get("limit") else { return Ok(PAGE_KEYS_DEFAULT) };
     let limit = text.parse().ok().filter(|limit| (1..=PAGE_KEYS_MAX).contains(limit));
     limit.ok_or_else(|| {
+        let text = shortened(text);
         bad_parameter(format!(
-            "limit must be a number from 1 to {PAGE_KEYS_MAX}, not \"{}\"; for more, ask for the next page with after",
-            shortened(text)
+            "limit must be a number from 1 to {PAGE_KEYS_MAX}, not \"{text}\"; get the next page with after"
         ))
     })
 }
@@ -88,10 +86,10 @@ fn delete(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     refuse_conditions(head, "to delete several keys under conditions use POST /v1/storage/txn")?;
     let prefix = match (query.flag("all")?, query.get("prefix")) {
         (true, None) => String::new(),
-        (true, Some(_)) => return Err(bad_parameter("prefix and all exclude one another; give one of them")),
+        (true, Some(_)) => return Err(bad_parameter("prefix and all cannot be combined; give one of them")),
         (false, _) => bound(&query, "prefix")?.ok_or_else(|| {
             bad_parameter(
-                "which keys? give a prefix that is not empty; DELETE /v1/storage/keys?all deletes every key",
+                "the prefix is missing or empty; to delete every key use DELETE /v1/storage/keys?all",
             )
         })?,
     };
@@ -100,9 +98,9 @@ fn delete(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     Ok(Action::Submit { request: Request::Write(write), timeout_ms: query.timeout_ms()?, render })
 }
 
-/// A page of keys. `time` is the cluster's, for what keys have left.
+/// A page of keys. `time` is the cluster time, from which the remaining TTLs are computed.
 pub(super) fn page(page: &Page, form: ListingForm, revision: Index, time: LogicalTime) -> Response {
-    // Where the page ended, if there is a next one.
+    // The last key of this page, if another page follows.
     let next = page.last_key().filter(|_| page.has_more);
     match form {
         ListingForm::Text => text(page, next),
@@ -117,7 +115,7 @@ fn text(page: &Page, next: Option<&str>) -> Response {
         body.push(b'\n');
     }
     let next = next.map(percent_encoded);
-    Response { next, policy: Some(FOREIGN), ..Response::new(Status::OK, TEXT, body) }
+    Response { next, policy: Some(SANDBOX), ..Response::new(Status::OK, TEXT, body) }
 }
 
 fn json(page: &Page, next: Option<&str>, revision: Index, time: LogicalTime) -> Response {
@@ -141,15 +139,15 @@ fn json(page: &Page, next: Option<&str>, revision: Index, time: LogicalTime) -> 
         None => body.extend_from_slice(b"null"),
     }
     body.extend_from_slice(b"}\n");
-    Response { policy: Some(FOREIGN), ..Response::new(Status::OK, JSON, body) }
+    Response { policy: Some(SANDBOX), ..Response::new(Status::OK, JSON, body) }
 }
 
-/// A number of keys.
+/// The response to `?count`.
 pub(super) fn count(count: u64, form: ListingForm, revision: Index) -> Response {
     let (content_type, policy, body) = match form {
         ListingForm::Text => (TEXT, None, format!("{count}\n")),
         ListingForm::Json => {
-            (JSON, Some(FOREIGN), format!("{{\"revision\":{revision},\"count\":{count}}}\n"))
+            (JSON, Some(SANDBOX), format!("{{\"revision\":{revision},\"count\":{count}}}\n"))
         }
     };
     Response { policy, ..Response::new(Status::OK, content_type, body) }

@@ -1,8 +1,39 @@
-//! The HTTP API: what a request asks of the node, and what the node's answer looks like.
+//! The HTTP API: pure functions from requests to actions, and from the replica's replies to responses.
 //!
-//! [`action`] has the types. [`route()`](route::route) reads a request's head strictly and without side effects.
-//! Whatever is unknown is refused, never ignored. [`render()`] turns the replica's replies into responses,
-//! [`describe()`] what a node knows of itself and its cluster.
+//! [`route()`](route::route) parses the head of a request into an [`Action`] and checks the client's rights. Unknown
+//! paths and parameters are refused, never ignored. [`render()`] turns a reply of the replica into a response, and
+//! [`describe()`] reports the state of the node and its cluster.
+//!
+//! # How to add an operation
+//!
+//! Start with the enum variant. The matches that decide on rights are exhaustive, so the compiler leads you to them.
+//!
+//! A read:
+//!
+//! 1. `api/route.rs`: add the path to `find`. For a new parameter of an existing path, extend the list that `key.rs` or
+//!    `listing.rs` passes to `Query::parse`. A constant response ([`Action::Answer`]) needs no other code.
+//! 2. `api/action.rs`: add a variant to [`Render`] for a read of keys, or to [`StatusPage`] for the state of the node.
+//!    Submit it with an existing [`Request`](crate::replica::io::Request) if you can: `Read` and `List` are linearizable
+//!    and have their rights checked already.
+//! 3. `api/render.rs`: build the response in [`render()`] or [`describe()`].
+//!
+//! A write that a transaction can express needs only a route that builds that transaction. For a new command:
+//!
+//! 1. `kv/command.rs`: add a variant to [`Command`](crate::kv::command::Command). Apply it in `kv/execute.rs`, and say in
+//!    `replica/growth.rs` whether it needs space.
+//! 2. `raft/members.rs`: raise [`LEVEL`](crate::raft::members::LEVEL), and refuse the command while the `level` of the
+//!    cluster's configuration is lower. Nodes of an older release cannot apply it, so it must not reach the log until
+//!    all members are upgraded.
+//! 3. `api/key.rs` (one key) or `api/route.rs` (a new path): build the command. If it has a body, add it to
+//!    [`Action::body_bytes_max`] and [`Action::set_body`].
+//! 4. `api/access.rs`: name the keys that it changes in `check_command`. If it has a new kind of result, build the
+//!    response in `applied` in `api/render.rs`.
+//!
+//! For both:
+//!
+//! - Document the operation in `api/openapi.json`, `api/root.txt` and `help/api.md`.
+//! - Add one test: to `tests/http/api.rs` for a read, to `tests/http/writes.rs` for a write. These tests use no sockets.
+//!   A new path or method also needs a line in `ROWS` in `tests/http/rights.rs`, which is compared with `openapi.json`.
 
 mod access;
 pub mod action;

@@ -1,4 +1,4 @@
-//! Query parameters. Every one must be known: a misspelled condition must not become an unconditional write.
+//! Query parameters. Unknown ones are refused: a misspelled condition must not make a write unconditional.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ use crate::replica::io::Consistency;
 pub struct Query<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
 impl<'a> Query<'a> {
-    /// Takes the text behind the question mark apart. `known`: the names that there are, with commas between them.
+    /// Parses the text after the question mark. `known` lists the allowed names, separated by ", ".
     ///
     /// # Errors
     /// A parameter is not in `known`, is given twice or is wrongly encoded.
@@ -36,22 +36,22 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// The value of a parameter; empty when only the name was given. Whatever is not known here is not given.
+    /// The value of a parameter. It is empty if only the name was given.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_ref())
     }
 
-    /// Whether a parameter without a value is there.
+    /// Whether a flag, a parameter without a value, is given.
     ///
     /// # Errors
-    /// It has a value.
+    /// The flag has a value.
     pub fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.get(name) {
             None => Ok(false),
             Some("") => Ok(true),
             Some(_) => {
-                Err(bad_parameter(format!("the query parameter {name} takes no value; write just ?{name}")))
+                Err(bad_parameter(format!("the query parameter {name} takes no value; write ?{name}")))
             }
         }
     }
@@ -61,7 +61,7 @@ impl<'a> Query<'a> {
     /// # Errors
     /// It is not a duration or out of bounds.
     pub fn timeout_ms(&self) -> Result<Option<u64>, Problem> {
-        self.patience_ms("timeout", "5s", REQUEST_TIMEOUT_MS_MAX)
+        self.duration_ms("timeout", "5s", REQUEST_TIMEOUT_MS_MAX)
     }
 
     /// `wait` in milliseconds, `None` when it is not given.
@@ -69,16 +69,16 @@ impl<'a> Query<'a> {
     /// # Errors
     /// It is not a duration or out of bounds.
     pub fn wait_ms(&self) -> Result<Option<u64>, Problem> {
-        self.patience_ms("wait", "30s", WAIT_MS_MAX)
+        self.duration_ms("wait", "30s", WAIT_MS_MAX)
     }
 
-    fn patience_ms(&self, name: &str, example: &str, ms_max: u64) -> Result<Option<u64>, Problem> {
+    fn duration_ms(&self, name: &str, example: &str, ms_max: u64) -> Result<Option<u64>, Problem> {
         let Some(text) = self.get(name) else { return Ok(None) };
         let millis = parse_duration_ms(text).filter(|ms| (1..=ms_max).contains(ms));
         millis.map(Some).ok_or_else(|| {
-            let most = ms_max / 60_000;
+            let max = ms_max / 60_000;
             bad_parameter(format!(
-                "{name} must be like 500ms, {example} or 2m, from 1ms to {most}m, not \"{text}\""
+                "{name} must be like 500ms, {example} or 2m, from 1ms to {max}m, not \"{text}\""
             ))
         })
     }
@@ -86,15 +86,15 @@ impl<'a> Query<'a> {
     /// `consistency`.
     ///
     /// # Errors
-    /// It is not one that there is.
+    /// The value is neither `linearizable` nor `stale`.
     pub fn consistency(&self) -> Result<Consistency, Problem> {
         match self.get("consistency") {
             None | Some("linearizable") => Ok(Consistency::Linearizable),
             Some("stale") => Ok(Consistency::Stale),
-            Some(other) => Err(bad_parameter(format!(
-                "consistency must be linearizable or stale, not \"{}\"",
-                shortened(other)
-            ))),
+            Some(other) => {
+                let other = shortened(other);
+                Err(bad_parameter(format!("consistency must be linearizable or stale, not \"{other}\"")))
+            }
         }
     }
 
@@ -114,14 +114,12 @@ pub fn parse_ttl_ms(text: &str) -> Option<u64> {
     parse_duration_ms(text).filter(|ms| (1..=TTL_MS_MAX).contains(ms))
 }
 
-/// What to say about a time to live that is none; `name` is what the request calls it.
+/// The error message for an invalid time to live. `name` is the parameter or field that held it.
 #[must_use]
 pub fn bad_ttl(name: &str, text: &str) -> String {
-    let most = TTL_MS_MAX / (24 * 3600 * 1000);
+    let (max, text) = (TTL_MS_MAX / (24 * 3600 * 1000), shortened(text));
     format!(
-        "{name} must be like 500ms, 30s, 5m, 12h or 7d, from 1ms to {most}d, not \"{}\"; leave it out for a key \
-         that is to stay",
-        shortened(text)
+        "{name} must be like 500ms, 30s, 5m, 12h or 7d, from 1ms to {max}d, not \"{text}\"; omit it for a permanent key"
     )
 }
 
@@ -130,8 +128,8 @@ pub fn bad_parameter(detail: impl Into<Cow<'static, str>>) -> Problem {
     Problem::bad_request("bad-parameter", detail)
 }
 
-/// In a query, a plus is a space: so say forms of web pages, and with them most clients (WHATWG URL,
-/// application/x-www-form-urlencoded). A plus itself is `%2B`.
+/// Decodes a query component. A plus is a space, as in web forms and most clients (WHATWG URL,
+/// application/x-www-form-urlencoded). A literal plus is `%2B`.
 fn decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Problem> {
     if !text.contains('+') {
         return percent_decode(text, what);
@@ -139,18 +137,14 @@ fn decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Problem> {
     percent_decode(&text.replace('+', " "), what).map(|text| Cow::Owned(text.into_owned()))
 }
 
-/// The beginning of a text of the client's, for a message.
+/// Truncates text from a client for use in a message.
 #[must_use]
 pub fn shortened(text: &str) -> String {
     const CHARS_MAX: usize = 80;
-    let mut result: String = text.chars().take(CHARS_MAX).collect();
-    if result.len() < text.len() {
-        result.push_str("...");
-    }
-    result
+    text.char_indices().nth(CHARS_MAX).map_or(text.to_owned(), |(end, _)| format!("{}...", &text[..end]))
 }
 
-/// A whole number with its unit: `ms`, `s`, `m`, `h` or `d`. Unlike in files for people, nothing else is understood.
+/// Parses an integer with a unit: `ms`, `s`, `m`, `h` or `d`. This is stricter than keva.toml.
 fn parse_duration_ms(text: &str) -> Option<u64> {
     let is_strict = text.bytes().all(|byte| byte.is_ascii_alphanumeric())
         && !text.ends_with(|last: char| last.is_ascii_digit());
@@ -162,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations() {
+    fn a_duration_is_an_integer_with_a_unit() {
         assert_eq!(parse_duration_ms("500ms"), Some(500));
         assert_eq!(parse_duration_ms("5s"), Some(5_000));
         assert_eq!(parse_duration_ms("2m"), Some(120_000));
@@ -186,9 +180,8 @@ mod tests {
         }
     }
 
-    /// Zero, negative, too long, overflowing and malformed lives are refused.
     #[test]
-    fn lives() {
+    fn invalid_ttls_are_refused() {
         for (text, ms) in [("1ms", 1), ("30s", 30_000), ("3650d", TTL_MS_MAX), ("007s", 7_000)] {
             assert_eq!(parse_ttl_ms(text), Some(ms), "{text}");
         }

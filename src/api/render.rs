@@ -1,7 +1,7 @@
 //! The replica's replies as HTTP responses.
 
 use crate::api::action::{DONE, Render, StatusPage, Wanted};
-use crate::api::condition::{WEAK_TAG_HINT, precluded};
+use crate::api::condition::{WEAK_TAG_HINT, check_read_conditions};
 use crate::api::failure::{behind, key_reused, not_applied, outcome_unknown, refused};
 use crate::api::view::NodeView;
 use crate::api::{cluster, key, listing, metrics, status_page, transaction};
@@ -24,11 +24,11 @@ pub fn describe(page: StatusPage, view: &NodeView<'_>) -> Response {
     }
 }
 
-/// The response to a request whose action was [`super::Action::Submit`], unless it is about the node itself. `leader`:
-/// its identity, as far as this node knows. `time`: the cluster's, to say how long a key has left.
+/// The response to an [`super::Action::Submit`] that reads or writes keys. `leader` is the leader's name, if known.
+/// `time` is the cluster time, from which the remaining TTLs are computed.
 ///
 /// # Panics
-/// The reply is not of the kind that the request asks for.
+/// If the reply belongs to another kind of request.
 #[must_use]
 pub fn render(render: Render, reply: Reply, leader: Option<&str>, time: LogicalTime) -> Response {
     let revision = reply.revision;
@@ -53,15 +53,15 @@ pub fn render(render: Render, reply: Reply, leader: Option<&str>, time: LogicalT
     Response { revision: Some(revision), ..response }
 }
 
-/// A listing changes with every write, as far as its tag says. The tag is weak, as text and JSON have the same one, and
-/// what keys have left of their life goes down without a write.
+/// The `ETag` of a listing is the store's revision, so every write changes it. It is weak, because text and JSON share
+/// it and because remaining TTLs decrease without a write.
 fn listed(condition: &Condition, revision: Index, make: impl FnOnce() -> Response) -> Response {
-    let response = precluded(condition, Some(revision), "listing").unwrap_or_else(make);
+    let response = check_read_conditions(condition, Some(revision), "listing").unwrap_or_else(make);
     Response { etag: Some(revision), is_negotiated: true, ..response }
 }
 
-/// The response to a write that was applied. It is made from the outcome alone, whatever kind of write was asked for: a
-/// repeated one has the outcome of its first time.
+/// The response to an applied write. Its form depends on the outcome and not on the command, because a retried write
+/// gets the outcome of its first attempt.
 fn applied(outcome: Applied, revision: Index, is_put: bool, wanted: Option<&Wanted>) -> Response {
     let etag = is_put.then_some(revision);
     match outcome {
@@ -79,7 +79,7 @@ fn applied(outcome: Applied, revision: Index, is_put: bool, wanted: Option<&Want
         Applied::Refused(refusal) => refused(&refusal).to_response(),
         Applied::KeyReused => key_reused().to_response(),
         Applied::Repeated { .. } | Applied::Skipped => {
-            unreachable!("a replica answers with the first outcome, and not at all for what was skipped")
+            unreachable!("the replica replies with the first outcome, and never for a skipped write")
         }
     }
 }
@@ -122,7 +122,7 @@ fn requirement_text(wanted: Option<&Wanted>, position: u32, current: Option<Inde
     format!("if[{position}] did not hold, so nothing was changed{why}")
 }
 
-/// What a key is like. `wanted`: the revisions that it was to have.
+/// Describes the state of a key. `wanted`: the revisions that the client expected.
 fn difference(key: &str, wanted: Option<String>, current: Option<Index>) -> String {
     match (current, wanted) {
         (None, Some(wanted)) => format!("key \"{key}\" does not exist, so it is not at revision {wanted}"),

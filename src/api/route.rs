@@ -1,15 +1,13 @@
-//! From the head of a request to what it asks for: the table of all paths.
+//! The routing table: turns the head of a request into an [`Action`].
 
 use crate::api::access::Grant;
 use crate::api::action::{Action, Render, StatusPage};
 use crate::api::headers::{ALLOW_READ, check_method, method_not_allowed, preferred, refuse_form};
 use crate::api::hosts::HostNames;
 use crate::api::query::{Query, bad_parameter, shortened};
-use crate::api::status_page::ROOT;
 use crate::api::target::Target;
-use crate::api::{backup, key, listing, transaction};
+use crate::api::{backup, key, listing, status_page, transaction};
 use crate::config::Rights;
-use crate::help;
 use crate::http::framing::BodyLength;
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
@@ -19,18 +17,18 @@ use crate::kv::command::Command;
 use crate::limits::{READY_TIMEOUT_MS_DEFAULT, TRANSACTION_BODY_BYTES_MIN};
 use crate::replica::io::Request;
 
-/// The forms of the first page, the one for shells first.
-const ROOT_FORMS: [&str; 2] = ["text/plain", "text/html"];
+/// The media types of `/` and the help pages. The default comes first.
+const PAGE_TYPES: [&str; 2] = ["text/plain", "text/html"];
 const VERSION: &str = concat!("{\"version\":\"", env!("KEVA_VERSION"), "\"}\n");
 const OPENAPI: &str = include_str!("openapi.json");
 
 impl Action {
-    /// Whether the answer tells nothing that a stranger may not know: probes need not know the node's names.
-    fn is_for_everybody(&self) -> bool {
+    /// Whether the response is public. Probes get it under any host name.
+    fn is_public(&self) -> bool {
         matches!(self, Action::Answer(_) | Action::Submit { render: Render::Ready { verbose: false }, .. })
     }
 
-    /// Longest body, in bytes, where values have at most `value_bytes_max`. `None`: the body means nothing.
+    /// The maximum size of the body in bytes, given the maximum size of a value. `None`: the body is ignored.
     #[must_use]
     pub fn body_bytes_max(&self, value_bytes_max: usize) -> Option<usize> {
         let Action::Submit { request: Request::Write(write), .. } = self else { return None };
@@ -41,10 +39,10 @@ impl Action {
         }
     }
 
-    /// The body is there.
+    /// Completes the action with the request's body.
     ///
     /// # Errors
-    /// It is not what it is to be. Nothing was done.
+    /// The body is invalid. The request had no effect.
     pub fn set_body(&mut self, body: Vec<u8>, value_bytes_max: usize) -> Result<(), Problem> {
         let Action::Submit { request: Request::Write(write), render, .. } = self else { return Ok(()) };
         match &mut write.command {
@@ -65,11 +63,11 @@ impl Action {
     }
 }
 
-/// Finds out what a request asks for, and whether whoever sends it may do that. `length` tells whether it has a body.
+/// Parses a request and checks that the client may make it. `length` tells whether it has a body.
 ///
 /// # Errors
-/// It was sent to somebody else, asks for nothing that there is, in a wrong way, or without the right to it. Nothing was
-/// done, and the connection is usable once the body is out of the way.
+/// The host name or path is unknown, the request is malformed, or a right is missing. The request had no effect, and
+/// the connection can be reused after the body is skipped.
 pub fn route(
     head: &RequestHead<'_, '_>,
     length: BodyLength,
@@ -77,8 +75,8 @@ pub fn route(
     grant: &Grant,
 ) -> Result<Action, Problem> {
     let action = find(head, length, hosts);
-    // No page can make a browser show a token.
-    if !grant.has_token() && !action.as_ref().is_ok_and(Action::is_for_everybody) {
+    // A foreign page cannot make a browser send a token, so a request with one is safe from DNS rebinding.
+    if !grant.has_token() && !action.as_ref().is_ok_and(Action::is_public) {
         hosts.check(head)?;
     }
     let mut action = action?;
@@ -87,14 +85,14 @@ pub fn route(
         return Ok(Action::Answer(Response { location: Some(location), is_negotiated: true, ..response }));
     }
     grant.check(&action)?;
-    grant.separate(&mut action);
-    grant.introduce(&mut action);
+    grant.scope_idempotency_key(&mut action);
+    grant.pass_rights_to_page(&mut action);
     Ok(action)
 }
 
-/// Where a browser is sent that asks in plaintext for a page that needs a token: there it may ask its user for one. Help
-/// needs none, but its commands are copied into shells, so that they must not be changed on the way either; where clients
-/// without a token have rights, plaintext is good enough for help, too.
+/// The `https://` URL for a browser that requests, in plaintext, a page that needs a token. There the browser can
+/// safely prompt for one. Help needs no token, but users copy its commands into shells, so it is redirected too, unless
+/// anonymous clients have rights.
 fn https_location(
     head: &RequestHead<'_, '_>,
     hosts: &HostNames,
@@ -102,10 +100,13 @@ fn https_location(
     action: &Action,
 ) -> Option<String> {
     let own = grant.https_address()?;
-    let is_page = matches!(head.method, "GET" | "HEAD") && preferred(head, &ROOT_FORMS) == 1;
+    let is_page = matches!(head.method, "GET" | "HEAD") && prefers_html(head);
     let is_help = head.target.starts_with("/help");
     let allowed = if is_help { grant.check_known() } else { grant.check(action) };
     if is_page && allowed.is_err() { hosts.https_location(head, own) } else { None }
+}
+fn prefers_html(head: &RequestHead<'_, '_>) -> bool {
+    preferred(head, &PAGE_TYPES) == 1
 }
 
 fn find(head: &RequestHead<'_, '_>, length: BodyLength, hosts: &HostNames) -> Result<Action, Problem> {
@@ -114,7 +115,7 @@ fn find(head: &RequestHead<'_, '_>, length: BodyLength, hosts: &HostNames) -> Re
     }
     hosts.refuse_cross_site(head)?;
     let Target { path, query } = Target::parse(head.target)?;
-    // What is read without parameters. A timeout is understood wherever one asks for an answer.
+    // A read without parameters of its own. `timeout` is accepted on every path.
     let read = |allow, action| {
         check_method(head, allow)?;
         Query::parse(query, "timeout")?.timeout_ms().map(|_| action)
@@ -132,18 +133,15 @@ fn find(head: &RequestHead<'_, '_>, length: BodyLength, hosts: &HostNames) -> Re
         "/livez" => read(ALLOW_READ, Action::Answer(answer(TEXT, "ok\n"))),
         "/readyz" => ready(head, query),
         "/metrics" => read(ALLOW_READ, Action::Describe(StatusPage::Metrics)),
-        "/" if preferred(head, &ROOT_FORMS) == 1 => {
+        "/" if prefers_html(head) => {
             let page = StatusPage::Html { rights: Rights::default(), is_anonymous: true };
             read(ALLOW_READ, Action::Describe(page))
         }
-        "/" => read(ALLOW_READ, Action::Answer(Response { is_negotiated: true, ..answer(TEXT, ROOT) })),
-        "/help" => read(
-            ALLOW_READ,
-            Action::Answer(answer(TEXT, &format!("{ROOT}\nTexts at /help/TOPIC:\n\n{}", help::list()))),
-        ),
+        "/" => read(ALLOW_READ, Action::Answer(status_page::text(status_page::ROOT))),
+        "/help" => read(ALLOW_READ, Action::Answer(status_page::help_index(prefers_html(head)))),
         _ if let Some(topic) = path.strip_prefix("/help/") => {
-            let text = help::text(topic).ok_or_else(|| not_found(path))?;
-            read(ALLOW_READ, Action::Answer(answer(TEXT, text)))
+            let page = status_page::help_topic(topic, prefers_html(head)).ok_or_else(|| not_found(path))?;
+            read(ALLOW_READ, Action::Answer(page))
         }
         _ if let Some(name) = path.strip_prefix("/v1/cluster/members/") => remove(head, name, query),
         _ if let Some(key) = path.strip_prefix("/v1/storage/key/") => key::route(head, key, query, length),
@@ -165,13 +163,13 @@ fn transfer_leader(query: &str) -> Result<Action, Problem> {
     Ok(Action::TransferLeader { to, timeout_ms: query.timeout_ms()? })
 }
 
-/// Like for keys, `POST ...?delete` does the same for clients that know no `DELETE`.
+/// As for keys, clients that cannot send `DELETE` can use `POST ...?delete`.
 fn remove(head: &RequestHead<'_, '_>, name: &str, query: &str) -> Result<Action, Problem> {
     let is_post = head.method == "POST";
     check_method(head, "DELETE, POST")?;
     let query = Query::parse(query, if is_post { "delete, timeout" } else { "timeout" })?;
     if is_post && !query.flag("delete")? {
-        return Err(bad_parameter("POST to a member removes it, and only with ?delete"));
+        return Err(bad_parameter("POST to a member needs ?delete, which removes the member"));
     }
     let name = name.to_owned();
     let request = Request::Remove { name: name.clone() };
@@ -179,6 +177,6 @@ fn remove(head: &RequestHead<'_, '_>, name: &str, query: &str) -> Result<Action,
 }
 
 fn not_found(path: &str) -> Problem {
-    let detail = format!("there is nothing at {}; GET / lists what there is", shortened(path));
+    let detail = format!("there is nothing at {}; GET / lists all paths", shortened(path));
     Problem::new(Status::NOT_FOUND, "no-such-path", detail)
 }

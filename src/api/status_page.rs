@@ -1,5 +1,7 @@
-//! `GET /` for people with a browser. How the cluster is stands in the page; its script keeps that up to date, and shows
-//! and changes keys through the API, with the rights of who reads it.
+//! The pages for people: `GET /` and `GET /help`.
+//!
+//! The HTML of `/` contains the cluster's status. Its script refreshes that status, and shows and edits keys through
+//! the API with the user's rights.
 
 use std::sync::LazyLock;
 
@@ -9,17 +11,18 @@ use crate::api::health::health_text;
 use crate::api::summary::Summary;
 use crate::api::view::{Member, NodeView};
 use crate::config::{Rights, host_and_port};
-use crate::http::response::Response;
+use crate::help;
+use crate::http::response::{Response, TEXT};
 use crate::http::status::Status;
-use crate::replica::io::RoleName;
+use crate::replica::io::{ReplicaStatus, RoleName};
 use crate::secrets::sha256_base64;
 
-/// `GET /` for shells, and `GET /help`.
+/// The overview of the API, shown by `GET /` as text and by `GET /help`.
 pub(super) const ROOT: &str = concat!("Keva ", env!("KEVA_VERSION"), include_str!("root.txt"));
 const HTML: &str = "text/html; charset=utf-8";
 const STYLE: &str = include_str!("page/page.css");
 const SCRIPT: &str = concat!(include_str!("page/status.js"), include_str!("page/keys.js"));
-/// Nothing is loaded from elsewhere, sent or framed. The only style and script are the ones above, known by their SHA-256.
+/// Forbids external resources, form submission and framing. Only the style and script above are allowed, by SHA-256.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let [style, script] = [STYLE, SCRIPT].map(|text| sha256_base64(text.as_bytes()));
     format!(
@@ -28,40 +31,58 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// Text inside HTML.
+/// Escapes text for HTML content and attribute values.
 fn escaped(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     text.replace('"', "&quot;").replace('\'', "&#39;")
 }
 
-/// The page, for somebody with these rights. `is_anonymous`: he may have more with a token.
+/// The text form of a page that also exists as HTML.
+pub(super) fn text(text: &str) -> Response {
+    Response { is_negotiated: true, ..Response::new(Status::OK, TEXT, text) }
+}
+
+/// The HTML form: `main` inside the frame that all pages share. `title` is not escaped yet.
+fn page(title: &str, main: &str) -> Response {
+    let page = format!(include_str!("page/frame.html"), title = escaped(title), style = STYLE, main = main);
+    Response { policy: Some(&POLICY), is_negotiated: true, ..Response::new(Status::OK, HTML, page) }
+}
+
+/// `GET /help`.
+pub(super) fn help_index(is_html: bool) -> Response {
+    if !is_html {
+        return text(&format!("{ROOT}\nHelp pages at /help/TOPIC:\n\n{}", help::list()));
+    }
+    let topics = help::TOPICS
+        .map(|(name, about, _)| format!("<li><a href=\"/help/{name}\">{name}</a>: {about}</li>\n"));
+    page("help", &format!(include_str!("page/help.html"), topics = topics.concat(), api = escaped(ROOT)))
+}
+
+/// `GET /help/TOPIC`. `None`: there is no such topic.
+pub(super) fn help_topic(topic: &str, is_html: bool) -> Option<Response> {
+    Some(if is_html { page(&format!("help {topic}"), help::html(topic)?) } else { text(help::text(topic)?) })
+}
+
+/// The status page for a client with these rights. `is_anonymous`: the client may get more rights by logging in.
 pub(super) fn html(view: &NodeView<'_>, rights: &Rights, is_anonymous: bool) -> Response {
     let rights = json!({ "read": rights.read, "write": rights.write, "anonymous": is_anonymous }).to_string();
-    let page = format!(
+    let main = format!(
         include_str!("page/page.html"),
-        name = escaped(view.own_identity()),
-        style = STYLE,
         cluster = cluster(view),
         node = escaped(&node_text(view)),
         rights = escaped(&rights),
         script = SCRIPT,
     );
-    Response { policy: Some(&POLICY), is_negotiated: true, ..Response::new(Status::OK, HTML, page) }
+    page(view.own_identity(), &main)
 }
 
 fn node_text(view: &NodeView<'_>) -> String {
-    let status = &view.status;
-    format!(
-        "role: {}, term {}\nentries: {} committed, {} applied\n{}",
-        status.role.as_str(),
-        status.term,
-        status.commit_index,
-        status.applied_index,
-        health_text(status)
-    )
+    let ReplicaStatus { role, term, commit_index, applied_index, .. } = &view.status;
+    let (role, health) = (role.as_str(), health_text(&view.status));
+    format!("role: {role}, term {term}\nentries: {commit_index} committed, {applied_index} applied\n{health}")
 }
 
-/// How the cluster is, as HTML.
+/// The cluster's status as HTML.
 fn cluster(view: &NodeView<'_>) -> String {
     let Summary { text, spare, problems, .. } = Summary::of(view);
     let class = match (spare.is_some(), problems.is_empty()) {
@@ -82,7 +103,7 @@ fn cluster(view: &NodeView<'_>) -> String {
     html += "</tbody></table></div>\n";
     if let Some(leader) = view.leader().filter(|_| view.status.role != RoleName::Leader) {
         let leader = escaped(leader);
-        html += &format!("<p>The page of {leader} says more about the others: it leads.</p>\n");
+        html += &format!("<p>The page of the leader, {leader}, shows more about the other nodes.</p>\n");
     }
     html
 }
@@ -94,7 +115,7 @@ fn row(view: &NodeView<'_>, member: &Member<'_>) -> String {
         name = format!("<a href=\"//{authority}/\">{name}</a>");
     }
     let role = if member.connected { member.role.unwrap_or("?") } else { "<b class=\"bad\">down</b>" };
-    // Only a leader can tell how far anybody is, itself included; and not of who was down before it led.
+    // Only the leader knows the lag, and not for a node that has been down since before its term.
     let lag = member.lag.filter(|_| view.status.role == RoleName::Leader && member.connected);
     format!(
         "<tr><th scope=\"row\">{name}</th><td>{role}</td><td>{}</td><td>{}</td><td>{}</td><td>{}</td></tr>\n",
@@ -105,7 +126,7 @@ fn row(view: &NodeView<'_>, member: &Member<'_>) -> String {
     )
 }
 
-/// Every node knows about its own disk, and hears from the leader about the others.
+/// A node knows the state of its own disk, and learns about the other disks from the leader.
 fn disk(view: &NodeView<'_>, member: &Member<'_>) -> &'static str {
     let status = &view.status;
     let is_full = if member.number == status.id {
@@ -113,7 +134,7 @@ fn disk(view: &NodeView<'_>, member: &Member<'_>) -> &'static str {
     } else if Some(member.number) == status.leader {
         Some(status.leader_is_full)
     } else {
-        (status.leader.is_some() && member.is_there()).then_some(member.is_full())
+        (status.leader.is_some() && member.is_up()).then_some(member.is_full())
     };
     match is_full {
         Some(true) => "<b class=\"bad\">full</b>",

@@ -1,4 +1,7 @@
-//! The cluster in a sentence, for people: whether it works, what the next failure does, and what needs to be seen to.
+//! The cluster's status in words: whether it works, how many failures it would survive, and what needs attention.
+//!
+//! `keva status` recognizes the same problem in the reports of two nodes by the text before `, or cut off`, ` the
+//! leader for `, ` catch up on ` or ` hangs, `. Keep these phrases.
 
 use crate::api::view::{Member, MemberState, NodeView};
 use crate::config::host_and_port;
@@ -9,14 +12,14 @@ use crate::peer::two_clusters;
 use crate::replica::bootstrap::describe;
 use crate::replica::io::{MemberStatus, RoleName};
 
-/// See the module's text. It is what one node knows; the leader knows best.
+/// The status as one node sees it. The leader has the most complete view.
 pub(super) struct Summary {
     pub(super) text: String,
-    /// How many more nodes may fail. `None`: reads and writes do not work.
+    /// The number of further node failures that the cluster would survive. `None`: reads and writes do not work.
     pub(super) spare: Option<usize>,
-    /// Each a sentence without an end. None: all is well.
+    /// Sentences without a final period. Empty if all is well.
     pub(super) problems: Vec<String>,
-    /// What is good to know and does no harm, in the same form.
+    /// Harmless observations, in the same form.
     pub(super) notes: Vec<String>,
 }
 
@@ -24,40 +27,43 @@ impl Summary {
     pub(super) fn of(view: &NodeView<'_>) -> Summary {
         let (status, members) = (&view.status, &view.members);
         let (count, quorum) = (view.voters().count(), view.voters().count() / 2 + 1);
-        let is_there = |member: &&Member<'_>| member.is_there();
-        let there = view.voters().filter(is_there).count();
-        let takers = || view.voters().filter(is_there).filter(|voter| !voter.trouble.refuses);
-        let slow: Vec<&str> = takers().filter(|it| it.trouble.lag.is_some()).map(|it| it.identity).collect();
-        let able = takers().count() - slow.len();
+        let is_up = |member: &&Member<'_>| member.is_up();
+        let there = view.voters().filter(is_up).count();
+        let writable = || view.voters().filter(is_up).filter(|voter| !voter.trouble.refuses);
+        let slow: Vec<&str> =
+            writable().filter(|it| it.trouble.lag.is_some()).map(|it| it.identity).collect();
+        let keeping_up = writable().count() - slow.len();
         let ready = view.voters().filter(|voter| voter.counts()).count();
         let has_leader =
             members.iter().any(|member| Some(member.number) == status.leader && member.connected);
-        // A leader whose disk is full leads on when nobody else has space.
+        // A leader with a full disk stays the leader if no other node has space.
         let has_space = !(status.leader_is_full || (status.role == RoleName::Leader && status.is_full));
         let separated = separated(view);
         let out_of_memory = || members.iter().filter(|member| member.trouble.is_out_of_memory);
         let has_memory = out_of_memory().next().is_none();
-        let works = able >= quorum && has_leader && has_space && has_memory && separated.is_empty();
+        let works = keeping_up >= quorum && has_leader && has_space && has_memory && separated.is_empty();
         let spare = works.then(|| ready.saturating_sub(quorum));
-        let (refused, mut notes) = strangers(view);
+        let (refused, mut notes) = non_members(view);
         notes.extend(spares(view));
         let text = match spare {
             None if !separated.is_empty() => format!(
-                "reads and writes do not work: {} went on without this cluster (keva recover)",
+                "reads and writes do not work: {} continued without this cluster (keva recover)",
                 separated.join(", ")
             ),
-            None if able >= quorum && has_leader && has_space => {
-                String::from("reads work, writes that add data do not: a node has no memory for more")
+            None if keeping_up >= quorum && has_leader && has_space => {
+                String::from("reads work, writes that add data do not: a node has reached its memory limit")
             }
-            None if able + slow.len() >= quorum && has_leader && has_space => {
+            None if keeping_up + slow.len() >= quorum && has_leader && has_space => {
                 format!("reads work, writes wait for {} to catch up", slow.join(" and "))
             }
             None if there >= quorum && has_leader => {
                 String::from("reads work, writes do not: the disks of too many nodes are full")
             }
-            None if there < quorum => format!(
-                "reads and writes do not work: {there} of {count} nodes answer, and {quorum} are needed"
-            ),
+            None if there < quorum => {
+                format!(
+                    "reads and writes do not work: {there} of {count} nodes answer, and {quorum} are needed"
+                )
+            }
             None if !status.awaits.is_empty() => {
                 let missing = status.awaits.join(", ");
                 format!(
@@ -65,23 +71,25 @@ impl Summary {
                 )
             }
             None if status.standing == MemberStatus::New && status.configuration_index.0 == 0 => {
-                let advice = "; where all are new and started with --join, restart one, and only one, with no option but \
-                              --working-directory, and then again as before";
-                // Where somebody has a cluster, this node would found one of its own.
+                let advice = "; if all nodes are new and were started with --join, restart one, and only one, with no \
+                              option but --working-directory, then restart it with its usual options";
+                // If a cluster exists already, this advice would create a second one.
                 let advice = if refused.is_empty() && status.is_among_new { advice } else { "" };
                 format!("reads and writes do not work: this node has no cluster yet{advice}")
             }
             None => String::from("reads and writes do not work: the nodes have no leader yet"),
-            Some(0) => String::from("reads and writes work; the next failure of a node stops them"),
-            Some(1) => String::from("reads and writes work; 1 more node may fail"),
-            Some(spare) => format!("reads and writes work; {spare} more nodes may fail"),
+            Some(0) => String::from("degraded: reads and writes work, but losing 1 more node stops them"),
+            Some(spare) => {
+                let nodes = if spare == 1 { "node" } else { "nodes" };
+                format!("healthy: reads and writes work, and would survive the loss of {spare} more {nodes}")
+            }
         };
         let is_elsewhere = |name: &str| separated.contains(&name) || view.relatives.contains(&name);
         let down = members.iter().filter(|member| !member.connected && member.state != MemberState::Lost);
         let down = down.filter(|member| !is_elsewhere(member.identity));
         let mut problems: Vec<String> = down.map(|member| absence(member, members)).collect();
         if !separated.is_empty() {
-            problems.push(choice(view, &separated));
+            problems.push(recovery_choice(view, &separated));
         }
         let relatives = view.relatives.iter().filter(|name| !separated.contains(name)).copied();
         let relatives = relatives.collect::<Vec<&str>>().join(", ");
@@ -89,7 +97,7 @@ impl Summary {
         problems.extend(refused);
         problems.extend(members.iter().filter(|member| member.connected).filter_map(|it| trouble(view, it)));
         problems.extend(out_of_memory().map(|Member { identity, .. }| {
-            format!("{identity} has reached its limit of memory: delete keys, or give it more (memory_max in keva.toml)")
+            format!("{identity} has reached its memory limit: delete keys, or raise memory_max in keva.toml")
         }));
         let own = view.own_identity();
         problems
@@ -99,37 +107,37 @@ impl Summary {
         if status.leader_is_full && status.leader != Some(status.id) {
             problems.push(String::from("the leader's disk is full"));
         }
-        let copies = members.iter().filter(|member| member.state == MemberState::Joining);
-        let copies = copies.map(|member| member.identity);
+        let learners = members.iter().filter(|member| member.state == MemberState::Joining);
+        let learners = learners.map(|member| member.identity);
         let new =
             Some(own).filter(|_| status.standing == MemberStatus::New && status.configuration_index.0 > 0);
-        problems.extend(copies.chain(new).map(|name| match count {
-            1 => format!("{name} has a copy and no vote: start a third node, and both get theirs"),
-            _ => format!("{name} does not vote yet, and so does not count when another node fails"),
+        problems.extend(learners.chain(new).map(|name| match count {
+            1 => format!("{name} has no vote yet: start a third node, and both become voters"),
+            _ => format!("{name} does not vote yet, so it cannot make up for a failed node"),
         }));
         Summary { text, spare, problems, notes }
     }
 }
 
-/// The members of whose data new clusters were made.
+/// The members on which `keva recover` has created a new cluster.
 fn separated<'a>(view: &NodeView<'a>) -> Vec<&'a str> {
     let members = view.members.iter().filter(|member| view.status.separated.contains(&member.number));
     members.map(|member| member.identity).collect()
 }
 
-/// Which cluster is to go on is for people to say.
-fn choice(view: &NodeView<'_>, separated: &[&str]) -> String {
+/// Explains both options, because only the operator can decide which cluster continues.
+fn recovery_choice(view: &NodeView<'_>, separated: &[&str]) -> String {
     let there = separated.join(", ");
     format!(
-        "keva recover has made a new cluster of the data of {there}, so this one answers stale reads only. To go on with the \
-         cluster of {there}, stop Keva on all nodes of this one, save the keys if you may need them (keva backup \
-         --working-directory DIRECTORY FILE), and empty the working directory; then start them again, and they join. To go on \
-         with this one instead: {}",
+        "keva recover has made a new cluster from the data of {there}, so this cluster answers stale reads only. To keep the \
+         cluster of {there}: stop Keva on all nodes of this cluster, save the keys if you may need them (keva backup \
+         --working-directory DIRECTORY FILE), empty the working directories, and start the nodes again; they then join. To \
+         keep this cluster instead: {}",
         removal(view, separated)
     )
 }
 
-/// The command for that. The usual endpoints may lead to the other cluster.
+/// The command that removes the separated members. It names an endpoint: the default ones may reach the other cluster.
 fn removal(view: &NodeView<'_>, separated: &[&str]) -> String {
     let asked = view.status.leader.unwrap_or(view.status.id);
     let asked = view.members.iter().find(|member| member.number == asked);
@@ -140,22 +148,22 @@ fn removal(view: &NodeView<'_>, separated: &[&str]) -> String {
     commands.collect::<Vec<String>>().join(" && ")
 }
 
-/// The answer to a request that needs a cluster, while another one may have taken the place of this one.
+/// The response to a request that needs consensus, after `keva recover` may have replaced this cluster.
 #[must_use]
 pub fn given_up(view: &NodeView<'_>) -> Response {
     let separated = separated(view);
     let there = separated.join(", ");
     let detail = format!(
-        "the request had no effect: the cluster went on without this node (keva recover), so send it to {there}; to go on with \
+        "the request had no effect: the cluster continued without this node (keva recover), so send it to {there}; to keep \
          this node's cluster instead, run: {}",
         removal(view, &separated)
     );
     Problem::new(Status::SERVICE_UNAVAILABLE, "given-up", detail).to_response()
 }
 
-/// Those that this node was told of and that are no members: what is wrong with them, and whom its file names without need.
-/// The members are written in the log alone.
-fn strangers(view: &NodeView<'_>) -> (Vec<String>, Vec<String>) {
+/// Problems and notes about nodes that this node is configured to contact but that are not members. Membership is
+/// defined by the log alone, so an outdated name in keva.toml is harmless.
+fn non_members(view: &NodeView<'_>) -> (Vec<String>, Vec<String>) {
     let is_member = |name: &str| {
         view.members.iter().any(|member| member.identity == name) || view.relatives.contains(&name)
     };
@@ -165,55 +173,46 @@ fn strangers(view: &NodeView<'_>) -> (Vec<String>, Vec<String>) {
             Some(refusal) => problems.push(format!("{name} is not connected: {refusal}")),
             None if name.contains(':') => {}
             None => notes.push(format!(
-                "keva.toml of {own} still names {name}, which is no member; that does no harm"
+                "keva.toml of {own} still names {name}, which is not a member; this is harmless"
             )),
         }
     }
     (problems, notes)
 }
 
-/// What nodes are for that wait for a vote while there is an odd number of them.
+/// A note on the spares: learners that get no vote because the number of voters is odd.
 fn spares(view: &NodeView<'_>) -> Option<String> {
-    let is_spare = |member: &&Member<'_>| member.state == MemberState::Spare && member.is_there();
+    let is_spare = |member: &&Member<'_>| member.state == MemberState::Spare && member.is_up();
     let spares: Vec<&str> = view.members.iter().filter(is_spare).map(|spare| spare.identity).collect();
-    let absent = view.voters().find(|voter| !voter.is_there()).map(|voter| voter.identity);
-    Some(match (&spares[..], absent) {
-        ([], _) => return None,
-        ([spare], Some(voter)) => {
-            format!("{spare} is a spare; `keva remove {voter}` gives it {voter}'s vote")
-        }
-        ([spare], None) => {
-            format!("{spare} is a spare: it gets a vote when a voter is removed, or with a second spare")
+    let absent = view.voters().find(|voter| !voter.is_up()).map(|voter| voter.identity);
+    let names = spares.join(" and ");
+    Some(match (spares.len(), absent) {
+        (0, _) => return None,
+        (1, Some(voter)) => format!("{names} is a spare; `keva remove {voter}` gives it {voter}'s vote"),
+        (1, None) => {
+            format!("{names} is a spare: it gets a vote when a voter is removed or a second spare joins")
         }
         (_, Some(voter)) => {
-            format!(
-                "{} are spares; `keva remove {voter}` gives one of them {voter}'s vote",
-                spares.join(" and ")
-            )
+            format!("{names} are spares; `keva remove {voter}` gives one of them {voter}'s vote")
         }
-        (_, None) => format!("{} get votes once all voters have everything", spares.join(" and ")),
+        (_, None) => format!("{names} get votes once all voters have caught up"),
     })
 }
 
 fn absence(member: &Member<'_>, members: &[Member<'_>]) -> String {
+    let name = member.identity;
     if let Some(refusal) = member.refusal {
-        // Nodes name one another by their numbers.
+        // The reason refers to nodes by ID. Show their names instead.
         let named = |text: String, node: &Member<'_>| text.replace(&node.number.to_string(), node.identity);
-        return format!(
-            "{} is not connected: {}",
-            member.identity,
-            members.iter().fold(refusal.to_owned(), named)
-        );
+        return format!("{name} is not connected: {}", members.iter().fold(refusal.to_owned(), named));
     }
     match member.silent_ms {
-        Some(silent_ms) => {
-            format!("{} is down, or cut off, for {}", member.identity, in_words(silent_ms))
-        }
-        None => format!("{} is down, or cut off, since before this node started", member.identity),
+        Some(silent_ms) => format!("{name} is down, or cut off, for {}", in_words(silent_ms)),
+        None => format!("{name} is down, or cut off, since before this node started"),
     }
 }
 
-/// Why a member does not count although it is connected.
+/// Why a connected member does not count toward fault tolerance.
 fn trouble(view: &NodeView<'_>, member: &Member<'_>) -> Option<String> {
     let (name, status) = (member.identity, &view.status);
     if let Some(silent_ms) = member.trouble.silent_ms {
@@ -224,12 +223,10 @@ fn trouble(view: &NodeView<'_>, member: &Member<'_>) -> Option<String> {
     }
     let lag = member.trouble.lag.filter(|_| member.votes)?;
     Some(match status.leader == Some(member.number) {
-        true => {
-            format!("the disk of {name} hangs, and {name} does not count until it has stored {lag} entries")
+        true => format!("the disk of {name} hangs, and {lag} entries are not stored on it yet"),
+        false => {
+            format!("{name} has to catch up on {lag} entries; if this lasts, its disk or network is too slow")
         }
-        false => format!(
-            "{name} has to catch up on {lag} entries, and does not count until then; if that lasts, its disk or its network is too slow"
-        ),
     })
 }
 

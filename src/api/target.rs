@@ -1,4 +1,4 @@
-//! Request targets: their forms, percent-encoding, keys (RFC 9112, section 3.2; RFC 3986, section 2.1).
+//! Request targets: their forms, percent-decoding, and keys (RFC 9112, section 3.2; RFC 3986, section 2.1).
 
 use std::borrow::Cow;
 
@@ -12,18 +12,18 @@ use crate::limits::KEY_BYTES_MAX;
 pub struct Target<'a> {
     /// From the first `/` up to the question mark, still encoded.
     pub path: &'a str,
-    /// What is behind the first question mark, still encoded.
+    /// The text after the first question mark, still encoded.
     pub query: &'a str,
 }
 
 impl<'a> Target<'a> {
-    /// Understands the origin form (`/path?query`) and the absolute form (`http://host/path?query`).
+    /// Parses the origin form (`/path?query`) and the absolute form (`http://host/path?query`).
     ///
     /// # Errors
-    /// For the other forms, and for a fragment.
+    /// The target has another form, or a fragment.
     pub fn parse(target: &'a str) -> Result<Target<'a>, Problem> {
         if target.contains('#') {
-            return Err(bad_target("the request target contains #; as a part of a key it is written %23"));
+            return Err(bad_target("the request target contains #; in a key, write it as %23"));
         }
         let rest = if target.starts_with('/') { target } else { split_absolute(target)?.1 };
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -31,8 +31,8 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Host and port that a request is meant for. Those of an absolute form count instead of the header's (RFC 9112,
-/// section 3.2.2). Empty when it names none.
+/// The host and port of a request, or nothing if it names none. An absolute target takes precedence over `Host` (RFC
+/// 9112, section 3.2.2).
 #[must_use]
 pub fn authority<'b>(head: &RequestHead<'_, 'b>) -> &'b [u8] {
     match split_absolute(head.target) {
@@ -41,7 +41,7 @@ pub fn authority<'b>(head: &RequestHead<'_, 'b>) -> &'b [u8] {
     }
 }
 
-/// The host of an absolute form, and what is behind it. RFC 9112, section 3.2.2: servers must accept it.
+/// Splits an absolute target into its authority and the rest. Servers must accept this form (RFC 9112, section 3.2.2).
 fn split_absolute(target: &str) -> Result<(&str, &str), Problem> {
     let rest = ["http://", "https://"].iter().find_map(|scheme| {
         let (head, rest) = target.split_at_checked(scheme.len())?;
@@ -76,8 +76,7 @@ pub fn percent_decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Pro
     for part in parts {
         let byte = part.get(..2).filter(|digits| !digits.starts_with('+'));
         let Some(byte) = byte.and_then(|digits| u8::from_str_radix(digits, 16).ok()) else {
-            let detail =
-                format!("{what} contains a % without two hexadecimal digits; a % itself is written %25");
+            let detail = format!("{what} contains a % without two hexadecimal digits; write a % as %25");
             return Err(Problem::bad_request("bad-percent-encoding", detail));
         };
         bytes.push(byte);
@@ -88,7 +87,7 @@ pub fn percent_decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Pro
         .map_err(|_| Problem::bad_request("not-utf8", format!("{what} is not UTF-8 after percent-decoding")))
 }
 
-/// The key in the rest of a path.
+/// Decodes the key at the end of a path.
 ///
 /// # Errors
 /// It is empty, too long, not UTF-8 or wrongly encoded.
@@ -111,7 +110,7 @@ mod tests {
     use crate::util::percent::percent_encoded;
 
     #[test]
-    fn keys_are_decoded_strictly_and_nothing_else_happens_to_them() {
+    fn keys_are_decoded_strictly_and_not_normalized() {
         let good = [
             ("a", "a"),
             ("a+b", "a+b"),
@@ -136,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn encoded_text_is_one_word_and_is_read_back() {
+    fn encoded_text_has_no_spaces_and_round_trips() {
         let rows = [
             ("a/b-c.d_e~f", "a/b-c.d_e~f"),
             ("a b+c%d", "a%20b%2Bc%25d"),

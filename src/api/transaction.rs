@@ -1,4 +1,4 @@
-//! `/v1/storage/txn`: what a request asks for, and what came of it as JSON.
+//! `/v1/storage/txn`: parses the request, and writes the result as JSON.
 
 use std::io::Write as _;
 
@@ -11,13 +11,13 @@ use crate::http::framing::BodyLength;
 use crate::http::head::RequestHead;
 use crate::http::json::{write_string, write_value};
 use crate::http::problem::Problem;
-use crate::http::response::{FOREIGN, JSON, Response};
+use crate::http::response::{JSON, Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Requirement, Transaction, Write};
 use crate::raft::types::Index;
 use crate::replica::io::{OperationResult, Request, TransactionResult};
 
-/// What a request to this path asks for. The transaction itself is in the body.
+/// Parses the head of a transaction request. The transaction itself is in the body: see [`parse`].
 pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str, length: BodyLength) -> Result<Action, Problem> {
     check_method(head, "POST")?;
     let query = Query::parse(query, "timeout")?;
@@ -29,7 +29,7 @@ pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str, length: BodyLength)
     Ok(Action::Submit { request: Request::Write(write), timeout_ms: query.timeout_ms()?, render })
 }
 
-/// The transaction in a body, and what to remember of it.
+/// Parses the body into a command and the state that is needed to render its reply.
 pub(super) fn parse(body: &[u8], value_bytes_max: usize) -> Result<(Command, Render), Problem> {
     let transaction = parse_transaction(body, value_bytes_max)?;
     let wanted = wanted_by(&transaction);
@@ -38,7 +38,7 @@ pub(super) fn parse(body: &[u8], value_bytes_max: usize) -> Result<(Command, Ren
     Ok((command, Render::Write { is_put: false, wanted }))
 }
 
-/// What to remember of a transaction's conditions, for the message when one does not hold.
+/// The conditions of a transaction, kept for the error message if one fails.
 fn wanted_by(transaction: &Transaction) -> Option<Box<Wanted>> {
     if transaction.conditions.is_empty() || transaction.otherwise.is_some() {
         return None;
@@ -50,7 +50,7 @@ fn wanted_by(transaction: &Transaction) -> Option<Box<Wanted>> {
     Some(Box::new(Wanted::Requirements(transaction.conditions.iter().map(without_value).collect())))
 }
 
-/// The answer to a transaction that took effect.
+/// The response to a transaction that took effect.
 pub(super) fn done(result: &TransactionResult, revision: Index) -> Response {
     let TransactionResult { succeeded, results } = result;
     let mut body = format!("{{\"succeeded\":{succeeded},\"revision\":{revision},\"results\":[").into_bytes();
@@ -60,10 +60,10 @@ pub(super) fn done(result: &TransactionResult, revision: Index) -> Response {
         body.push(b'}');
     }
     body.extend_from_slice(b"]}\n");
-    Response { policy: Some(FOREIGN), ..Response::new(Status::OK, JSON, body) }
+    Response { policy: Some(SANDBOX), ..Response::new(Status::OK, JSON, body) }
 }
 
-/// The members of an element of `results`.
+/// Writes the fields of one element of `results`.
 fn write_result(result: &OperationResult, revision: Index, out: &mut Vec<u8>) {
     let (name, key, rest) = match result {
         OperationResult::Put { key } => ("put", key, format!(",\"revision\":{revision}")),

@@ -1,7 +1,7 @@
 //! Transactions as JSON: `{"if": [...], "then": [...], "else": [...]}`.
 //!
-//! Strict: what is unknown, missing, given twice or of a wrong type is an error that names its place. Whatever the text
-//! says, the memory used for it is a small multiple of what a transaction may have.
+//! Parsing is strict: an unknown, missing, duplicate or mistyped field is an error that names its position. For any
+//! input, memory use is a small multiple of the maximum size of a transaction.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -38,43 +38,34 @@ struct TransactionJson {
 #[serde(deny_unknown_fields)]
 struct ConditionJson {
     key: String,
-    #[serde(default, deserialize_with = "given")]
-    rev: Option<u64>,
-    #[serde(default, deserialize_with = "given")]
-    absent: Option<bool>,
-    #[serde(default, deserialize_with = "given")]
-    exists: Option<bool>,
-    #[serde(default, deserialize_with = "given")]
-    value: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    value_base64: Option<String>,
+    #[serde(default)]
+    rev: Field<u64>,
+    #[serde(default)]
+    absent: Field<bool>,
+    #[serde(default)]
+    exists: Field<bool>,
+    #[serde(default)]
+    value: Field<String>,
+    #[serde(default)]
+    value_base64: Field<String>,
 }
 
 /// An element of `then` or `else`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields, default)]
 struct OperationJson {
-    #[serde(default, deserialize_with = "given")]
-    put: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    add: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    delete: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    get: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    value: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    value_base64: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    content_type: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    ttl: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    by: Option<i64>,
+    put: Field<String>,
+    add: Field<String>,
+    delete: Field<String>,
+    get: Field<String>,
+    value: Field<String>,
+    value_base64: Field<String>,
+    content_type: Field<String>,
+    ttl: Field<String>,
+    by: Field<i64>,
 }
 
-/// A JSON object. What is derived would also take an array, member by member.
+/// Accepts only a JSON object. A derived `Deserialize` would also accept an array of the fields.
 struct Object<T>(T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
@@ -97,7 +88,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
     }
 }
 
-/// An array of objects, counted while it is read, so that short elements cannot take much memory.
+/// Reads an array of objects. The length is checked while reading, so that many short elements cannot use much memory.
 struct ListVisitor<T> {
     name: &'static str,
     element: PhantomData<T>,
@@ -114,8 +105,10 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
         let mut list = Vec::new();
         let name = self.name;
         loop {
-            let place = |error| A::Error::custom(format!("{name}[{}]: {error}", list.len()));
-            let Some(Object(element)) = sequence.next_element().map_err(place)? else { return Ok(list) };
+            let with_position = |error| A::Error::custom(format!("{name}[{}]: {error}", list.len()));
+            let Some(Object(element)) = sequence.next_element().map_err(with_position)? else {
+                return Ok(list);
+            };
             if list.len() == TRANSACTION_OPERATIONS_MAX {
                 let detail = format!("\"{name}\" has more than {TRANSACTION_OPERATIONS_MAX} elements");
                 return Err(A::Error::custom(detail));
@@ -144,21 +137,26 @@ fn list_else<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Op
     list("else", deserializer).map(Some)
 }
 
-/// A member that is there: `null` is not the same as leaving it out.
-fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
-    T::deserialize(deserializer).map(Some)
+/// An optional field. Unlike `Option`, it refuses `null`.
+#[derive(Default)]
+struct Field<T>(Option<T>);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Field<T>, D::Error> {
+        T::deserialize(deserializer).map(Some).map(Field)
+    }
 }
 
-/// What is wrong with one element, without its place.
+/// The error in one element, without its position.
 type ElementError = (Status, String);
 
-/// Longest text of a parser's error that is passed on whole: it may quote what the client sent.
+/// Longer parser errors are shortened, because they may quote the client's input.
 const ERROR_CHARS_MAX: usize = 300;
 
-/// Reads a transaction. Values have at most `value_bytes_max` bytes.
+/// Parses a transaction whose values may have at most `value_bytes_max` bytes.
 ///
 /// # Errors
-/// 400 when it is none, 413 when it or one of its values is too long.
+/// 400 if the body is not a transaction, 413 if it or one of its values is too long.
 pub fn parse_transaction(body: &[u8], value_bytes_max: usize) -> Result<Transaction, Problem> {
     let text = decode(body);
     let body = text.as_ref().map_or(body, |text| text.as_bytes());
@@ -166,19 +164,18 @@ pub fn parse_transaction(body: &[u8], value_bytes_max: usize) -> Result<Transact
         let hint =
             text.as_ref().map_or(Some("; save the text as UTF-8"), |text| foreign_syntax(text, &error));
         let hint = hint.unwrap_or_default();
-        let detail = format!("the body is no transaction: {}{hint}", without_middle(&error.to_string()));
+        let detail =
+            format!("the body is not a valid transaction: {}{hint}", without_middle(&error.to_string()));
         bad(Status::BAD_REQUEST, detail)
     })?;
     let conditions = convert(json.conditions, "if", |json| condition(json, value_bytes_max))?;
-    let then = convert(json.then, "then", |json| operation(json, value_bytes_max))?;
-    let otherwise = match json.otherwise {
-        None => None,
-        Some(list) => Some(convert(list, "else", |json| operation(json, value_bytes_max))?),
-    };
+    let operations = |list, name| convert(list, name, |json| operation(json, value_bytes_max));
+    let then = operations(json.then, "then")?;
+    let otherwise = json.otherwise.map(|list| operations(list, "else")).transpose()?;
     Ok(Transaction { conditions, then, otherwise })
 }
 
-/// What JSON has not, but languages that look like it have, where the parser has stopped.
+/// A hint if the parser stopped at syntax from a similar language, such as a comment or single quotes.
 fn foreign_syntax(text: &str, error: &serde_json::Error) -> Option<&'static str> {
     let line = text.lines().nth(error.line().checked_sub(1)?)?;
     let rest = line.get(error.column().checked_sub(1)?..)?;
@@ -186,17 +183,15 @@ fn foreign_syntax(text: &str, error: &serde_json::Error) -> Option<&'static str>
         '`' if rest.starts_with("```") => Some("; remove the lines with ```"),
         '/' | '#' => Some("; JSON has no comments: remove this one"),
         '-' => Some("; with curl, use --data-binary @FILE instead of -F"),
-        '\'' | '`' | '\u{2018}' | '\u{201c}' => {
-            Some("; in JSON, strings and names stand in \"double quotes\"")
-        }
+        '\'' | '`' | '\u{2018}' | '\u{201c}' => Some("; JSON strings and names need \"double quotes\""),
         _ => None,
     }
 }
 
-/// Checks what is to be true of the transaction as a whole.
+/// Checks the limits on the transaction as a whole.
 ///
 /// # Errors
-/// 400 when it does too much, 413 when it is too long.
+/// 400 if it has too many operations, 413 if it is too long.
 pub fn check_transaction(command: &Command) -> Result<(), Problem> {
     command.check().map_err(|error| match error {
         CommandError::TransactionTooLong => bad(Status::CONTENT_TOO_LARGE, error.to_string()),
@@ -204,7 +199,7 @@ pub fn check_transaction(command: &Command) -> Result<(), Problem> {
     })
 }
 
-/// The beginning, which says what is wrong, and the end, which says where.
+/// Keeps the start of a message, which says what is wrong, and the end, which says where.
 fn without_middle(text: &str) -> String {
     let count = text.chars().count();
     if count <= ERROR_CHARS_MAX {
@@ -237,8 +232,8 @@ fn refuse<T>(detail: impl Into<String>) -> Result<T, ElementError> {
 
 fn condition(json: ConditionJson, value_bytes_max: usize) -> Result<(String, Requirement), ElementError> {
     let key = key(json.key)?;
-    let value = value(json.value, json.value_base64, value_bytes_max)?;
-    let requirement = match (json.rev, json.absent, json.exists, value) {
+    let value = value(json.value.0, json.value_base64.0, value_bytes_max)?;
+    let requirement = match (json.rev.0, json.absent.0, json.exists.0, value) {
         (Some(0), None, None, None) => {
             return refuse("rev is a revision, from 1; for a key that must not exist write \"absent\":true");
         }
@@ -248,11 +243,11 @@ fn condition(json: ConditionJson, value_bytes_max: usize) -> Result<(String, Req
         (None, None, None, Some(value)) => Requirement::Value(value),
         (None, Some(false), None, None) => return refuse("for a key that must exist write \"exists\":true"),
         (None, None, Some(false), None) => {
-            return refuse("for a key that must not exist write \"absent\":true");
+            return refuse(r#"for a key that must not exist write "absent":true"#);
         }
         _ => {
             return refuse(
-                "a condition has exactly one of \"rev\", \"absent\", \"exists\", \"value\" and \"value_base64\"",
+                r#"a condition has exactly one of "rev", "absent", "exists", "value" and "value_base64""#,
             );
         }
     };
@@ -260,14 +255,15 @@ fn condition(json: ConditionJson, value_bytes_max: usize) -> Result<(String, Req
 }
 
 fn operation(json: OperationJson, value_bytes_max: usize) -> Result<Operation, ElementError> {
-    let OperationJson { put, add, delete, get, value: text, value_base64, content_type, ttl, by } = json;
-    let name = match (&put, &add, &delete, &get) {
-        (Some(_), None, None, None) => "put",
-        (None, Some(_), None, None) => "add",
-        (None, None, Some(_), None) => "delete",
-        (None, None, None, Some(_)) => "get",
+    let (name, target) = match (json.put.0, json.add.0, json.delete.0, json.get.0) {
+        (Some(key), None, None, None) => ("put", key),
+        (None, Some(key), None, None) => ("add", key),
+        (None, None, Some(key), None) => ("delete", key),
+        (None, None, None, Some(key)) => ("get", key),
         _ => return refuse("an operation has exactly one of \"put\", \"add\", \"delete\" and \"get\""),
     };
+    let (text, value_base64, content_type) = (json.value.0, json.value_base64.0, json.content_type.0);
+    let (ttl, by) = (json.ttl.0, json.by.0);
     let has_value = text.is_some() || value_base64.is_some();
     let surplus = [
         ("value", has_value && name != "put"),
@@ -275,17 +271,22 @@ fn operation(json: OperationJson, value_bytes_max: usize) -> Result<Operation, E
         ("ttl", ttl.is_some() && !matches!(name, "put" | "add")),
         ("by", by.is_some() && name != "add"),
     ];
-    if let Some((member, _)) = surplus.into_iter().find(|(_, is_there)| *is_there) {
+    if let Some((member, _)) = surplus.into_iter().find(|(_, is_up)| *is_up) {
         return refuse(format!("\"{name}\" takes no \"{member}\""));
     }
-    let key = key(put.or(add).or(delete).or(get).expect("one of them is there"))?;
-    let ttl_ms = ttl_ms(ttl)?;
+    let key = key(target)?;
+    let ttl_ms = ttl.map(|text| parse_ttl_ms(&text).ok_or_else(|| bad_ttl("\"ttl\"", &text)));
+    let ttl_ms = ttl_ms.transpose().or_else(refuse)?;
     match name {
         "put" => {
             let Some(value) = value(text, value_base64, value_bytes_max)? else {
                 return refuse("\"put\" needs a \"value\" or a \"value_base64\"");
             };
-            Ok(Operation::Put { key, value, content_type: content_type_of(content_type)?, ttl_ms })
+            if content_type.as_ref().is_some_and(|name| !is_storable(name.as_bytes())) {
+                let max = CONTENT_TYPE_BYTES_MAX;
+                return refuse(format!("\"content_type\" must be 1 to {max} visible ASCII characters"));
+            }
+            Ok(Operation::Put { key, value, content_type, ttl_ms })
         }
         "add" => match by {
             Some(by) => Ok(Operation::Add { key, by, ttl_ms }),
@@ -316,31 +317,11 @@ fn value(
             Ok(bytes) => bytes,
             Err(error) => return refuse(format!("\"value_base64\" is not standard base64: {error}")),
         },
-        (Some(_), Some(_)) => {
-            return refuse("\"value\" and \"value_base64\" exclude one another; give one of them");
-        }
+        (Some(_), Some(_)) => return refuse("\"value\" and \"value_base64\" cannot be combined"),
     };
     if value.len() > bytes_max {
         let detail = format!("the value has {} bytes; at most {bytes_max} are allowed", value.len());
         return Err((Status::CONTENT_TOO_LARGE, detail));
     }
     Ok(Some(value))
-}
-
-fn ttl_ms(ttl: Option<String>) -> Result<Option<u64>, ElementError> {
-    let Some(text) = ttl else { return Ok(None) };
-    match parse_ttl_ms(&text) {
-        Some(ms) => Ok(Some(ms)),
-        None => refuse(bad_ttl("\"ttl\"", &text)),
-    }
-}
-
-/// It becomes a header, so it must be able to be one.
-fn content_type_of(name: Option<String>) -> Result<Option<String>, ElementError> {
-    match name {
-        Some(name) if !is_storable(name.as_bytes()) => {
-            refuse(format!("\"content_type\" must be 1 to {CONTENT_TYPE_BYTES_MAX} visible ASCII characters"))
-        }
-        name => Ok(name),
-    }
 }

@@ -1,4 +1,4 @@
-//! What a node knows of itself and of its cluster, for all answers about them.
+//! A node's view of itself and its cluster: the input of all status responses.
 
 use serde::{Serialize, Serializer};
 
@@ -12,29 +12,29 @@ use crate::secrets::Validity;
 use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
 
-/// What a node knows of itself and of its cluster.
+/// A node's view of itself and its cluster.
 #[derive(Clone, Debug)]
 pub struct NodeView<'a> {
-    /// What the replica knows.
+    /// The replica's status.
     pub status: ReplicaStatus,
-    /// All members, this node included, in the order they are to be shown in.
+    /// All members, including this node, in display order.
     pub members: Vec<Member<'a>>,
-    /// The other nodes that this node was told of, by name or address. Why it and they do not speak with one another, when
-    /// that is no failure.
+    /// The names or addresses of the nodes that this node is configured to contact, each with the reason if the
+    /// connection was refused by either side.
     pub named: Vec<(&'a str, Option<&'a str>)>,
     /// Nodes of other clusters that began with the same data as this one.
     pub relatives: Vec<&'a str>,
-    /// What waits on the node.
+    /// The requests in progress.
     pub in_flight: InFlight,
     /// The last entry that is durable on this node.
     pub synced_index: Index,
-    /// A sync of its disk has gone on for an election timeout.
+    /// A disk sync has been running for at least an election timeout.
     pub is_disk_stalled: bool,
     /// Bytes of the log that the newest snapshot does not cover.
     pub log_bytes: u64,
-    /// Open connections of clients.
+    /// Open client connections.
     pub client_connections: usize,
-    /// Streams and waiting requests that follow keys.
+    /// Open watch streams and long polls.
     pub watchers: usize,
     /// Answered requests.
     pub responses: &'a Responses,
@@ -42,13 +42,13 @@ pub struct NodeView<'a> {
     pub client_traffic: &'a Traffic,
     /// Bytes from and to the other nodes.
     pub peer_traffic: &'a Traffic,
-    /// When the operator's certificate is valid, if there is one.
+    /// The validity period of the operator's certificate, if there is one.
     pub certificate: Option<Validity>,
-    /// The time of this host's clock, in seconds since 1970.
+    /// This host's clock, in seconds since 1970.
     pub second: u64,
-    /// What was asked of the disk.
+    /// Disk statistics.
     pub storage: StorageUse,
-    /// How long turns take.
+    /// The durations of event loop turns.
     pub turns: &'a TurnTimes,
 }
 
@@ -65,32 +65,33 @@ impl NodeView<'_> {
         self.identity(self.status.id).unwrap_or("this node")
     }
 
-    /// The members that count when a leader is elected, or an entry committed.
+    /// The members that vote in elections and count toward a commit.
     pub(super) fn voters(&self) -> impl Iterator<Item = &Member<'_>> {
         self.members.iter().filter(|member| member.votes)
     }
 
-    /// The leader's name, as far as it is known.
+    /// The leader's name, if known.
     #[must_use]
     pub fn leader(&self) -> Option<&str> {
         self.identity(self.status.leader?)
     }
 }
 
-/// What a member counts for.
+/// The state of a member in the configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Debug)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum MemberState {
     Voter,
-    /// It has a vote, and a new working directory of its name is about to take its place.
+    /// A voter that lost its data. A new node with the same name is about to replace it.
     Lost,
-    /// It gets a vote once it has everything.
+    /// A learner that gets a vote once it has caught up.
     Joining,
     /// See [`members::Member::is_spare`].
     #[serde(rename = "copy")]
     Spare,
-    /// It never gets one.
-    Copy,
+    /// A learner with `votes = false`.
+    #[serde(rename = "copy")]
+    ReadOnly,
 }
 
 impl MemberState {
@@ -99,48 +100,48 @@ impl MemberState {
             MemberState::Voter => "voter",
             MemberState::Lost => "lost",
             MemberState::Joining => "joining",
-            MemberState::Spare | MemberState::Copy => "copy",
+            MemberState::Spare | MemberState::ReadOnly => "copy",
         }
     }
 }
 
-/// One member of the cluster, as `/v1/cluster` shows it. What this node does not know is null.
+/// A member as `/v1/cluster` shows it. Fields that this node does not know are null.
 #[derive(Clone, Serialize, Debug)]
 pub struct Member<'a> {
-    /// Its name.
+    /// The node's name.
     pub(super) identity: &'a str,
-    /// Its working directory's number.
+    /// The node's ID, which belongs to its working directory.
     #[serde(serialize_with = "as_text")]
     pub(super) number: NodeId,
     pub(super) votes: bool,
     pub(super) state: MemberState,
-    /// What it does: this node's own role is known, and the leader's; the others follow while there is a leader. What
-    /// one did that cannot be reached means nothing.
+    /// This node knows its own role and the leader. While there is a leader, other connected members are shown as
+    /// followers. `None` for a member that is not connected.
     pub(super) role: Option<&'static str>,
     pub(super) address: &'a str,
     pub(super) keva_port: u16,
     pub(super) user_port: u16,
-    /// Whether a link to it stands, or it is this node itself.
+    /// Whether this node is connected to the member, or is the member.
     pub(super) connected: bool,
-    /// How far its log is known to equal the leader's. A leader knows of itself that its log ends where it ends; the
-    /// others know only about themselves.
+    /// The highest index known to be replicated on the member. The leader knows it for all members; other nodes know
+    /// only their own last index.
     pub(super) r#match: Option<u64>,
     pub(super) lag: Option<u64>,
     pub(super) last_contact_ms: Option<u64>,
     pub(super) version: Option<&'a str>,
-    /// Why this node and it do not speak with one another, when that is no failure.
+    /// The reason, if the connection was refused by either side.
     #[serde(skip)]
     pub(super) refusal: Option<&'a str>,
-    /// For how long nothing has come from it.
+    /// The time since the last message from the member.
     #[serde(skip)]
     pub(super) silent_ms: Option<u64>,
-    /// What the leader finds wrong with it.
+    /// The problems that the leader reports for the member.
     #[serde(skip)]
     pub(super) trouble: Trouble,
 }
 
 impl<'a> Member<'a> {
-    /// One of the cluster's members. `link`: what is known of the links to it, if it is another node.
+    /// Describes the member `node`. `link` is the state of the connection to it, if it is another node.
     #[must_use]
     pub fn new(
         now: Millis,
@@ -151,7 +152,7 @@ impl<'a> Member<'a> {
     ) -> Member<'a> {
         let is_successor = |other: &members::Member| !other.votes && other.name == node.name;
         let is_own = node.id == status.id;
-        // Links between new nodes end with their greetings.
+        // During bootstrap, connections close after the handshake, so a node that has been met counts as connected.
         let is_met = !status.awaits.is_empty() && !status.awaits.contains(&node.name);
         let connected = is_own || is_met || link.is_some_and(|link| link.is_connected);
         let leader = status.leader.filter(|_| connected);
@@ -168,7 +169,7 @@ impl<'a> Member<'a> {
                 (true, _) => MemberState::Voter,
                 _ if node.is_spare(members) => MemberState::Spare,
                 (false, true) => MemberState::Joining,
-                (false, false) => MemberState::Copy,
+                (false, false) => MemberState::ReadOnly,
             },
             refusal: link.and_then(|link| link.refusal),
             role: match leader {
@@ -176,7 +177,7 @@ impl<'a> Member<'a> {
                 Some(leader) if leader == node.id => Some("leader"),
                 leader => leader.map(|_| "follower"),
             },
-            // It may run with the table of the host before it. A loopback address means nothing to other hosts.
+            // A node that moved may still announce its old address. A loopback address is useless to other hosts.
             address: match link.and_then(|link| link.moved) {
                 Some([earlier, address]) if earlier == node.address && !is_loopback(address) => address,
                 _ => &node.address,
@@ -193,30 +194,30 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// With what the leader says of it, if it is among these.
+    /// Adds the leader's report on this member, if `troubles` has one.
     #[must_use]
     pub fn with(self, troubles: &[Trouble]) -> Member<'a> {
         let trouble = troubles.iter().find(|trouble| trouble.id == self.number);
         Member { trouble: trouble.copied().unwrap_or(self.trouble), ..self }
     }
 
-    /// Whether it answers.
-    pub(super) fn is_there(&self) -> bool {
+    /// Whether the member is connected and answers the leader.
+    pub(super) fn is_up(&self) -> bool {
         self.connected && self.trouble.silent_ms.is_none()
     }
 
-    /// Whether its disk has no space for more data.
+    /// Whether the member's disk is full.
     pub(super) fn is_full(&self) -> bool {
         self.trouble.is_full || self.trouble.refuses
     }
 
-    /// Whether another node may fail in reliance on it: it answers, has caught up, and its disk works.
+    /// Whether the member counts toward fault tolerance: it answers, has caught up, and has disk space.
     pub(super) fn counts(&self) -> bool {
-        self.is_there() && self.trouble.lag.is_none() && !self.is_full()
+        self.is_up() && self.trouble.lag.is_none() && !self.is_full()
     }
 }
 
-/// Too large for what many readers of JSON take for a number.
+/// IDs are written as strings, because many JSON parsers lose precision on 64-bit numbers.
 fn as_text<S: Serializer>(number: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(number)
 }

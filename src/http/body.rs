@@ -1,4 +1,4 @@
-//! The body of a request: where it ends, and its bytes without the chunked coding (RFC 9112, sections 6 and 7.1).
+//! Decodes request bodies, with a known length or chunked (RFC 9112, sections 6 and 7.1).
 
 use crate::http::framing::BodyLength;
 use crate::http::head::{is_token_byte, malformed};
@@ -6,31 +6,31 @@ use crate::http::problem::Problem;
 use crate::http::status::Status;
 use crate::limits::{CHUNK_EXTENSION_BYTES_MAX, CHUNK_LINE_BYTES_MAX, TRAILER_BYTES_MAX};
 
-/// Memory taken for a body before its bytes come, in bytes: a client that only announces much must not cost much.
+/// The initial buffer size. A client that announces a large body but does not send it must not use much memory.
 const RESERVE_BYTES: usize = 16 << 10;
 
-/// Takes the bytes of one body out of the input.
+/// Decodes one body incrementally.
 #[derive(Debug)]
 pub struct BodyDecoder {
-    state: State,
-    /// Longest body, in bytes.
+    state: BodyState,
+    /// The maximum size of the body, in bytes.
     limit: u64,
-    /// Bytes of the body so far, announced ones of the current chunk included.
+    /// The size of the body so far, including the announced size of the current chunk.
     total: u64,
-    /// Bytes that are missing, of the body or of the current chunk. While the size of a chunk is read, that size.
+    /// Bytes still to come in the body or the current chunk. While a chunk size is parsed, its value so far.
     left: u64,
-    /// Bytes of the line before a chunk so far.
+    /// Bytes read of the current chunk-size line.
     line: usize,
     extension_bytes: usize,
     trailer_bytes: usize,
-    /// Whether to keep the bytes, or only to find the end.
+    /// Whether to keep the bytes or to skip them.
     keeps: bool,
     bytes: Vec<u8>,
 }
 
-/// Where in the body the decoder is.
+/// The decoder's position in the body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum BodyState {
     /// In a body with a known length.
     Plain,
     /// In the digits of a chunk's size.
@@ -39,11 +39,11 @@ enum State {
     SizeSpace,
     /// In a chunk's extensions.
     Extension,
-    /// Behind the CR of a chunk's size.
+    /// After the CR of a chunk's size.
     SizeLf,
     /// In a chunk.
     Data,
-    /// Behind a chunk's bytes.
+    /// After a chunk's bytes.
     DataCr,
     DataLf,
     /// At the beginning of a trailer, or of the empty line that ends the body.
@@ -51,33 +51,33 @@ enum State {
     TrailerName,
     TrailerValue,
     TrailerLf,
-    /// Behind the CR of the empty line.
+    /// After the CR of the empty line.
     EndLf,
     Done,
 }
 
 impl BodyDecoder {
-    /// A decoder for a body of at most `limit` bytes; `keeps` says whether the bytes are wanted.
+    /// A decoder for a body of at most `limit` bytes; `keeps` says whether the bytes are kept.
     ///
     /// # Errors
     /// The announced length is above the limit.
     pub fn new(length: BodyLength, limit: usize, keeps: bool) -> Result<BodyDecoder, Problem> {
         let limit = limit as u64;
         let (state, left) = match length {
-            BodyLength::None | BodyLength::Bytes(0) => (State::Done, 0),
+            BodyLength::None | BodyLength::Bytes(0) => (BodyState::Done, 0),
             BodyLength::Bytes(count) if count > limit => return Err(too_large(limit)),
-            BodyLength::Bytes(count) => (State::Plain, count),
-            BodyLength::Chunked => (State::Size, 0),
+            BodyLength::Bytes(count) => (BodyState::Plain, count),
+            BodyLength::Chunked => (BodyState::Size, 0),
         };
         let (line, extension_bytes, trailer_bytes) = (0, 0, 0);
         let (total, bytes) = (left, Vec::new());
         Ok(BodyDecoder { state, limit, total, left, line, extension_bytes, trailer_bytes, keeps, bytes })
     }
 
-    /// Whether the end was found.
+    /// Whether the whole body was read.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.state == State::Done
+        self.state == BodyState::Done
     }
 
     /// Memory held for the body, in bytes.
@@ -92,14 +92,14 @@ impl BodyDecoder {
         self.bytes
     }
 
-    /// Takes bytes from the front of `input` and says how many; the rest belongs to the next request.
+    /// Consumes bytes from the start of `input` and returns their number. The rest belongs to the next request.
     ///
     /// # Errors
     /// The body is malformed or too large. The connection must be closed.
     pub fn decode(&mut self, input: &[u8]) -> Result<usize, Problem> {
         let mut used = 0;
-        while used < input.len() && self.state != State::Done {
-            if matches!(self.state, State::Plain | State::Data) {
+        while used < input.len() && self.state != BodyState::Done {
+            if matches!(self.state, BodyState::Plain | BodyState::Data) {
                 used += self.take(&input[used..]);
             } else {
                 self.state = self.step(input[used])?;
@@ -109,7 +109,7 @@ impl BodyDecoder {
         Ok(used)
     }
 
-    /// Takes content, and says how much.
+    /// Consumes content bytes and returns their number.
     fn take(&mut self, input: &[u8]) -> usize {
         let count = usize::try_from(self.left).map_or(input.len(), |left| left.min(input.len()));
         if self.keeps {
@@ -118,12 +118,12 @@ impl BodyDecoder {
         }
         self.left -= count as u64;
         if self.left == 0 {
-            self.state = if self.state == State::Plain { State::Done } else { State::DataCr };
+            self.state = if self.state == BodyState::Plain { BodyState::Done } else { BodyState::DataCr };
         }
         count
     }
 
-    /// Doubles, but never beyond what was announced.
+    /// Doubles the buffer, but never beyond the announced size.
     fn reserve(&mut self, count: usize) {
         let needed = self.bytes.len() + count;
         if needed > self.bytes.capacity() {
@@ -133,96 +133,98 @@ impl BodyDecoder {
         }
     }
 
-    /// One byte of the chunked coding.
-    fn step(&mut self, byte: u8) -> Result<State, Problem> {
+    /// Processes one byte of the chunk framing.
+    fn step(&mut self, byte: u8) -> Result<BodyState, Problem> {
         match (self.state, byte) {
-            (State::Size, b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => self.add_digit(byte),
-            (State::Size, b'\r') if self.line > 0 => Ok(State::SizeLf),
-            (State::Size | State::SizeSpace, b';') if self.line > 0 => self.add_extension(),
-            (State::Size | State::SizeSpace, b' ' | b'\t') if self.line > 0 => {
-                self.add_to_line().map(|()| State::SizeSpace)
+            (BodyState::Size, b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => self.add_digit(byte),
+            (BodyState::Size, b'\r') if self.line > 0 => Ok(BodyState::SizeLf),
+            (BodyState::Size | BodyState::SizeSpace, b';') if self.line > 0 => self.add_extension(),
+            (BodyState::Size | BodyState::SizeSpace, b' ' | b'\t') if self.line > 0 => {
+                self.add_to_line().map(|()| BodyState::SizeSpace)
             }
-            (State::Size | State::SizeSpace, _) => {
-                Err(malformed("the size of a chunk is not a hexadecimal number"))
+            (BodyState::Size | BodyState::SizeSpace, _) => {
+                Err(malformed("a chunk size is not a hexadecimal number"))
             }
-            (State::Extension, b'\r') => Ok(State::SizeLf),
-            (State::Extension, b'\t' | b' '..=b'~' | 0x80..) => self.add_extension(),
-            (State::Extension, _) => {
-                Err(malformed("a chunk's extension contains a control character or ends with LF alone"))
+            (BodyState::Extension, b'\r') => Ok(BodyState::SizeLf),
+            (BodyState::Extension, b'\t' | b' '..=b'~' | 0x80..) => self.add_extension(),
+            (BodyState::Extension, _) => {
+                Err(malformed("a chunk extension has a control character or a bare LF"))
             }
-            (State::SizeLf, b'\n') => self.begin_chunk(),
-            (State::DataCr, b'\r') => Ok(State::DataLf),
-            (State::DataCr, _) => Err(malformed("a chunk is longer than its size says")),
-            (State::DataLf, b'\n') => {
+            (BodyState::SizeLf, b'\n') => self.begin_chunk(),
+            (BodyState::DataCr, b'\r') => Ok(BodyState::DataLf),
+            (BodyState::DataCr, _) => Err(malformed("a chunk is longer than its size says")),
+            (BodyState::DataLf, b'\n') => {
                 self.line = 0;
-                Ok(State::Size)
+                Ok(BodyState::Size)
             }
-            (State::TrailerStart | State::TrailerName | State::TrailerValue | State::TrailerLf, byte) => {
-                self.step_trailer(byte)
-            }
-            (State::EndLf, b'\n') => Ok(State::Done),
+            (
+                BodyState::TrailerStart
+                | BodyState::TrailerName
+                | BodyState::TrailerValue
+                | BodyState::TrailerLf,
+                byte,
+            ) => self.step_trailer(byte),
+            (BodyState::EndLf, b'\n') => Ok(BodyState::Done),
             _ => Err(malformed(LF_MISSING)),
         }
     }
 
-    fn add_digit(&mut self, byte: u8) -> Result<State, Problem> {
+    fn add_digit(&mut self, byte: u8) -> Result<BodyState, Problem> {
         // Sixteen digits are 64 bits: the shift below loses nothing.
         if self.line == 16 {
             return Err(malformed("the size of a chunk has more than 16 digits"));
         }
-        let digit = char::from(byte).to_digit(16).expect("the caller has looked");
+        let digit = char::from(byte).to_digit(16).expect("the caller matched a hex digit");
         self.left = self.left << 4 | u64::from(digit);
         self.line += 1;
-        Ok(State::Size)
+        Ok(BodyState::Size)
     }
 
-    fn add_extension(&mut self) -> Result<State, Problem> {
+    fn add_extension(&mut self) -> Result<BodyState, Problem> {
         self.extension_bytes += 1;
         if self.extension_bytes > CHUNK_EXTENSION_BYTES_MAX {
-            return Err(malformed(format!(
-                "the body has more than {CHUNK_EXTENSION_BYTES_MAX} bytes of extensions"
-            )));
+            return Err(malformed(format!("the chunk extensions exceed {CHUNK_EXTENSION_BYTES_MAX} bytes")));
         }
-        self.add_to_line().map(|()| State::Extension)
+        self.add_to_line().map(|()| BodyState::Extension)
     }
 
     fn add_to_line(&mut self) -> Result<(), Problem> {
         if self.line == CHUNK_LINE_BYTES_MAX {
-            return Err(malformed(format!(
-                "the line before a chunk is longer than {CHUNK_LINE_BYTES_MAX} bytes"
-            )));
+            return Err(malformed(format!("a chunk-size line is longer than {CHUNK_LINE_BYTES_MAX} bytes")));
         }
         self.line += 1;
         Ok(())
     }
 
-    fn begin_chunk(&mut self) -> Result<State, Problem> {
+    fn begin_chunk(&mut self) -> Result<BodyState, Problem> {
         if self.left == 0 {
-            return Ok(State::TrailerStart);
+            return Ok(BodyState::TrailerStart);
         }
-        // At most `limit` so far, so the difference cannot be negative.
+        // `total` is at most `limit`, so this cannot underflow.
         if self.left > self.limit - self.total {
             return Err(too_large(self.limit));
         }
         self.total += self.left;
-        Ok(State::Data)
+        Ok(BodyState::Data)
     }
 
-    /// Trailers are checked like headers and thrown away.
-    fn step_trailer(&mut self, byte: u8) -> Result<State, Problem> {
+    /// Trailers are validated like headers and then discarded.
+    fn step_trailer(&mut self, byte: u8) -> Result<BodyState, Problem> {
         self.trailer_bytes += 1;
         if self.trailer_bytes > TRAILER_BYTES_MAX {
             let detail = format!("the body's trailers are longer than {TRAILER_BYTES_MAX} bytes");
             return Err(Problem::new(Status::REQUEST_HEADER_FIELDS_TOO_LARGE, "headers-too-large", detail));
         }
         match (self.state, byte) {
-            (State::TrailerStart, b'\r') => Ok(State::EndLf),
-            (State::TrailerStart | State::TrailerName, byte) if is_token_byte(byte) => Ok(State::TrailerName),
-            (State::TrailerName, b':') => Ok(State::TrailerValue),
-            (State::TrailerValue, b'\r') => Ok(State::TrailerLf),
-            (State::TrailerValue, b'\t' | b' '..=b'~' | 0x80..) => Ok(State::TrailerValue),
-            (State::TrailerLf, b'\n') => Ok(State::TrailerStart),
-            (State::TrailerLf, _) => Err(malformed(LF_MISSING)),
+            (BodyState::TrailerStart, b'\r') => Ok(BodyState::EndLf),
+            (BodyState::TrailerStart | BodyState::TrailerName, byte) if is_token_byte(byte) => {
+                Ok(BodyState::TrailerName)
+            }
+            (BodyState::TrailerName, b':') => Ok(BodyState::TrailerValue),
+            (BodyState::TrailerValue, b'\r') => Ok(BodyState::TrailerLf),
+            (BodyState::TrailerValue, b'\t' | b' '..=b'~' | 0x80..) => Ok(BodyState::TrailerValue),
+            (BodyState::TrailerLf, b'\n') => Ok(BodyState::TrailerStart),
+            (BodyState::TrailerLf, _) => Err(malformed(LF_MISSING)),
             _ => Err(malformed("a trailer after the body is malformed")),
         }
     }
@@ -231,9 +233,6 @@ impl BodyDecoder {
 const LF_MISSING: &str = "a CR in the chunked body is not followed by LF";
 
 fn too_large(limit: u64) -> Problem {
-    Problem::new(
-        Status::CONTENT_TOO_LARGE,
-        "value-too-large",
-        format!("the body is longer than {limit} bytes, the most that this server takes"),
-    )
+    let detail = format!("the body is longer than {limit} bytes, the limit of this server");
+    Problem::new(Status::CONTENT_TOO_LARGE, "value-too-large", detail)
 }

@@ -1,4 +1,4 @@
-//! What a request's headers say about its body and its connection (RFC 9112, sections 3.2, 6 and 9).
+//! The headers that determine the length of a body and the reuse of a connection (RFC 9112, sections 3.2, 6 and 9).
 
 use crate::http::head::{RequestHead, malformed};
 use crate::http::problem::Problem;
@@ -8,7 +8,7 @@ use crate::http::status::Status;
 /// How the end of a body is found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BodyLength {
-    /// Neither header is there: no body.
+    /// Neither header is present, so there is no body.
     None,
     /// `Content-Length`.
     Bytes(u64),
@@ -16,19 +16,19 @@ pub enum BodyLength {
     Chunked,
 }
 
-/// What a request's headers say about how it is to be read and answered.
+/// How to read a request and what to do with its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Framing {
     /// Where the body ends.
     pub length: BodyLength,
-    /// What becomes of the connection.
+    /// Whether the connection stays open.
     pub persistence: Persistence,
-    /// `Expect`: the client may wait for leave to send the body (RFC 9110, section 10.1.1).
+    /// `Expect`: the client may wait for `100 Continue` before it sends the body (RFC 9110, section 10.1.1).
     pub wants_leave: bool,
 }
 
 impl BodyLength {
-    /// Whether there is surely no byte of a body.
+    /// Whether the body is known to be empty.
     #[must_use]
     pub fn is_empty(self) -> bool {
         matches!(self, BodyLength::None | BodyLength::Bytes(0))
@@ -39,11 +39,11 @@ impl Framing {
     /// Reads the headers.
     ///
     /// # Errors
-    /// Where the request ends is in doubt, or the headers that say it are malformed. The connection must be closed.
+    /// The end of the request is ambiguous, or a header is malformed. The connection must be closed.
     pub fn of(head: &RequestHead<'_, '_>) -> Result<Framing, Problem> {
         check_host(head)?;
         let length = body_length(head)?;
-        // HTTP/1.0 knows no `100 Continue`: who asks for it all the same does not wait.
+        // HTTP/1.0 has no `100 Continue`, so a client that asks for it does not wait.
         let wants_leave = head.members("expect").any(|member| !head.is_http_10 || !is_continue(member));
         Ok(Framing { length, persistence: persistence(head), wants_leave })
     }
@@ -53,11 +53,9 @@ impl Framing {
 fn check_host(head: &RequestHead<'_, '_>) -> Result<(), Problem> {
     match head.single("host")? {
         Some(host) if host.iter().all(|byte| is_host_byte(*byte)) => Ok(()),
-        Some(_) => {
-            Err(malformed("the header Host is malformed; it is a name or an address, and perhaps :port"))
-        }
+        Some(_) => Err(malformed("the header Host is malformed; it must be HOST or HOST:PORT")),
         None if head.is_http_10 => Ok(()),
-        None => Err(malformed("the header Host is missing; HTTP/1.1 asks for it")),
+        None => Err(malformed("the header Host is missing; HTTP/1.1 requires it")),
     }
 }
 
@@ -66,7 +64,7 @@ pub(crate) fn is_host_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=:[]".contains(&byte)
 }
 
-/// RFC 9112, section 6.3, without its second chances: both headers, or one twice, is an error.
+/// Stricter than RFC 9112, section 6.3: both headers together, or a repeated `Content-Length`, are an error.
 fn body_length(head: &RequestHead<'_, '_>) -> Result<BodyLength, Problem> {
     let content_length = head.single("content-length")?;
     let has_coding = head.values("transfer-encoding").next().is_some();
@@ -82,11 +80,11 @@ fn parse_content_length(value: &[u8]) -> Result<u64, Problem> {
     if value.is_empty() || !value.iter().all(u8::is_ascii_digit) {
         return Err(malformed("Content-Length is not a number"));
     }
-    // A length beyond 64 bits is a number all the same: the body is too large.
+    // A length beyond 64 bits saturates, and is then refused as too large.
     Ok(value.iter().fold(0u64, |sum, digit| sum.saturating_mul(10).saturating_add(u64::from(digit - b'0'))))
 }
 
-/// Section 6.1: `chunked` must be the last coding and stand alone, as no other is known.
+/// Section 6.1: `chunked` must be the last coding. It must also be the only one, because no other is supported.
 fn check_transfer_coding(head: &RequestHead<'_, '_>) -> Result<(), Problem> {
     if head.is_http_10 {
         return Err(malformed("Transfer-Encoding does not exist in HTTP/1.0"));
@@ -100,16 +98,13 @@ fn check_transfer_coding(head: &RequestHead<'_, '_>) -> Result<(), Problem> {
         return Err(malformed("Transfer-Encoding says chunked more than once"));
     }
     if codings().count() > 1 {
-        return Err(Problem::new(
-            Status::NOT_IMPLEMENTED,
-            "unknown-transfer-coding",
-            "the only Transfer-Encoding this server knows is chunked; send the body without compression",
-        ));
+        let detail = "the only supported Transfer-Encoding is chunked; send the body without compression";
+        return Err(Problem::new(Status::NOT_IMPLEMENTED, "unknown-transfer-coding", detail));
     }
     Ok(())
 }
 
-/// Section 9.3: `close` wins; HTTP/1.0 connections stay only when asked for.
+/// Section 9.3: `close` takes precedence. An HTTP/1.0 connection stays open only with `keep-alive`.
 fn persistence(head: &RequestHead<'_, '_>) -> Persistence {
     let says = |name: &[u8]| head.members("connection").any(|option| option.eq_ignore_ascii_case(name));
     match (head.is_http_10, says(b"keep-alive")) {
@@ -120,7 +115,7 @@ fn persistence(head: &RequestHead<'_, '_>) -> Persistence {
     }
 }
 
-/// The only expectation that this server knows.
+/// Whether this is `100-continue`, the only supported expectation.
 pub(crate) fn is_continue(expectation: &[u8]) -> bool {
     expectation.eq_ignore_ascii_case(b"100-continue")
 }

@@ -1,4 +1,4 @@
-//! The head of a request: finding its end in a stream of bytes, and taking it apart (RFC 9112, sections 2 to 5).
+//! Finds the end of a request head in a stream of bytes, and parses the head (RFC 9112, sections 2 to 5).
 
 use std::mem::MaybeUninit;
 
@@ -12,22 +12,22 @@ use crate::net::buffer::Buffer;
 /// The first byte of a TLS handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Finds the end of a head. Every byte is looked at once, however the bytes are cut into pieces, and every error is
-/// found at a fixed position, so that the same bytes always give the same answer.
+/// Finds the end of a head. Each byte is scanned once, and each error is detected at a fixed position, so the result
+/// does not depend on how the input is split into reads.
 #[derive(Debug, Default)]
 pub struct HeadScanner {
     /// Where the current line begins.
     line_start: usize,
-    /// Everything before was looked at.
+    /// The number of bytes scanned so far.
     scanned: usize,
     /// Empty lines that the client has sent before the request line.
     blank_lines: usize,
 }
 
-/// Room for the headers of one request.
+/// Storage for the headers of one request.
 pub type HeaderRoom<'b> = [MaybeUninit<httparse::Header<'b>>; REQUEST_HEADERS_MAX];
 
-/// A head taken apart, borrowed from the input.
+/// A parsed head that borrows from the input.
 #[derive(Debug)]
 pub struct RequestHead<'h, 'b> {
     /// The method as sent. Methods are case-sensitive.
@@ -41,11 +41,11 @@ pub struct RequestHead<'h, 'b> {
 }
 
 impl HeadScanner {
-    /// Goes on where it stopped. Between the calls, bytes are only added to `input`. Gives the length of the head when it
-    /// is complete, with its empty line. Empty lines before it are taken away.
+    /// Continues the scan. Between calls, the caller may only append to `input`. Returns the length of the head,
+    /// including its empty line, once it is complete. Empty lines before the head are removed from `input`.
     ///
     /// # Errors
-    /// When the bytes cannot become a head, or it is too long.
+    /// The bytes cannot be the start of a head, or the head is too long.
     pub fn scan(&mut self, input: &mut Buffer) -> Result<Option<usize>, Problem> {
         loop {
             let bytes = input.as_slice();
@@ -58,9 +58,7 @@ impl HeadScanner {
             let end = self.scanned + offset;
             self.check_length(end)?;
             if end == self.line_start || bytes[end - 1] != b'\r' {
-                return Err(malformed(
-                    "a line of the request's head ends with LF alone; lines end with CR LF",
-                ));
+                return Err(malformed("a line of the request's head ends with LF alone instead of CR LF"));
             }
             let line = &bytes[self.line_start..end - 1];
             match (self.line_start, line.is_empty()) {
@@ -94,7 +92,7 @@ impl HeadScanner {
     }
 }
 
-/// A request begins with a method, so much can be told from one byte. That matters when no line end ever comes.
+/// Rejects other protocols by their first byte, because they may never send a line end.
 fn check_first_byte(rest: &[u8]) -> Result<(), Problem> {
     match rest.first() {
         None | Some(b'\r' | b'\n') => Ok(()),
@@ -107,8 +105,8 @@ fn check_first_byte(rest: &[u8]) -> Result<(), Problem> {
     }
 }
 
-/// Looks at the end of the request line as soon as it is there: neither an HTTP/0.9 request nor the preface of
-/// HTTP/2 is followed by headers.
+/// Checks the version as soon as the request line is complete: no headers follow an HTTP/0.9 request or the HTTP/2
+/// preface.
 fn check_version(line: &[u8]) -> Result<(), Problem> {
     let version = line.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
     if version == b"HTTP/1.1" || version == b"HTTP/1.0" {
@@ -124,13 +122,13 @@ fn check_version(line: &[u8]) -> Result<(), Problem> {
 }
 
 impl<'h, 'b> RequestHead<'h, 'b> {
-    /// Takes a complete head apart.
+    /// Parses a complete head.
     ///
     /// # Errors
-    /// When it is malformed or has too many headers.
-    pub fn parse(bytes: &'b [u8], room: &'h mut HeaderRoom<'b>) -> Result<RequestHead<'h, 'b>, Problem> {
+    /// The head is malformed or has too many headers.
+    pub fn parse(bytes: &'b [u8], slots: &'h mut HeaderRoom<'b>) -> Result<RequestHead<'h, 'b>, Problem> {
         let mut request = httparse::Request::new(&mut []);
-        match request.parse_with_uninit_headers(bytes, room) {
+        match request.parse_with_uninit_headers(bytes, slots) {
             Ok(httparse::Status::Complete(_)) => {}
             Ok(httparse::Status::Partial) => return Err(malformed("the request's head is incomplete")),
             Err(error) => return Err(explain(error)),
@@ -162,7 +160,7 @@ impl<'h, 'b> RequestHead<'h, 'b> {
     /// The value of a header that may be given once.
     ///
     /// # Errors
-    /// When it is given twice.
+    /// The header is given more than once.
     #[inline]
     pub fn single(&self, name: &'static str) -> Result<Option<&'b [u8]>, Problem> {
         let mut values = self.values(name);
@@ -174,7 +172,7 @@ impl<'h, 'b> RequestHead<'h, 'b> {
     }
 }
 
-/// A 400 for bytes that are not what the RFC asks for.
+/// A 400 for a request that violates the HTTP syntax.
 pub fn malformed(detail: impl Into<std::borrow::Cow<'static, str>>) -> Problem {
     Problem::bad_request("malformed-request", detail)
 }

@@ -1,4 +1,4 @@
-//! Keys and values inside JSON, written by hand where there may be many of them.
+//! Writes keys and values as JSON without building a document, because a response may have many of them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -8,15 +8,15 @@ pub(crate) fn write_string(text: &str, out: &mut Vec<u8>) {
     serde_json::to_writer(out, text).expect("a string can be written to memory");
 }
 
-/// Whether JSON has no shorter escape than `\u0000` for it (RFC 8259, section 7).
+/// Whether JSON can only escape this byte in the form `\u0000` (RFC 8259, section 7).
 fn has_long_escape(byte: u8) -> bool {
     byte < b' ' && !matches!(byte, 8 | b'\t' | b'\n' | 12 | b'\r')
 }
 
-/// Writes the member `value`, or `value_base64` when the value is no text, with a comma in front.
+/// Writes a comma and the field `value`, or `value_base64` if the value is not text.
 pub(crate) fn write_value(value: &[u8], out: &mut Vec<u8>) {
     match std::str::from_utf8(value) {
-        // JSON makes six characters of such a byte, and what has very many of them would get that long.
+        // Each long escape takes six bytes, so text with many of them is sent as base64.
         Ok(text)
             if 4 * value.iter().filter(|byte| has_long_escape(**byte)).count() <= value.len().max(1024) =>
         {
@@ -35,7 +35,7 @@ pub(crate) fn write_value(value: &[u8], out: &mut Vec<u8>) {
 mod tests {
     use super::*;
 
-    /// However a value is written, it takes a small multiple of its bytes.
+    /// The JSON of any value is at most a small multiple of its size.
     #[test]
     fn values_stay_short() {
         for (byte, count, is_text) in [

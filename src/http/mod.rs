@@ -1,9 +1,9 @@
 //! HTTP/1.1 message framing and messages (RFC 9112, RFC 9110), without sockets and clocks.
 //!
-//! Requests are read strictly: whatever two implementations might understand in two ways is refused and ends the
-//! connection, because that is what request smuggling is made of.
+//! Parsing is strict, to prevent request smuggling: a request that two implementations could read differently is
+//! refused, and its connection is closed.
 //!
-//! What this leaves out: HTTP/2, minor versions above 1.1 (there are none), TLS, content codings, ranges, trailers
+//! Not supported here: HTTP/2, minor versions above 1.1 (there are none), TLS, content codings, ranges, trailers
 //! (checked and dropped), upgrades.
 
 pub mod body;

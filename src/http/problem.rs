@@ -8,13 +8,13 @@ use crate::http::status::Status;
 /// The media type of problem details.
 pub const PROBLEM_JSON: &str = "application/problem+json";
 
-/// An error answer. The request had no effect, but for one with [`Status::GATEWAY_TIMEOUT`]: it may have had one, or may
-/// still have one.
+/// An error response. The request had no effect, except with [`Status::GATEWAY_TIMEOUT`]: then it may have taken
+/// effect, or may still do so.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
     /// The status code.
     pub status: Status,
-    /// A short name of the case that never changes, for programs.
+    /// A short, stable identifier of the error, for programs.
     pub code: &'static str,
     /// What is wrong and what to do about it, for people.
     pub detail: Cow<'static, str>,
@@ -33,7 +33,7 @@ impl Problem {
         Problem::new(Status::BAD_REQUEST, code, detail)
     }
 
-    /// The problem as a response. Its member `error` is the original Keva's name of the detail.
+    /// The problem as a response. The field `error` repeats `detail` under the name that the original Keva used.
     #[must_use]
     pub fn to_response(&self) -> Response {
         let detail = serde_json::to_string(&self.detail).expect("a string is JSON");

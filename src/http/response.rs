@@ -1,4 +1,4 @@
-//! A response and how it is written. The headers Keva sends are few and known, so they are fields, not a map.
+//! Responses and their serialization. Keva sends a small, fixed set of headers, so they are fields and not a map.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -11,19 +11,19 @@ pub const JSON: &str = "application/json; charset=utf-8";
 /// Text, and values that are UTF-8.
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Every answer is of its moment. A browser that may keep one asks with its tag from then on, so that even a plain
-/// request waits for a change; and a proxy that compresses a stream holds its events back.
+/// `no-store`: a browser would revalidate a cached response with its tag, which makes a `?wait=` request block although
+/// the page sent no condition. `no-transform`: a proxy that compresses a stream delays its events.
 const CACHE_CONTROL: &[u8] = b"Cache-Control: no-store, no-transform\r\n";
 
-/// How a client can show who it is: with 401 (RFC 9110, section 11.6.1). Browsers ask for a name and a password.
+/// The authentication schemes, sent with 401 (RFC 9110, section 11.6.1). `Basic` makes browsers prompt for a password.
 const CHALLENGE: &[u8] =
     b"WWW-Authenticate: Basic realm=\"keva\", charset=\"UTF-8\"\r\nWWW-Authenticate: Bearer realm=\"keva\"\r\n";
 
-/// The [`Response::policy`] of what a client wrote: it must not be run as a script, nor guessed to be anything else.
-pub const FOREIGN: &str = "sandbox";
+/// The [`Response::policy`] for data written by clients: browsers must not run it as a script or guess its type.
+pub const SANDBOX: &str = "sandbox";
 
-/// A response before it is bytes. What every response has (`Content-Length`, `Connection`, `Date`, who answers) is
-/// added when it is written.
+/// A response before serialization. The common headers (`Content-Length`, `Connection`, `Date`, `Keva-Node`,
+/// `Keva-Leader`) are added when it is written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Response {
     /// The status code.
@@ -36,48 +36,47 @@ pub struct Response {
     pub etag: Option<Index>,
     /// `Keva-Revision`.
     pub revision: Option<Index>,
-    /// `Keva-TTL`: whole seconds that the key has left.
+    /// `Keva-TTL`: the key's remaining time to live, in seconds.
     pub ttl_s: Option<u64>,
-    /// `Keva-Next`: the last key of a page that is not the last one, percent-encoded.
+    /// `Keva-Next`: the last key of the page, percent-encoded, if another page follows.
     pub next: Option<String>,
     /// `Location`, with 307.
     pub location: Option<String>,
     /// `Allow`, with 405.
     pub allow: Option<&'static str>,
-    /// `Content-Security-Policy`: [`FOREIGN`], or that of a page which Keva itself wrote.
+    /// `Content-Security-Policy`: [`SANDBOX`], or the policy of one of Keva's own pages.
     pub policy: Option<&'static str>,
-    /// The form of the body was chosen by `Accept`: caches must keep the forms apart. They share their tag, which is
-    /// weak therefore (RFC 9110, section 8.8.1).
+    /// The format of the body depends on `Accept`, so `Vary` is sent. All formats share one `ETag`, which is therefore
+    /// weak (RFC 9110, section 8.8.1).
     pub is_negotiated: bool,
 }
 
 /// The bytes of a response's body.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body {
-    /// Made for this response. Empty means no body, with `Content-Length: 0`.
+    /// Bytes that belong to this response. If empty, `Content-Length: 0` is sent.
     Owned(Vec<u8>),
     /// A value of the store, shared with it.
     Value(Arc<[u8]>),
-    /// Pieces that follow one by one, of a number and length that is not known. The connection ends with them.
+    /// A body of unknown length that is sent piece by piece. The connection closes after it.
     Stream(Pieces),
 }
 
 /// How a stream is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pieces {
-    /// Each piece is a chunk (RFC 9112, section 7.1). Otherwise, for HTTP/1.0, the end of the connection is the end of the
-    /// body.
+    /// Each piece is a chunk (RFC 9112, section 7.1). Otherwise, for HTTP/1.0, closing the connection ends the body.
     pub is_chunked: bool,
-    /// The stream ends when the client goes or the node stops, and not when everything was said.
+    /// The stream has no end of its own: it lasts until the client disconnects or the node stops.
     pub is_endless: bool,
 }
 
-/// What is said about the connection in a response's head.
+/// The `Connection` header of a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Persistence {
-    /// HTTP/1.1 without a word: the connection stays.
+    /// No header: an HTTP/1.1 connection stays open by default.
     Implied,
-    /// HTTP/1.0 with `Connection: keep-alive`: the answer must say so too.
+    /// An HTTP/1.0 client sent `Connection: keep-alive`, and the response must confirm it.
     KeepAlive,
     /// This is the last response.
     Close,
@@ -108,8 +107,8 @@ impl Response {
         Response::new(status, TEXT, "")
     }
 
-    /// Writes everything up to the empty line before the body. `date`: the line with the `Date`, if it is known. `names`:
-    /// those that say who answers, `Keva-Node` and `Keva-Leader`.
+    /// Writes the head, including its empty line. `date` is the `Date` header line, or empty. `names` holds the header
+    /// lines `Keva-Node` and `Keva-Leader`.
     pub fn write_head(&self, persistence: Persistence, date: &str, names: &[u8], out: &mut Vec<u8>) {
         let mut digits = itoa::Buffer::new();
         write_all(["HTTP/1.1 ", digits.format(self.status.code), " ", self.status.reason, "\r\n", date], out);
@@ -123,13 +122,13 @@ impl Response {
         write_header("Keva-Revision", self.revision.map(|revision| digits.format(revision.0)), out);
         write_header("Keva-TTL", self.ttl_s.map(|seconds| digits.format(seconds)), out);
         write_header("Keva-Next", self.next.as_deref(), out);
-        // Whoever is sent away learns nothing of the cluster.
+        // A client that fails authentication must not learn the names of nodes.
         out.extend_from_slice(if self.status == Status::UNAUTHORIZED { CHALLENGE } else { names });
         out.extend_from_slice(CACHE_CONTROL);
         write_header("Vary", self.is_negotiated.then_some("Accept"), out);
         write_header("Location", self.location.as_deref(), out);
         write_header("Allow", self.allow, out);
-        // The reason is a passing one.
+        // A 503 is temporary.
         write_header("Retry-After", (self.status == Status::SERVICE_UNAVAILABLE).then_some("1"), out);
         out.extend_from_slice(match persistence {
             Persistence::Implied => b"\r\n",
@@ -140,7 +139,7 @@ impl Response {
 
     fn write_content_headers(&self, out: &mut Vec<u8>) {
         let length = self.body.as_slice().len();
-        // An empty value and a stream have a type, too; a response that only has no body does not.
+        // An empty value and a stream have a content type too. Other empty responses have none.
         let has_type = length > 0 || self.policy.is_some();
         write_header("Content-Type", has_type.then_some(&self.content_type), out);
         match self.body {
@@ -164,7 +163,7 @@ fn write_header(name: &str, value: Option<&str>, out: &mut Vec<u8>) {
     }
 }
 
-/// Not with `write!`: that took a twelfth of all instructions of a read.
+/// Avoids `write!`, which took a twelfth of all instructions of a read.
 #[inline]
 fn write_all<const COUNT: usize>(parts: [&str; COUNT], out: &mut Vec<u8>) {
     for part in parts {
@@ -173,7 +172,7 @@ fn write_all<const COUNT: usize>(parts: [&str; COUNT], out: &mut Vec<u8>) {
 }
 
 impl Body {
-    /// Memory that would be free without this body, in bytes. Of a value that others hold too, this one's share.
+    /// The memory held by this body, in bytes. A shared value is divided among its holders.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         match self {

@@ -1,8 +1,18 @@
-//! What a node counts about itself while it runs, for `GET /metrics`.
+//! The counters and histograms that `GET /metrics` reports.
 //!
-//! Counting is one addition to a number in memory. Everything is as large at the end of a year as at the start: there
-//! is no list in here that grows. Counters begin at 0 with the process. Nobody here reads a clock; the event loop does,
-//! once more per turn than it would otherwise, and the storage twice around each sync.
+//! Counting is one addition in memory, and memory use is constant. Counters start at 0 with the process. This module
+//! reads no clock: the event loop reads it one extra time per turn, and the storage before and after each sync.
+//!
+//! # How to add a metric
+//!
+//! 1. Find the value in [`NodeView`](crate::api::NodeView). If it is not there yet:
+//!    - To count something about requests, add a `Cell<u64>` to [`Responses`] and increment it where the event happens.
+//!    - For the state of the replica or the disk, add a field to [`ReplicaStatus`](crate::replica::io::ReplicaStatus) or
+//!      [`StorageUse`]. All three types are part of the view already.
+//! 2. `api/metrics.rs`: add a line such as `page.counter(name, help, value)` or `page.gauge(name, help, value)` to one of
+//!    the `describe_` functions. The naming rules are at the top of that file.
+//! 3. Add one test that checks the sample in the output of `describe(StatusPage::Metrics, &view)`, as
+//!    `tests/http/summary.rs` does for `keva_works`.
 
 pub(crate) mod process;
 
@@ -13,12 +23,12 @@ use crate::http::status::Status;
 pub use crate::replica::io::StorageUse;
 pub use crate::util::histogram::Histogram;
 
-/// The turns of one kind.
+/// The durations of one kind of turn.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Turns {
-    /// All of them.
+    /// The histogram of all durations.
     pub durations: Histogram,
-    /// The longest.
+    /// The longest duration.
     pub longest: Duration,
 }
 
@@ -29,68 +39,65 @@ impl Turns {
     }
 }
 
-/// All turns, from the return of one poll to the call of the next. The turn that is under way is not among them.
+/// The durations of completed turns, each from the return of one poll to the call of the next.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TurnTimes {
-    /// Turns while no snapshot was in the making.
+    /// Turns without a snapshot in progress.
     pub plain: Turns,
-    /// Turns at whose beginning or end a snapshot was in the making, the node's own or one from the leader: the turns
-    /// that begin and end one are among them.
+    /// Turns at whose start or end a snapshot was being written or received. This includes the turns that start and
+    /// finish a snapshot.
     pub making_snapshot: Turns,
     began: Option<Duration>,
     was_making_snapshot: bool,
 }
 
 impl TurnTimes {
-    /// A turn begins, at this time since the start.
+    /// Starts a turn. `at` is the time since the process started.
     pub fn begin(&mut self, at: Duration) {
         self.began = Some(at);
     }
 
-    /// It ends. What comes before the first [`TurnTimes::begin`] is no turn.
+    /// Ends the turn. Does not record anything before the first [`TurnTimes::begin`].
     pub fn end(&mut self, at: Duration, is_making_snapshot: bool) {
         let was_making_snapshot = std::mem::replace(&mut self.was_making_snapshot, is_making_snapshot);
         let Some(began) = self.began.take() else { return };
-        let kind = if is_making_snapshot || was_making_snapshot {
-            &mut self.making_snapshot
-        } else {
-            &mut self.plain
-        };
+        let has_snapshot = is_making_snapshot || was_making_snapshot;
+        let kind = if has_snapshot { &mut self.making_snapshot } else { &mut self.plain };
         kind.observe(at.saturating_sub(began));
     }
 }
 
-/// The names of the classes of status codes (RFC 9110, section 15), as they are counted.
+/// The labels of the status classes (RFC 9110, section 15).
 const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 
-/// What a request does with keys, if it is answered as soon as that is done.
+/// The kind of a timed request. Watches and long polls are not timed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Work {
-    /// It reads or lists.
+    /// A read or a listing.
     Read,
-    /// It changes.
+    /// A write.
     Write,
 }
 
-/// Requests that were answered: by the class of the answer's status, and how long those with [`Work`] took.
+/// Counts responses by status class, and records the durations of reads and writes.
 #[derive(Debug, Default)]
 pub struct Responses {
     counts: [Cell<u64>; CLASSES.len()],
     reads: RefCell<Histogram>,
     writes: RefCell<Histogram>,
-    /// What the clock showed last. Nobody looks at it for each request: one that is answered before the next look took no
-    /// time.
+    /// The last clock reading. The clock is not read for each request, so a request that is answered before the next
+    /// reading has the duration 0.
     pub time: Cell<Duration>,
 }
 
 impl Responses {
-    /// Counts an answer.
+    /// Counts a response.
     pub fn count(&self, status: Status) {
         let class = usize::from(status.code / 100 - 1);
         self.counts[class].update(|count| count + 1);
     }
 
-    /// Counts what the answer was about, and how long it took since the request was there.
+    /// Records the duration of a read or write that arrived at `since`.
     pub fn add_work(&self, work: Work, since: Duration) {
         let durations = if work == Work::Read { &self.reads } else { &self.writes };
         durations.borrow_mut().observe(self.time.get().saturating_sub(since));
@@ -101,19 +108,19 @@ impl Responses {
         [("read", self.reads.borrow()), ("write", self.writes.borrow())]
     }
 
-    /// Each class and how many answers there were of it.
+    /// The number of responses in each status class.
     pub fn by_class(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        // Nothing is answered with an interim response alone.
+        // 1xx is never a final response.
         CLASSES.into_iter().zip(self.counts.iter().map(Cell::get)).skip(1)
     }
 }
 
-/// Bytes that sockets of one kind have carried, in both directions. Shared by all of them.
+/// Bytes transferred by all sockets of one kind. The sockets share one instance.
 #[derive(Debug, Default)]
 pub struct Traffic {
-    /// All that were read.
+    /// Bytes read.
     pub received: Cell<u64>,
-    /// All that were written.
+    /// Bytes written.
     pub sent: Cell<u64>,
 }
 
@@ -139,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_before_the_first_poll_is_no_turn() {
+    fn time_before_the_first_poll_is_not_counted() {
         let mut times = TurnTimes::default();
         times.end(Duration::from_secs(3), false);
         assert_eq!(times, TurnTimes::default());

@@ -1,4 +1,4 @@
-//! What the system knows of this process, for `GET /metrics`.
+//! The resource usage of this process, for `GET /metrics`.
 
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,25 +8,25 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::util::uptime::uptime;
 
-/// The numbers that programs show to Prometheus under the same names.
+/// The standard process metrics of Prometheus.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ProcessUse {
-    /// Time of processors, spent by all threads.
+    /// The CPU time of all threads.
     pub(crate) cpu: Duration,
-    /// Memory that is really there.
+    /// Resident memory.
     pub(crate) resident_bytes: u64,
-    /// Addresses that are in use: files that are mapped count in full.
+    /// Virtual memory. Mapped files count in full.
     pub(crate) virtual_bytes: u64,
-    /// When it was started, since 1970.
+    /// The start time, since 1970.
     pub(crate) started: Duration,
     /// Open files and sockets.
     pub(crate) descriptors: u64,
-    /// Most of them.
+    /// The limit on open files and sockets.
     pub(crate) descriptors_max: u64,
 }
 
 impl ProcessUse {
-    /// As it is now. `None`: the system hides it.
+    /// Reads the current values. `None`: `/proc` is not accessible.
     pub(crate) fn read() -> Option<ProcessUse> {
         let stat = fs::read_to_string("/proc/self/stat").ok()?;
         let [user, kernel, started_at, virtual_bytes, pages] = numbers(&stat)?;
@@ -42,18 +42,18 @@ impl ProcessUse {
     }
 }
 
-/// Since Linux 6.2 their number is the size of their directory. Listing 10,000 takes 15 ms.
+/// Counts open descriptors. Since Linux 6.2 the count is the size of the directory; listing 10,000 would take 15 ms.
 fn descriptors() -> Option<u64> {
     match fs::metadata("/proc/self/fd").ok()?.len() {
-        // One of them reads the list.
+        // The listing itself uses one descriptor.
         0 => Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64 - 1),
         count => Some(count),
     }
 }
 
-/// When the process was started, since 1970, if that was so long after the start of the host. `/proc/stat` says when that
-/// was, but services may not see it. In whole seconds: two clocks are never read at the same moment, and the same start
-/// has to be the same number each time.
+/// Converts the start time of the process from time since boot to time since 1970. `/proc/stat` has the boot time, but
+/// a sandboxed service may not see it. The result is rounded to seconds, so that it stays the same although the two
+/// clocks are read at slightly different moments.
 fn started(after_host: Duration) -> Option<Duration> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
     let start = (now + after_host).checked_sub(uptime())?;
@@ -62,7 +62,7 @@ fn started(after_host: Duration) -> Option<Duration> {
 
 /// Fields 14, 15, 22, 23 and 24 of `/proc/self/stat`: see proc(5).
 fn numbers(stat: &str) -> Option<[u64; 5]> {
-    // The second one is the program's name in brackets, which may have any characters.
+    // Field 2 is the program's name in parentheses, and may contain any character.
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split_whitespace().collect();
     let number = |field: usize| fields.get(field - 3)?.parse().ok();
     Some([number(14)?, number(15)?, number(22)?, number(23)?, number(24)?])

@@ -1,4 +1,4 @@
-//! Events as bytes: server-sent events (WHATWG HTML, section 9.2) or lines of JSON.
+//! Encodes events as server-sent events (WHATWG HTML, section 9.2) or as JSON lines.
 //!
 //! ```text
 //! id: 8421
@@ -8,8 +8,8 @@
 //! {"event":"put","key":"app/x","revision":8421,"value":"text"}
 //! ```
 //!
-//! Only an event up to which everything was sent has an id; a line before that has `"more":true`. JSON has no line ends
-//! within strings, so that every event is one line of data.
+//! An event has an `id` only if everything up to its revision was sent. As a JSON line, any other event has
+//! `"more":true`. JSON escapes newlines in strings, so the data of an event is always one line.
 
 use std::collections::HashMap;
 use std::io::Write as _;
@@ -29,12 +29,12 @@ pub enum Format {
     JsonLines,
 }
 
-/// Whether whoever has an event has everything up to its revision.
+/// Whether a client can resume the stream from an event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub(super) enum Resume {
-    /// It can go on from here.
+    /// Everything up to the event's revision was sent.
     Here,
-    /// More of the same follows.
+    /// More events of this revision, or of the dump, follow.
     Later,
 }
 
@@ -50,7 +50,7 @@ impl Format {
         }
     }
 
-    /// A change.
+    /// The event for a change.
     pub(super) fn change(self, change: &Change, resume: Resume) -> Arc<[u8]> {
         let (name, item) = match &change.kind {
             ChangeKind::Put(item) => ("put", Some(item)),
@@ -61,22 +61,22 @@ impl Format {
         self.event(name, Some(&change.key), change.revision, value, resume)
     }
 
-    /// A key that is there.
+    /// The event for an existing key in a dump.
     pub(super) fn item(self, key: &str, item: &Item, resume: Resume) -> Arc<[u8]> {
         self.event("put", Some(key), item.revision, Some(&item.value), resume)
     }
 
-    /// What is known of the keys is not to be relied on: all of them follow.
+    /// Tells the client to discard its keys. A dump of all keys follows.
     pub(super) fn reset(self, revision: Index) -> Arc<[u8]> {
         self.event("reset", None, revision, None, Resume::Later)
     }
 
-    /// All keys were shown.
+    /// Marks the end of a dump.
     pub(super) fn sync(self, revision: Index) -> Arc<[u8]> {
         self.event("sync", None, revision, None, Resume::Here)
     }
 
-    /// Everything up to `revision` was sent.
+    /// Tells the client that everything up to `revision` was sent.
     pub(super) fn bookmark(self, revision: Index) -> Arc<[u8]> {
         match self {
             Format::ServerSentEvents => format!(": {revision}\n\n").into_bytes().into(),
@@ -123,8 +123,8 @@ impl Format {
     }
 }
 
-/// The latest events, by the number of their change: after a burst many watchers that are behind read the same. A very
-/// long one is kept alone: it above all must not be in memory once for each of them.
+/// A cache of encoded events by change number: after a burst, many lagging watchers read the same changes. An event
+/// above the size limit is cached alone, because a copy for each watcher would cost the most memory.
 #[derive(Default, Debug)]
 pub(super) struct SharedEvents {
     events: HashMap<(u64, Format, Resume), Arc<[u8]>>,
@@ -132,7 +132,7 @@ pub(super) struct SharedEvents {
 }
 
 impl SharedEvents {
-    /// A change's event, encoded now or before.
+    /// The event for a change, from the cache if possible.
     pub(super) fn get(&mut self, number: u64, change: &Change, format: Format, resume: Resume) -> Arc<[u8]> {
         if let Some(event) = self.events.get(&(number, format, resume)) {
             return Arc::clone(event);
@@ -146,7 +146,7 @@ impl SharedEvents {
         event
     }
 
-    /// Forgets all of them.
+    /// Empties the cache and frees its memory.
     pub(super) fn clear(&mut self) {
         self.events = HashMap::new();
         self.bytes = 0;
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(text(&format.bookmark(Index(7))), "{\"event\":\"bookmark\",\"revision\":7}\n");
     }
 
-    /// No byte of a key or a value can end an event or a field, or be taken for one.
+    /// No byte of a key or a value can end an event or inject a field.
     #[test]
     fn every_event_is_one_line_of_data() {
         let values: [&[u8]; 5] =

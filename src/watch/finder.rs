@@ -1,29 +1,28 @@
-//! How the watchers of a key are found without a look at the others.
+//! An index that finds the watchers of a key without scanning all watchers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::limits::KEY_BYTES_MAX;
 use crate::replica::io::{KeyRange, Ticket};
 
-/// Watchers by the prefix of their range, and those by its length: a key has as many prefixes as there are different
-/// lengths. Whoever follows one key alone is filed under the key with a zero behind it, so that the changes of longer
-/// keys do not find it.
+/// Watchers by the length of their prefix, then by the prefix. A lookup costs one probe for each distinct length. The
+/// watcher of a single key is indexed under the key plus a zero byte, so that longer keys do not match it.
 #[derive(Debug, Default)]
 pub(super) struct Finder(BTreeMap<usize, HashMap<Box<[u8]>, BTreeSet<Ticket>>>);
 
 impl Finder {
-    /// Files a watcher.
+    /// Adds a watcher.
     pub(super) fn add(&mut self, range: &KeyRange, id: Ticket) {
         let name = name(range);
         self.0.entry(name.len()).or_default().entry(name.into()).or_default().insert(id);
     }
 
-    /// Forgets a watcher.
+    /// Removes a watcher.
     pub(super) fn remove(&mut self, range: &KeyRange, id: Ticket) {
-        const FILED: &str = "filed watchers have a group";
+        const INDEXED: &str = "an indexed watcher has a group";
         let name = name(range);
-        let groups = self.0.get_mut(&name.len()).expect(FILED);
-        let group = groups.get_mut(name).expect(FILED);
+        let groups = self.0.get_mut(&name.len()).expect(INDEXED);
+        let group = groups.get_mut(name).expect(INDEXED);
         group.remove(&id);
         if group.is_empty() {
             groups.remove(name);
@@ -33,7 +32,7 @@ impl Finder {
         }
     }
 
-    /// Appends the watchers of a key. They may have other bounds than the prefix.
+    /// Appends the watchers whose prefix matches `key`. The caller checks the other bounds of their ranges.
     pub(super) fn find(&self, key: &str, out: &mut Vec<Ticket>) {
         let mut alone = [0; KEY_BYTES_MAX + 1];
         alone[..key.len()].copy_from_slice(key.as_bytes());

@@ -1,4 +1,4 @@
-//! Who follows what, and how far everybody is.
+//! The registry of all watchers and their progress.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,68 +13,68 @@ use crate::watch::event::SharedEvents;
 use crate::watch::finder::Finder;
 use crate::watch::watcher::{Dump, Kind, Subscription, WaitOutcome, Watcher};
 
-/// Where events go, and other streams. What is said here about a watcher that is not there (any more) is ignored.
+/// The connections to which events and other streams are written. Calls with an unknown ticket are ignored.
 pub trait Outlets {
-    /// Bytes that wait to be sent to a watcher. `None`: it takes nothing at this moment; [`Hub::drained`] will tell
-    /// when it does.
+    /// The number of bytes queued for a watcher. `None`: it accepts nothing now; [`Hub::drained`] is called when it
+    /// does.
     fn unsent_bytes(&self, id: Ticket) -> Option<usize>;
-    /// Sends an event. It is whole, and may be shared with other watchers.
+    /// Queues a complete event. The bytes may be shared with other watchers.
     fn send(&mut self, now: Millis, id: Ticket, event: &Arc<[u8]>);
-    /// The watcher was too slow and is no watcher any more: its stream breaks off.
+    /// Aborts the stream of a watcher that was too slow and has been removed.
     fn close(&mut self, id: Ticket);
-    /// Everything was sent: the stream is complete.
+    /// Ends a stream normally, after everything was sent.
     fn end(&mut self, now: Millis, id: Ticket);
 }
 
-/// All watchers, by the tickets of their requests. It knows of no sockets, and iterates in no random order.
+/// All watchers, by the tickets of their requests. The hub uses no sockets and is deterministic.
 ///
-/// In a turn: [`Hub::follow`], [`Hub::remove`] and [`Hub::drained`] as things happen, and
-/// [`Hub::take_question`] with its answer; then [`Hub::pump`] once, after what was committed has been applied, then
-/// [`Hub::take_wait_outcomes`]. The history and the state that are passed in must belong together.
+/// In each turn, call [`Hub::follow`], [`Hub::remove`], [`Hub::drained`], [`Hub::take_question`] and
+/// [`Hub::answer_question`] as needed. After the committed entries are applied, call [`Hub::pump`] once, then
+/// [`Hub::take_wait_outcomes`]. The history and the store that are passed in must be at the same revision.
 #[derive(Debug)]
 pub struct Hub {
     pub(super) watchers: FxHashMap<Ticket, Watcher>,
     pub(super) finder: Finder,
-    /// Watchers that have something to do.
+    /// Watchers with pending work.
     pub(super) ready: VecDeque<Ticket>,
     timers: BTreeSet<(Millis, Ticket)>,
-    /// Watchers that are to hear that there is nothing new. Only a node that knows everything may say that.
-    doubtful: Vec<Ticket>,
-    /// There is one question at a time, for all who were due when it was put.
-    question: Option<Question>,
-    /// The number of the first change that was not handed out. Watchers that are behind have an own one.
+    /// Watchers that are due to be told that nothing has changed. That needs a read barrier first.
+    needs_barrier: Vec<Ticket>,
+    /// The read barrier in progress. There is at most one, for all watchers that were due when it started.
+    barrier: Option<IdleBarrier>,
+    /// The number of the first change that is not dispatched yet. Lagging watchers have their own position.
     pub(super) next: u64,
-    /// If that change was handed out in part: the watchers that still have to get it, the next one last. Nothing else is done
-    /// until they have.
+    /// If that change is partly dispatched: the remaining watchers, in reverse order. They are served before any other
+    /// work.
     pub(super) recipients: Vec<Ticket>,
-    /// Everything up to this revision was handed out.
+    /// All changes up to this revision are dispatched.
     pub revision: Index,
     pub(super) shared: SharedEvents,
-    fired: Vec<(Ticket, WaitOutcome)>,
+    outcomes: Vec<(Ticket, WaitOutcome)>,
 }
 
-/// What [`Hub::pump`] works with.
+/// The context of one call of [`Hub::pump`].
 pub(super) struct Turn<'a> {
     pub(super) now: Millis,
     pub(super) history: &'a History,
     pub(super) store: &'a Store,
     pub(super) outlets: &'a mut dyn Outlets,
-    /// Bytes of events that may still be handed out.
+    /// The remaining budget of this turn, in bytes of events.
     pub(super) budget: usize,
 }
 
-/// Whether this node knows everything that has happened.
+/// A read barrier that confirms that this node is up to date.
 #[derive(Debug)]
-struct Question {
-    asked_at: Millis,
-    /// Those whom it is for.
+struct IdleBarrier {
+    started_at: Millis,
+    /// The watchers that wait for it.
     ids: Vec<Ticket>,
-    /// It does. They are not told yet.
-    is_answered: bool,
+    /// The barrier has passed, but the watchers have not been told yet.
+    has_passed: bool,
 }
 
 impl Hub {
-    /// Nobody follows anything.
+    /// A hub without watchers.
     #[must_use]
     pub fn new(history: &History, store: &Store) -> Hub {
         Hub {
@@ -82,39 +82,38 @@ impl Hub {
             finder: Finder::default(),
             ready: VecDeque::new(),
             timers: BTreeSet::new(),
-            doubtful: Vec::new(),
-            question: None,
+            needs_barrier: Vec::new(),
+            barrier: None,
             next: history.next_number(),
             recipients: Vec::new(),
             revision: store.applied_index(),
             shared: SharedEvents::default(),
-            fired: Vec::new(),
+            outcomes: Vec::new(),
         }
     }
 
-    /// How many follow keys, waiting requests included.
+    /// The number of watchers, including long polls.
     #[must_use]
     pub fn count(&self) -> usize {
         self.watchers.len()
     }
 
-    /// Whether one more may.
+    /// Whether another watcher can be added.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.count() < WATCHERS_MAX
     }
 
-    /// Somebody follows keys from now on.
+    /// Adds a watcher.
     ///
-    /// A stream tells all changes since the given revision; where these are not known, and from the beginning (0), all
-    /// keys that there are and then changes. One that is content with stale answers goes on although nobody knows
-    /// whether this node is up to date.
+    /// A stream sends all changes after the given revision. If those are not in the history, or the revision is 0, it
+    /// sends a dump of all keys first. A stream with stale consistency continues even if this node may be out of date.
     ///
-    /// A waiting request waits for a change. One that has a higher revision than the given one counts, too, although it
-    /// is in the present state. Whatever it waits for is told by [`Hub::take_wait_outcomes`], and it is no watcher any more.
+    /// A long poll waits for one change. An applied change after the given revision counts too. The outcome is returned
+    /// by [`Hub::take_wait_outcomes`], and the watcher is removed.
     ///
     /// # Panics
-    /// When there is one with this name, no room, or the revision is not applied.
+    /// If the ticket is in use, the hub is full, or the revision is not applied yet.
     pub fn follow(
         &mut self,
         now: Millis,
@@ -123,23 +122,20 @@ impl Hub {
         history: &History,
         store: &Store,
     ) {
-        assert!(self.has_room(), "the caller has looked");
+        assert!(self.has_room(), "the caller checked the capacity");
         self.notice_gap(history, store);
-        assert!(
-            subscription.since <= Some(store.applied_index()),
-            "a watcher begins at a revision that is there"
-        );
-        // `None`: some of the changes that it wants are not kept.
+        assert!(subscription.since <= Some(store.applied_index()), "a watcher starts at an applied revision");
+        // `None`: the history no longer has all the changes that the watcher needs.
         let number =
             subscription.since.map_or(Some(history.next_number()), |since| history.number_after(since));
         let is_stream = matches!(subscription.kind, Kind::Stream(_));
-        let shows_all = is_stream && (number.is_none() || subscription.since == Some(Index(0)));
-        // A waiting request notices that a number is not kept when it is looked at.
-        let behind = if shows_all { history.next_number() } else { number.unwrap_or(0) };
+        let needs_dump = is_stream && (number.is_none() || subscription.since == Some(Index(0)));
+        // For a long poll, `catch_up` detects that change 0 is no longer in the history.
+        let behind = if needs_dump { history.next_number() } else { number.unwrap_or(0) };
         let watcher = Watcher {
             subscription,
             behind: Some(behind),
-            dump: shows_all.then_some(Dump::Reset),
+            dump: needs_dump.then_some(Dump::Reset),
             owes_bookmark: is_stream,
             is_ready: false,
             last_sent: now,
@@ -148,19 +144,19 @@ impl Hub {
         self.finder.add(&watcher.subscription.range, id);
         let due_at = watcher.due_at();
         let before = self.watchers.insert(id, watcher);
-        assert!(before.is_none(), "a watcher has a name of its own");
+        assert!(before.is_none(), "each watcher has its own ticket");
         self.set_timer(id, due_at);
         self.make_ready(id);
     }
 
-    /// Forgets a watcher, if there is one with this name.
+    /// Removes a watcher, if it exists.
     pub fn remove(&mut self, id: Ticket) {
         let Some(watcher) = self.watchers.remove(&id) else { return };
         self.timers.remove(&(watcher.timer, id));
         self.finder.remove(&watcher.subscription.range, id);
     }
 
-    /// A watcher's stream was opened, or about half of what waited to be sent is gone.
+    /// Reports that a watcher's stream was opened, or that about half of its queue was sent.
     pub fn drained(&mut self, id: Ticket) {
         let waits =
             |watcher: &Watcher| watcher.behind.is_some() || watcher.dump.is_some() || watcher.owes_bookmark;
@@ -177,20 +173,20 @@ impl Hub {
     }
 
     fn set_timer(&mut self, id: Ticket, at: Millis) {
-        let watcher = self.watchers.get_mut(&id).expect("the caller has looked");
+        let watcher = self.watchers.get_mut(&id).expect("the watcher exists");
         self.timers.remove(&(std::mem::replace(&mut watcher.timer, at), id));
         self.timers.insert((at, id));
     }
 
-    /// Hands out what has changed, and what is due, as far as a turn's budget goes.
+    /// Dispatches changes and handles due timers, within the budget of one turn.
     pub fn pump(&mut self, now: Millis, history: &History, store: &Store, outlets: &mut dyn Outlets) {
-        // What a removal has left over of the keys so far is shown to nobody.
+        // Watchers must not see the store while a removal is only partly applied.
         if !store.is_settled() {
             return;
         }
         self.notice_gap(history, store);
         let mut turn = Turn { now, history, store, outlets, budget: WATCH_BYTES_PER_TURN_MAX };
-        self.pass_changes(&mut turn);
+        self.dispatch_changes(&mut turn);
         self.confirm_idle(&mut turn);
         self.find_due(&mut turn);
         self.serve_ready(&mut turn);
@@ -199,57 +195,58 @@ impl Hub {
         }
     }
 
-    /// Whether [`Hub::take_question`], [`Hub::pump`] or [`Hub::take_wait_outcomes`] has something to do without anything that happens.
+    /// Whether [`Hub::take_question`], [`Hub::pump`] or [`Hub::take_wait_outcomes`] has work left, so the loop must not
+    /// sleep.
     #[must_use]
     pub fn has_work(&self, history: &History) -> bool {
         let has_changes = self.next != history.next_number() && !self.watchers.is_empty();
-        let has_doubts = match &self.question {
-            Some(question) => question.is_answered,
-            None => !self.doubtful.is_empty(),
+        let has_barrier_work = match &self.barrier {
+            Some(barrier) => barrier.has_passed,
+            None => !self.needs_barrier.is_empty(),
         };
-        has_changes || !self.ready.is_empty() || !self.fired.is_empty() || has_doubts
+        has_changes || !self.ready.is_empty() || !self.outcomes.is_empty() || has_barrier_work
     }
 
-    /// When [`Hub::pump`] is to be called although nothing happens.
+    /// When [`Hub::pump`] must be called next, even if nothing happens.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Millis> {
         self.timers.first().map(|(timer, _)| *timer)
     }
 
-    /// The waiting requests that wait no more, as many as may be answered in a turn: all may have waited for the same value.
+    /// Returns finished long polls, limited to the budget of one turn: many may have waited for the same large value.
     pub fn take_wait_outcomes(&mut self) -> Vec<(Ticket, WaitOutcome)> {
         let mut left = WATCH_BYTES_PER_TURN_MAX;
-        let is_too_much = |(_, fired): &(Ticket, WaitOutcome)| {
+        let is_too_much = |(_, outcome): &(Ticket, WaitOutcome)| {
             let is_over = left == 0;
-            left = left.saturating_sub(fired.bytes().max(WATCH_BYTES_PER_TURN_MAX / WATCHERS_PER_TURN_MAX));
+            left = left.saturating_sub(outcome.bytes().max(WATCH_BYTES_PER_TURN_MAX / WATCHERS_PER_TURN_MAX));
             is_over
         };
-        let count = self.fired.iter().position(is_too_much).unwrap_or(self.fired.len());
-        self.fired.drain(..count).collect()
+        let count = self.outcomes.iter().position(is_too_much).unwrap_or(self.outcomes.len());
+        self.outcomes.drain(..count).collect()
     }
 
-    /// The node stops, and will not hear what the waiting requests wait for.
+    /// Ends all long polls because the node is stopping.
     pub fn end_waits(&mut self) {
         let waits =
             self.watchers.iter().filter(|(_, watcher)| matches!(watcher.subscription.kind, Kind::Wait(_)));
         let mut ids: Vec<Ticket> = waits.map(|(id, _)| *id).collect();
         ids.sort_unstable();
-        ids.into_iter().for_each(|id| self.fire(id, WaitOutcome::Unsure));
+        ids.into_iter().for_each(|id| self.finish(id, WaitOutcome::Unsure));
     }
 
-    pub(super) fn fire(&mut self, id: Ticket, fired: WaitOutcome) {
+    pub(super) fn finish(&mut self, id: Ticket, outcome: WaitOutcome) {
         self.remove(id);
-        self.fired.push((id, fired));
+        self.outcomes.push((id, outcome));
     }
 
-    /// Hands out nothing more of what the history has now.
+    /// Skips all changes that are in the history now.
     pub(super) fn skip_to_end(&mut self, history: &History) {
         self.next = history.next_number();
         self.recipients.clear();
     }
 
-    /// Changes that were not handed out may be lost: a snapshot was installed, or the history is too short for what was
-    /// applied at once. Whoever follows keys is told that it does not know them.
+    /// Detects changes that left the history before they were dispatched: a snapshot was installed, or more was applied
+    /// at once than the history holds. Streams then restart with a dump, and long polls read the store again.
     fn notice_gap(&mut self, history: &History, store: &Store) {
         if history.floor() <= self.revision {
             self.next = self.next.max(history.first_number());
@@ -262,7 +259,7 @@ impl Hub {
         for id in ids {
             let watcher = self.watchers.get_mut(&id).expect("just listed");
             match watcher.subscription.kind {
-                Kind::Wait(_) => self.fire(id, WaitOutcome::Unknown),
+                Kind::Wait(_) => self.finish(id, WaitOutcome::Unknown),
                 Kind::Stream(_) => {
                     watcher.behind = None;
                     watcher.dump = Some(Dump::Reset);
@@ -272,15 +269,15 @@ impl Hub {
         }
     }
 
-    /// Watchers whose time has come: a request that waits no longer, a stream that says how far it is. Both say that
-    /// there is nothing new, so that they have to wait until this node knows.
+    /// Handles due timers: the timeout of a long poll, or the next bookmark of a stream. Both tell the client that
+    /// nothing has changed, so they wait for a read barrier unless stale reads are allowed.
     fn find_due(&mut self, turn: &mut Turn<'_>) {
         while turn.budget > 0
             && let Some(&(timer, id)) = self.timers.first()
             && timer <= turn.now
         {
             turn.spend(0);
-            let watcher = self.watchers.get_mut(&id).expect("filed watchers exist");
+            let watcher = self.watchers.get_mut(&id).expect("a timer has a watcher");
             let (due_at, is_stale) =
                 (watcher.due_at(), watcher.subscription.consistency == Consistency::Stale);
             if due_at > turn.now {
@@ -289,34 +286,34 @@ impl Hub {
             }
             self.timers.pop_first();
             if is_stale {
-                self.say_nothing_new(turn.now, id);
+                self.notify_idle(turn.now, id);
             } else {
-                self.doubtful.push(id);
+                self.needs_barrier.push(id);
             }
         }
     }
 
-    /// This node knows everything that had happened when it asked.
+    /// Notifies the watchers whose read barrier has passed.
     fn confirm_idle(&mut self, turn: &mut Turn<'_>) {
         if turn.budget == 0 {
-            // Not everything was handed out.
+            // Some changes may not be dispatched yet.
             return;
         }
-        let Some(question) = self.question.take_if(|question| question.is_answered) else { return };
-        for id in question.ids {
+        let Some(barrier) = self.barrier.take_if(|barrier| barrier.has_passed) else { return };
+        for id in barrier.ids {
             turn.spend(0);
-            self.say_nothing_new(question.asked_at, id);
+            self.notify_idle(barrier.started_at, id);
         }
     }
 
-    /// Up to `at`, whatever has happened was handed out.
-    fn say_nothing_new(&mut self, at: Millis, id: Ticket) {
-        // It may be gone meanwhile.
+    /// Tells a watcher that all changes up to the time `at` were dispatched.
+    fn notify_idle(&mut self, at: Millis, id: Ticket) {
+        // The watcher may have been removed in the meantime.
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
         if watcher.subscription.until <= at {
-            // Who is behind has not looked at everything that was handed out.
+            // A lagging watcher has not seen all dispatched changes.
             let has_seen = watcher.behind.is_none_or(|number| number >= self.next);
-            return self.fire(id, WaitOutcome::TimeUp { seen: has_seen.then_some(self.revision) });
+            return self.finish(id, WaitOutcome::TimeUp { seen: has_seen.then_some(self.revision) });
         }
         watcher.last_sent = at;
         let (due_at, is_stream) = (watcher.due_at(), matches!(watcher.subscription.kind, Kind::Stream(_)));
@@ -327,29 +324,28 @@ impl Hub {
         }
     }
 
-    /// Whether somebody is to be told that there is nothing new, and this node has to ask first whether it knows
-    /// everything that has happened: with a read barrier that begins at `now`. [`Hub::answer_question`] is told what
-    /// came of it; until then there is no other question.
+    /// Whether the caller must start a read barrier at `now`, because watchers are due to be told that nothing has
+    /// changed. Report its result with [`Hub::answer_question`]. No other barrier is requested until then.
     pub fn take_question(&mut self, now: Millis) -> bool {
-        let is_needed = self.question.is_none() && !self.doubtful.is_empty();
+        let is_needed = self.barrier.is_none() && !self.needs_barrier.is_empty();
         if is_needed {
-            let ids = std::mem::take(&mut self.doubtful);
-            self.question = Some(Question { asked_at: now, ids, is_answered: false });
+            let ids = std::mem::take(&mut self.needs_barrier);
+            self.barrier = Some(IdleBarrier { started_at: now, ids, has_passed: false });
         }
         is_needed
     }
 
-    /// The answer to the question. When nobody knows, all those end who would have to be told something: nobody was
-    /// reached until now, so that those who came later need not ask again.
+    /// Reports the result of the read barrier. A failure ends the watchers that waited for it, and also those that
+    /// became due later: the leader was unreachable until now, so another barrier would only delay them.
     pub fn answer_question(&mut self, is_up_to_date: bool) {
         if is_up_to_date {
-            self.question.iter_mut().for_each(|question| question.is_answered = true);
+            self.barrier.iter_mut().for_each(|barrier| barrier.has_passed = true);
             return;
         }
-        let asked = self.question.take().map_or_else(Vec::new, |question| question.ids);
-        for id in asked.into_iter().chain(std::mem::take(&mut self.doubtful)) {
+        let asked = self.barrier.take().map_or_else(Vec::new, |barrier| barrier.ids);
+        for id in asked.into_iter().chain(std::mem::take(&mut self.needs_barrier)) {
             if self.watchers.contains_key(&id) {
-                self.fire(id, WaitOutcome::Unsure);
+                self.finish(id, WaitOutcome::Unsure);
             }
         }
     }

@@ -1,23 +1,25 @@
-//! Following keys: streams of changes, and requests that wait for one.
+//! Watching keys: streams of changes, and long polls that wait for one change.
 //!
-//! [`Hub`] knows who follows what and how far everybody is. It reads the replica's history of changes and its state,
-//! and hands out encoded events; the sockets are behind [`Outlets`]. A change finds its watchers by its key and the
-//! prefixes of its key, without a look at the others, and is encoded once for all of them. A watcher that nothing
-//! happens to costs nothing but memory.
+//! [`Hub`] tracks all watchers and their progress. It reads the replica's history and store, and writes encoded events
+//! to [`Outlets`], which hides the sockets. The watchers of a change are found by the prefixes of its key, and the
+//! event is encoded once for all of them. An idle watcher costs only memory.
 //!
-//! A watcher that cannot take more stays behind: its place is a number in the history, which is bounded, and so is its
-//! buffer. When the history has gone on without it, its stream is closed.
+//! A watcher whose buffer is full falls behind and keeps only its position in the history. Both the buffer and the
+//! history are bounded. When the history drops that position, the stream is closed.
 //!
-//! What a stream promises. Events come in the order of revisions, each once, none left out. Whoever has the event that
-//! carries an id (a JSON line without `more`) has everything up to its revision, the whole transaction included, and
-//! can go on from there on any node. Where the changes since then are not known, the stream says `reset`, shows every
-//! key that there is, and says `sync`; between the two, revisions are those of the keys and not in order. A comment
-//! with a revision says that everything up to it was sent.
+//! # Guarantees of a stream
 //!
-//! Nobody hears that there is nothing new from a node that cannot know: before a comment that is due, and before the
-//! end of a wait, the hub asks its owner for a read barrier. When that fails, the stream ends and the request fails.
+//! - Events arrive in revision order, each exactly once.
+//! - After an event with an ID (a JSON line without `more`), the client has everything up to that revision, including
+//!   the whole transaction. It can resume from there on any node.
+//! - If the requested changes are not in the history, the stream sends a dump: `reset`, every existing key, and `sync`.
+//!   Within a dump, each key has its own revision, so revisions are not in order.
+//! - A bookmark (a comment in server-sent events) says that everything up to its revision was sent.
 //!
-//! What this leaves out: the values before a change, and filters other than key ranges.
+//! A node that may be out of date never reports that nothing has changed. Before a periodic bookmark, and before a long
+//! poll times out, the hub requests a read barrier. If the barrier fails, the stream ends or the long poll fails.
+//!
+//! Not supported: previous values in events, and filters other than key ranges.
 
 mod event;
 mod finder;

@@ -1,4 +1,4 @@
-//! Handing out changes, and serving those who are behind, are shown all keys, or are owed a word.
+//! Dispatches new changes, and serves watchers that lag, receive a dump, or are due a bookmark.
 
 use std::sync::Arc;
 
@@ -11,24 +11,24 @@ use crate::watch::event::Resume;
 use crate::watch::hub::{Hub, Turn};
 use crate::watch::watcher::{Dump, Kind, WaitOutcome, Watcher};
 
-/// How a slice of work for one watcher ended.
+/// The result of one slice of work for a watcher.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Slice {
-    /// It is done with this kind of work.
+    /// This kind of work is finished.
     Done,
-    /// There is more, when the others had their turn.
+    /// More work remains. It continues after the other watchers were served.
     More,
-    /// It takes nothing more for the moment, or is no watcher any more.
+    /// The watcher's buffer is full, or the watcher was removed.
     Stuck,
 }
 
 impl Turn<'_> {
-    /// Whatever is looked at costs something.
+    /// Charges the budget. Every step has a minimum cost, even if it sends nothing.
     pub(super) fn spend(&mut self, bytes: usize) {
         self.budget = self.budget.saturating_sub(bytes.max(WATCH_CHANGE_BYTES));
     }
 
-    /// Sends an event, unless too much waits already.
+    /// Sends an event. Returns `false` if the watcher's buffer is full.
     fn send(&mut self, id: Ticket, watcher: &mut Watcher, event: &Arc<[u8]>) -> bool {
         let fits = |unsent: &usize| *unsent == 0 || unsent + event.len() <= WATCH_BUFFER_BYTES_MAX;
         let Some(unsent) = self.outlets.unsent_bytes(id).filter(fits) else { return false };
@@ -40,14 +40,14 @@ impl Turn<'_> {
 }
 
 impl Hub {
-    /// Hands every change to the watchers of its key. Where they are many, that takes several turns.
-    pub(super) fn pass_changes(&mut self, turn: &mut Turn<'_>) {
+    /// Dispatches each new change to the watchers of its key. With many watchers, this takes several turns.
+    pub(super) fn dispatch_changes(&mut self, turn: &mut Turn<'_>) {
         let history = turn.history;
         if self.watchers.is_empty() {
             self.skip_to_end(history);
         }
         while turn.budget > 0 && self.next < history.next_number() {
-            let change = history.get(self.next).expect("a gap was noticed");
+            let change = history.get(self.next).expect("notice_gap has handled any gap");
             if self.recipients.is_empty() {
                 turn.spend(0);
                 self.finder.find(&change.key, &mut self.recipients);
@@ -68,15 +68,15 @@ impl Hub {
         };
     }
 
-    /// Gives a change to a watcher, if it wants it, or leaves the watcher behind.
+    /// Sends a change to a watcher that subscribes to it. If its buffer is full, the watcher falls behind.
     fn offer(&mut self, turn: &mut Turn<'_>, id: Ticket, number: u64, change: &Change) -> Slice {
-        let watcher = self.watchers.get_mut(&id).expect("filed watchers exist");
+        let watcher = self.watchers.get_mut(&id).expect("an indexed watcher exists");
         if !watcher.wants(change) {
             return Slice::Done;
         }
         let Kind::Stream(format) = watcher.subscription.kind else {
             turn.spend(WATCH_WAKE_BYTES);
-            self.fire(id, WaitOutcome::News(change.clone()));
+            self.finish(id, WaitOutcome::News(change.clone()));
             return Slice::Stuck;
         };
         let resume = watcher.resume(number, change, turn.history);
@@ -88,7 +88,7 @@ impl Hub {
         Slice::Done
     }
 
-    /// Watchers that have something to do take turns.
+    /// Serves the watchers with pending work, round robin.
     pub(super) fn serve_ready(&mut self, turn: &mut Turn<'_>) {
         while turn.budget > 0
             && let Some(id) = self.ready.pop_front()
@@ -98,7 +98,7 @@ impl Hub {
             watcher.is_ready = false;
             let mut result = self.catch_up(turn, id);
             if result == Slice::Done {
-                result = self.show(turn, id);
+                result = self.send_dump(turn, id);
             }
             if result == Slice::More {
                 self.make_ready(id);
@@ -106,7 +106,7 @@ impl Hub {
         }
     }
 
-    /// Reads the history on for one that is behind.
+    /// Sends the next changes from the history to a lagging watcher.
     fn catch_up(&mut self, turn: &mut Turn<'_>, id: Ticket) -> Slice {
         let Some(first) = self.watchers[&id].behind else { return Slice::Done };
         if first < turn.history.first_number() {
@@ -115,7 +115,7 @@ impl Hub {
         }
         let end = self.next.min(first.saturating_add(WATCH_CHANGES_PER_SLICE_MAX as u64));
         for number in first..end {
-            let change = turn.history.get(number).expect("it is kept, and nothing is taken away meanwhile");
+            let change = turn.history.get(number).expect("the history does not shrink during a turn");
             turn.spend(0);
             let offered = self.offer(turn, id, number, change);
             if offered != Slice::Done {
@@ -131,10 +131,10 @@ impl Hub {
         if is_behind { Slice::More } else { Slice::Done }
     }
 
-    /// What it wants to see is not kept any more.
+    /// Ends a watcher whose position is no longer in the history.
     fn give_up(&mut self, turn: &mut Turn<'_>, id: Ticket) {
         match self.watchers[&id].subscription.kind {
-            Kind::Wait(_) => self.fire(id, WaitOutcome::Unknown),
+            Kind::Wait(_) => self.finish(id, WaitOutcome::Unknown),
             Kind::Stream(_) => {
                 self.remove(id);
                 turn.outlets.close(id);
@@ -142,13 +142,12 @@ impl Hub {
         }
     }
 
-    /// Shows the next keys to one that is shown all of them, and says the revision to one that is owed it. Only called
-    /// when all changes are handed out, and to one that is not behind: what it then sees of the state is what it has
-    /// got of the changes.
-    fn show(&mut self, turn: &mut Turn<'_>, id: Ticket) -> Slice {
+    /// Continues a watcher's dump, then sends its bookmark if one is due. All changes must be dispatched and the
+    /// watcher must not lag, so that the store matches the changes that it has received.
+    fn send_dump(&mut self, turn: &mut Turn<'_>, id: Ticket) -> Slice {
         let revision = self.revision;
-        assert_eq!(revision, turn.store.applied_index(), "keys are shown from the state that was handed out");
-        let watcher = self.watchers.get_mut(&id).expect("the caller has looked");
+        assert_eq!(revision, turn.store.applied_index(), "a dump starts from the dispatched revision");
+        let watcher = self.watchers.get_mut(&id).expect("the watcher exists");
         let Kind::Stream(format) = watcher.subscription.kind else { return Slice::Done };
         if watcher.dump == Some(Dump::Reset) {
             if !turn.send(id, watcher, &format.reset(revision)) {

@@ -1,4 +1,4 @@
-//! One who follows keys, and how far it is.
+//! One watcher: its subscription and its progress.
 
 use std::rc::Rc;
 
@@ -8,138 +8,137 @@ use crate::replica::io::{Change, ChangeKind, Consistency, History, KeyRange};
 use crate::util::time::Millis;
 use crate::watch::event::{Format, Resume};
 
-/// What a waiting request waits for.
+/// What a long poll waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WaitFor {
     /// Any change.
     Change,
-    /// A key that has a value.
-    PeerHealth,
-    /// A key that has none.
+    /// A write that gives the key a value.
+    Presence,
+    /// The deletion or expiry of the key.
     Absence,
 }
 
-/// Why a waiting request waits no more.
+/// Why a long poll ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum WaitOutcome {
-    /// What it waited for has happened.
+    /// The awaited change happened.
     News(Change),
-    /// It may have happened: what has changed is not known any more.
+    /// The change may have happened, but the history no longer covers it. The caller must read the store again.
     Unknown,
-    /// Its time is over.
+    /// The wait timed out.
     TimeUp {
-        /// Nothing that it waits for has happened up to here. `None`: it may have, not everything was looked at.
+        /// No awaited change happened up to this revision. `None`: not all changes were checked.
         seen: Option<Index>,
     },
-    /// This node cannot tell whether anything has happened: it does not hear of it. A stream ends, too.
+    /// This node may be out of date, so it cannot tell whether anything changed. This also ends a stream.
     Unsure,
 }
 
 impl WaitOutcome {
-    /// About how many bytes the answer has.
+    /// The approximate size of the response, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
             WaitOutcome::News(Change { kind: ChangeKind::Put(item), .. }) => item.value.len(),
-            // It is looked up again.
+            // The value is read again, so its size is not known yet.
             WaitOutcome::Unknown => WATCH_BUFFER_BYTES_MAX,
             _ => 0,
         }
     }
 }
 
-/// What somebody gets who follows keys.
+/// The two ways to watch keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// Events, without end.
+    /// An endless stream of events.
     Stream(Format),
-    /// One answer.
+    /// A long poll with one response.
     Wait(WaitFor),
 }
 
-/// What somebody wants to be told.
+/// The changes that a client wants to receive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Subscription {
-    /// Of these keys. Of the changes of one entry, which come in the order of their keys, those of a range follow one
-    /// another without a gap.
+    /// The watched keys. The changes of one entry are sorted by key, so those in a range are consecutive.
     pub range: Rc<KeyRange>,
-    /// In this form.
+    /// A stream or a long poll.
     pub kind: Kind,
-    /// Changes above this revision. `None`: from the beginning on.
+    /// Report the changes after this revision. `None`: from the start of the subscription.
     pub since: Option<Index>,
-    /// A waiting request waits until then.
+    /// The deadline of a long poll.
     pub until: Millis,
-    /// Whether it matters that this node may be behind.
+    /// Whether the watcher accepts that this node may be out of date.
     pub consistency: Consistency,
 }
 
 impl Subscription {
-    /// One without an end.
+    /// A subscription without a deadline.
     #[must_use]
     pub fn new(range: KeyRange, kind: Kind, since: Option<Index>, consistency: Consistency) -> Subscription {
         Subscription { range: Rc::new(range), kind, since, until: Millis::NEVER, consistency }
     }
 }
 
-/// How far the showing of all keys is that a watcher gets who cannot be told what has changed.
+/// The progress of a dump: all keys, sent to a watcher whose changes are not in the history.
 ///
-/// Keys are shown in their order, a few at a time, always from the state up to which changes were handed out. A change
-/// of a key that was shown is an event, one of a key that was not is none: the key is shown as it is when its turn
-/// comes. That makes the whole exact at its end, however long it takes.
+/// Keys are sent in order, a few at a time, always from the store at the dispatched revision. A change to a key that
+/// was already sent becomes an event. A change to a later key does not, because that key is sent with its current
+/// value. So the client's state is exact at the end of the dump, however long the dump takes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Dump {
-    /// Nothing was sent.
+    /// The event `reset` is next.
     Reset,
-    /// Keys are shown; this is the last one that was.
+    /// Keys are being sent. Holds the last key sent.
     Keys(Option<Box<str>>),
-    /// All were shown, but that was not said.
+    /// All keys were sent. The event `sync` is next.
     Sync,
 }
 
-/// One who follows keys. Up to date: `behind` and `dump` are `None`. It then has everything that the hub has passed,
-/// and nothing here changes while nothing happens to its keys.
+/// A stream or long poll. It is up to date if `behind` and `dump` are `None`: it then has all dispatched changes, and
+/// changes to other keys do not touch it.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) subscription: Subscription,
-    /// The number of the first change that it has not looked at.
+    /// If the watcher lags: the number of the first change that it has not seen.
     pub(super) behind: Option<u64>,
-    /// All keys are being shown.
+    /// The dump in progress.
     pub(super) dump: Option<Dump>,
-    /// Say the revision as soon as it is up to date.
+    /// A bookmark is to be sent as soon as the watcher is up to date.
     pub(super) owes_bookmark: bool,
-    /// In the list of those that have something to do.
+    /// The watcher is in `Hub::ready`.
     pub(super) is_ready: bool,
-    /// When something was last sent, or it was last certain that there was nothing to be sent.
+    /// When an event was last sent, or the watcher was last confirmed idle.
     pub(super) last_sent: Millis,
-    /// When its time comes, or earlier.
+    /// The watcher's entry in `Hub::timers`. It may be earlier than `due_at`.
     pub(super) timer: Millis,
 }
 
 impl Watcher {
-    /// When it is to hear that there is nothing new. Many have the same time, so that few questions are asked for them.
+    /// When the next bookmark or the timeout is due. Bookmarks are aligned to a grid, so that many share one read
+    /// barrier.
     pub(super) fn due_at(&self) -> Millis {
         let comment_at = self.last_sent.after(WATCH_COMMENT_MS).0.next_multiple_of(WATCH_COMMENT_GRID_MS);
         self.subscription.until.min(Millis(comment_at))
     }
 
-    /// Whether a change of a key of its own is one for it: while all keys are being shown, only if the key was shown,
-    /// or passed by because it was not there.
+    /// Whether the watcher is to receive this change. During a dump, that holds only for keys that the dump has passed.
     pub(super) fn wants(&self, change: &Change) -> bool {
         let is_put = matches!(change.kind, ChangeKind::Put(_));
-        let is_meant = match self.subscription.kind {
+        let is_awaited = match self.subscription.kind {
             Kind::Stream(_) | Kind::Wait(WaitFor::Change) => true,
-            Kind::Wait(WaitFor::PeerHealth) => is_put,
+            Kind::Wait(WaitFor::Presence) => is_put,
             Kind::Wait(WaitFor::Absence) => !is_put,
         };
-        let is_shown = match &self.dump {
+        let is_dumped = match &self.dump {
             None | Some(Dump::Sync) => true,
             Some(Dump::Reset | Dump::Keys(None)) => false,
             Some(Dump::Keys(Some(last))) => *change.key <= **last,
         };
-        is_meant && is_shown && self.subscription.range.contains(&change.key)
+        is_awaited && is_dumped && self.subscription.range.contains(&change.key)
     }
 
-    /// Whether the event of a change is the last one of its revision for this watcher. While all keys are being shown,
-    /// none is: who goes on from there would not see the rest.
+    /// Whether this change is the watcher's last one of its revision, so that the client can resume from it. During a
+    /// dump it never is: a client that resumed there would miss the remaining keys.
     pub(super) fn resume(&self, number: u64, change: &Change, history: &History) -> Resume {
         if self.dump.is_some() {
             return Resume::Later;

@@ -1,14 +1,14 @@
-// The keys: one level of their tree, and the value of one of them. What is shown stands in the page's address, behind
-// "#", so that links, bookmarks and the browser's "back" work.
+// The key browser: one level of the key tree, and the value of one key. The selection is kept in the URL fragment, so
+// that links, bookmarks and the back button work.
 
 const NAMES = 100;
-/** Keys of a page that is read to find out what comes behind a folder. */
+/** The page size for the request that finds the next name after a folder. */
 const PEEK = 4;
 /** Longer values are shown in part. */
 const SHOWN_BYTES_MAX = 256 << 10;
-/** What is deeper inside JSON is not indented further: with much depth, spaces would fill the memory. */
+/** Deeper JSON is not indented further, because the spaces could fill the memory. */
 const DEPTH_SHOWN_MAX = 32;
-/** What a node says of values whose writer gave no type. */
+/** The types that a node reports for values stored without a type. */
 const GUESSED_TYPES = ["text/plain; charset=utf-8", "application/json; charset=utf-8", "application/octet-stream"];
 
 const rights = JSON.parse(byId("store").dataset.rights);
@@ -20,11 +20,11 @@ let namesMax = NAMES;
 let listed = { prefix: null, revision: 0 };
 /** The key that is shown. */
 let item = null;
-/** What is being edited: a key, and the revision that it was made from; 0 for a new one. */
+/** The key being edited, and the revision that the edit is based on (0 for a new key). */
 let draft = null;
-/** Only this node can be asked: it does not reach enough of the others. */
+/** The node cannot reach a majority, so only stale reads work. */
 let isCutOff = false;
-/** Counts up with everything that is to be shown: what is still on its way for something older is dropped. */
+/** Incremented for each refresh, so that late responses to older ones are dropped. */
 let turn = 0;
 let stream = null;
 let timer = 0;
@@ -35,13 +35,13 @@ const folderOf = (text) => text.slice(0, text.lastIndexOf("/") + 1);
 const mayRead = (prefix) => isWithin(prefix, [...rights.read, ...rights.write]);
 const tell = (text) => { byId("notice").textContent = text; };
 
-function place() {
+function selection() {
   const given = new URLSearchParams(location.hash.slice(1));
   const key = given.get("key");
   return { prefix: given.get("prefix") ?? folderOf(key ?? ""), key };
 }
 
-/** A request; whatever is no success is thrown, with the node's own words. */
+/** Sends a request. Throws an error with the node's message if it fails. */
 async function ask(path, options) {
   const answer = await request(path, options);
   if (answer.ok || answer.status === 304) return answer;
@@ -49,7 +49,7 @@ async function ask(path, options) {
   throw Object.assign(new Error(problem.detail ?? answer.statusText), { status: answer.status, code: problem.code, applied: problem.applied });
 }
 
-/** Where no majority can be asked, what this node has is better than nothing. */
+/** Reads linearizably, and falls back to a stale read if no majority is reachable. */
 async function read(path, parameters, headers) {
   const target = (more) => `${path}?${new URLSearchParams({ ...parameters, ...more })}`;
   try {
@@ -62,8 +62,8 @@ async function read(path, parameters, headers) {
 }
 
 /**
- * Names that begin with `prefix`, each up to its next "/". A folder is passed over with one question, however many keys
- * it has. `goesOn` is told what there is so far, and says whether anybody still wants the rest.
+ * Lists the names that begin with `prefix`, each up to its next "/". A folder is skipped with one request, however many
+ * keys it has. `goesOn` receives the partial result and returns whether to continue.
  */
 async function readNames(prefix, goesOn) {
   if (!mayRead(prefix)) {
@@ -87,7 +87,7 @@ async function readNames(prefix, goesOn) {
     }
     if (page.next === null) return { names, revision, hasMore: false };
     if (!goesOn({ names, revision, hasMore: false })) return { names, revision, hasMore: true };
-    // "0" is the character behind "/".
+    // "0" is the character after "/".
     range = folder === undefined ? { after: page.next, limit: limit() } : { start: `${folder.slice(0, -1)}0`, limit: PEEK };
   }
 }
@@ -100,7 +100,7 @@ function showNames(prefix, { names, revision, hasMore }, key) {
     const name = entry.key ?? entry.prefix;
     link.textContent = name.slice(base.length) || name;
     if (entry.key !== undefined && entry.key === key) link.setAttribute("aria-current", "true");
-    // Where much changes all the time, marks say nothing.
+    // Highlighting is useless if many keys change at once.
     if (news.length <= 5 && news.includes(entry)) link.className = "fresh";
     return make("li", {}, link);
   });
@@ -120,23 +120,23 @@ function showNames(prefix, { names, revision, hasMore }, key) {
   if (names.length === 0) byId("path").append(nothing);
 }
 
-/** The key's value; the same object as before when it has not changed. */
+/** Reads a key. Returns the same object as before if the key has not changed. */
 async function readItem(key) {
   const known = item?.key === key && item.revision ? { "If-None-Match": `"${item.revision}"` } : {};
   const answer = await read(pathOf(key), {}, known);
   if (answer.status === 304) return item;
-  const lifeSeconds = answer.headers.get("Keva-TTL");
+  const ttlSeconds = answer.headers.get("Keva-TTL");
   return {
     key,
     // 0: there is no such key.
     revision: answer.status === 204 ? 0 : Number(/\d+/.exec(answer.headers.get("ETag"))[0]),
     type: answer.headers.get("Content-Type"),
-    endsAt: lifeSeconds && Date.now() + lifeSeconds * 1000,
+    endsAt: ttlSeconds && Date.now() + ttlSeconds * 1000,
     bytes: new Uint8Array(await answer.arrayBuffer()),
   };
 }
 
-/** `null`: it is no UTF-8. */
+/** Returns `null` if the bytes are not UTF-8. */
 function textOf(bytes) {
   try {
     return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
@@ -145,9 +145,9 @@ function textOf(bytes) {
   }
 }
 
-/** A text field only knows "\n" as the end of a line: what has others, too, would come back changed. */
-const hasLongEnds = (text) => /\r\n/.test(text) && !/(^|[^\r])\n/.test(text);
-const comesBack = (text) => !/\r/.test(text) || (hasLongEnds(text) && !/\r(?!\n)/.test(text));
+/** A text field turns every line end into "\n", so text with mixed line ends cannot be edited without changing it. */
+const hasCrLf = (text) => /\r\n/.test(text) && !/(^|[^\r])\n/.test(text);
+const isEditable = (text) => !/\r/.test(text) || (hasCrLf(text) && !/\r(?!\n)/.test(text));
 
 function isJson(text) {
   try {
@@ -157,7 +157,7 @@ function isJson(text) {
   }
 }
 
-/** JSON with line ends. Its numbers are not read, as that could change their last digits. */
+/** Indents JSON. Numbers are not parsed, because that could change their last digits. */
 function indented(json) {
   let depth = 0;
   const line = () => `\n${"  ".repeat(Math.min(depth, DEPTH_SHOWN_MAX))}`;
@@ -172,7 +172,7 @@ function indented(json) {
   });
 }
 
-/** Sixteen bytes on a line: where they are, their digits, and what of them is ASCII. */
+/** A hex dump with sixteen bytes per line: offset, hex digits, ASCII. */
 function dump(bytes) {
   const lines = [];
   for (let at = 0; at < bytes.length; at += 16) {
@@ -201,7 +201,7 @@ function showItem(next) {
   const isThere = item.revision > 0;
   const mayWrite = isWithin(item.key, rights.write);
   byId("value").hidden = byId("tools").hidden = !isThere;
-  byId("edit").hidden = !mayWrite || text === null || !comesBack(text);
+  byId("edit").hidden = !mayWrite || text === null || !isEditable(text);
   byId("delete").hidden = !mayWrite;
   Object.assign(byId("download"), { href: pathOf(item.key), download: item.key.split("/").pop() || "value" });
   showAbout();
@@ -212,13 +212,13 @@ function showItem(next) {
 function showAbout() {
   if (!item) return;
   const seconds = Math.max(0, Math.ceil((item.endsAt - Date.now()) / 1000));
-  const life = item.endsAt ? `, deleted in ${lifeInWords(seconds)}` : "";
+  const expiry = item.endsAt ? `, deleted in ${ttlInWords(seconds)}` : "";
   const size = `${item.bytes.length.toLocaleString("en")} bytes`;
-  const text = item.revision ? `${size}, ${item.type}, revision ${item.revision}${life}` : "There is no such key (any more).";
+  const text = item.revision ? `${size}, ${item.type}, revision ${item.revision}${expiry}` : "This key does not exist.";
   if (byId("about").textContent !== text) byId("about").textContent = text;
 }
 
-function lifeInWords(seconds) {
+function ttlInWords(seconds) {
   const [unit, length] = [["days", 86400], ["hours", 3600], ["minutes", 60]].find(([, length]) => seconds >= 2 * length) ?? ["seconds", 1];
   return `${Math.floor(seconds / length)} ${unit}`;
 }
@@ -230,12 +230,12 @@ function showValue() {
   const text = form === "bytes" ? dump(bytes) : isCut ? new TextDecoder().decode(bytes) : textOf(bytes);
   const isIndented = form === "json" && !isCut;
   byId("value").className = form;
-  byId("value").textContent = (isIndented ? indented(text) : text) + (isCut ? "\n… Download shows the rest." : "");
+  byId("value").textContent = (isIndented ? indented(text) : text) + (isCut ? "\n… Download the value to see the rest." : "");
 }
 
-/** Reads what the address says, shows it, and goes on when something in there changes. */
+/** Reads and shows what the URL selects, and refreshes when it changes. */
 async function show() {
-  const { prefix, key } = place();
+  const { prefix, key } = selection();
   const own = ++turn;
   const began = performance.now();
   stream?.close();
@@ -253,7 +253,7 @@ async function show() {
     showItem(next);
     byId("stale").hidden = !isCutOff;
     if (isCutOff) {
-      timer = setTimeout(waitForOthers, 2000);
+      timer = setTimeout(waitForMajority, 2000);
     } else if (names.revision !== undefined) {
       follow(prefix, names.revision, 5 * (performance.now() - began));
     }
@@ -261,20 +261,20 @@ async function show() {
     if (own !== turn) return;
     if (item?.key !== key) showItem(null);
     tell(error.message);
-    // Not again and again where the browser asks for a token each time.
+    // Client errors are not retried: the browser might prompt for a token each time.
     if (!(error.status < 500)) timer = setTimeout(show, 3000);
   }
 }
 
-async function waitForOthers() {
+async function waitForMajority() {
   const answer = await request("/readyz").catch(() => ({ ok: false }));
   if (answer.ok) isCutOff = false;
   show();
 }
 
 /**
- * Waits for the next change, and reads everything anew then. The stream ends with its first event: a page that is open while
- * the cluster is busy must not take every write of it.
+ * Waits for the next change, then reads everything again. The stream is closed at its first event, so that an open page
+ * does not receive every write of a busy cluster.
  */
 function follow(prefix, since, restMs) {
   const from = performance.now();
@@ -285,19 +285,19 @@ function follow(prefix, since, restMs) {
     timer = setTimeout(show, Math.max(0, from + Math.max(500, restMs) - performance.now()));
   };
   for (const name of ["put", "delete", "expire", "reset"]) own.addEventListener(name, renewLater);
-  // The browser has given up, as when something between it and the node answers that there is no node.
+  // The browser has stopped reconnecting, for example because a proxy reports that the node is down.
   own.addEventListener("error", () => own.readyState === EventSource.CLOSED && renewLater());
 }
 
 function openEditor(from) {
-  // What was typed is not thrown away.
+  // Keep the text that the user has typed.
   if (draft) return byId("draft").focus();
   draft = { key: from?.key, revision: from?.revision ?? 0, type: from?.type };
   byId("editor-title").textContent = from ? "Edit" : "New key";
-  byId("draft-key").value = from?.key ?? place().prefix;
+  byId("draft-key").value = from?.key ?? selection().prefix;
   byId("draft-key").readOnly = from !== null;
   const text = from ? textOf(from.bytes) : "";
-  draft.hasLongEnds = hasLongEnds(text);
+  draft.hasCrLf = hasCrLf(text);
   byId("draft").value = text;
   const seconds = from?.endsAt ? Math.ceil((from.endsAt - Date.now()) / 1000) : 0;
   byId("ttl").value = seconds > 0 ? `${seconds}s` : "";
@@ -313,34 +313,34 @@ function closeEditor() {
 }
 
 async function save() {
-  // The second click of a double one.
-  if (draft.isOnItsWay) return;
+  // Ignore the second click of a double click.
+  if (draft.isSaving) return;
   const sent = draft;
-  sent.isOnItsWay = true;
-  // The input keeps no line breaks.
+  sent.isSaving = true;
+  // An input element drops line breaks, so the original key is used if there is one.
   const key = draft.key ?? byId("draft-key").value;
   const ttl = byId("ttl").value;
-  const text = draft.hasLongEnds ? byId("draft").value.replaceAll("\n", "\r\n") : byId("draft").value;
+  const text = draft.hasCrLf ? byId("draft").value.replaceAll("\n", "\r\n") : byId("draft").value;
   const headers = draft.revision ? { "If-Match": `"${draft.revision}"` } : { "If-None-Match": "*" };
   if (draft.type && !GUESSED_TYPES.includes(draft.type)) headers["Content-Type"] = draft.type;
   const body = new TextEncoder().encode(text);
   tell("Saving …");
   const refusal = await refusalOf(`${pathOf(key)}${ttl && `?ttl=${ttl}`}`, { method: "PUT", headers, body });
-  const { prefix } = place();
+  const { prefix } = selection();
   history.pushState(null, "", addressOf(key.startsWith(prefix) && mayRead(prefix) ? prefix : folderOf(key), key));
   await show();
-  sent.isOnItsWay = false;
+  sent.isSaving = false;
   if (refusal?.status === 412 && draft && item?.key === key) {
     draft.revision = item.revision;
-    return tell("Not saved: somebody else has changed this key meanwhile. What it has now is above your text; Save replaces it.");
+    return tell("Not saved: the key was changed in the meantime. Its current value is shown above; Save again to replace it.");
   }
   if (!refusal) closeEditor();
-  tell(refusal ? `${isRefused(refusal) ? "Not" : "Perhaps"} saved: ${refusal.message}` : "Saved.");
+  tell(refusal ? `${isRefused(refusal) ? "Not" : "Possibly"} saved: ${refusal.message}` : "Saved.");
 }
 
-/** Sends a write. `null`: it is done. */
+/** Sends a write. Returns the error, or `null` on success. */
 const refusalOf = (path, options) => ask(path, options).then(() => null, (error) => error);
-/** Whether it surely had no effect. */
+/** Whether the write certainly had no effect. */
 const isRefused = ({ status, applied }) => status < 500 || applied === "no";
 
 async function remove() {
@@ -348,11 +348,11 @@ async function remove() {
   if (!confirm(`Delete ${key}?`)) return;
   const refusal = await refusalOf(pathOf(key), { method: "DELETE", headers: { "If-Match": `"${revision}"` } });
   await show();
-  const reason = refusal?.status === 412 ? "somebody else has changed this key meanwhile; look at it again" : refusal?.message;
-  tell(reason ? `${isRefused(refusal) ? "Not" : "Perhaps"} deleted: ${reason}` : "Deleted.");
+  const reason = refusal?.status === 412 ? "the key was changed in the meantime; check its new value" : refusal?.message;
+  tell(reason ? `${isRefused(refusal) ? "Not" : "Possibly"} deleted: ${reason}` : "Deleted.");
 }
 
-/** The browser asks for the token: the answer says that one is needed. What it may do is seen when the node refuses something. */
+/** Provokes a 401, so that the browser prompts for a token. The token's rights are unknown until the node refuses a request. */
 async function logIn() {
   const refusal = await refusalOf("/v1/storage/keys?limit=1", {});
   if (refusal?.code === "https-needed") {
@@ -374,7 +374,7 @@ addEventListener("hashchange", () => {
   tell("");
   show();
 });
-/** Browsers open few connections to a node, and a stream takes one. */
+/** A hidden page closes its stream, because browsers allow only a few connections to a node. */
 document.addEventListener("visibilitychange", () => {
   if (!document.hidden) return show();
   stream?.close();

@@ -1,22 +1,22 @@
 "use strict";
-// The page shows how the cluster is without any script. This part keeps that up to date, and draws how busy the node is.
+// The cluster's status is in the HTML and needs no script. This part refreshes it and draws the node's load.
 
 const REFRESH_MS = 2000;
 /** Points of a graph. */
 const POINTS_MAX = 60;
 
 const byId = (id) => document.getElementById(id);
-/** Not relative: where the page's own address has a password, browsers refuse to fetch what is relative to it. */
+/** Uses an absolute URL, because browsers refuse relative ones if the page's URL contains a password. */
 const request = (path, options) => fetch(location.origin + path, options);
 
-/** An element. Texts among its children stay texts, whatever is in them. */
+/** Creates an element. String children become text nodes and are never parsed as HTML. */
 function make(tag, properties, ...children) {
   const element = Object.assign(document.createElement(tag), properties);
   element.append(...children);
   return element;
 }
 
-/** Makes one part of the page like another one, and leaves alone what is the same: the focus stays, and little is read out. */
+/** Updates only the nodes that differ, so that the focus stays and screen readers announce little. */
 function renew(old, fresh) {
   if (old.isEqualNode(fresh)) return;
   const isSameFrame = old.cloneNode(false).isEqualNode(fresh.cloneNode(false));
@@ -28,15 +28,15 @@ function renew(old, fresh) {
 async function refreshStatus() {
   try {
     const answer = await request("/", { headers: { Accept: "text/html" }, signal: AbortSignal.timeout(5000) });
-    if (!answer.ok) throw new Error(`refuses this page (${answer.status})`);
+    if (!answer.ok) throw new Error(`refused this page (${answer.status})`);
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
     for (const id of ["cluster", "node"]) renew(byId(id), page.getElementById(id));
     byId("gone").hidden = true;
   } catch (error) {
     if (!byId("gone").hidden) return;
     const time = new Date().toLocaleTimeString();
-    const what = error.message.startsWith("refuses") ? error.message : "does not answer";
-    byId("gone").textContent = `This node ${what} since ${time}. What follows is what it said last; ask another node.`;
+    const what = error.message.startsWith("refused") ? error.message : "not answered";
+    byId("gone").textContent = `This node has ${what} since ${time}. Its last known status is shown below; try another node.`;
     byId("gone").hidden = false;
   }
 }
@@ -59,7 +59,7 @@ async function refreshLoad() {
   byId("load").hidden = false;
 }
 
-/** What has happened between two looks at the counters. A node that was restarted counts anew. */
+/** Adds the difference between two readings of the counters. After a restart of the node, they start from 0 again. */
 function addPoints(position, kind, before, after) {
   const count = after[kind].count - before[kind].count;
   const perSecond = count < 0 ? null : (count * 1000) / (after.at - before.at);
@@ -82,7 +82,7 @@ class Graph {
     byId("graphs").append(make("figure", {}, make("figcaption", {}, `${title}: `, this.now, this.most), svg));
   }
 
-  /** `null`: there is nothing to say about this time, and the line goes straight on to the next point. */
+  /** `null`: there is no value for this time, and the line skips the point. */
   add(value) {
     this.points = [...this.points, value].slice(-POINTS_MAX);
     const most = Math.max(...this.points);
@@ -98,7 +98,7 @@ class Graph {
 
 const graphs = KINDS.flatMap(([, rate, time]) => [new Graph(rate, "/s"), new Graph(time, " ms")]);
 
-/** A page that nobody looks at asks nothing. */
+/** A hidden page sends no requests. */
 async function refresh() {
   if (document.hidden) return;
   await Promise.allSettled([refreshStatus(), refreshLoad()]);
