@@ -51,7 +51,7 @@ fn topic_link(url: &str) -> Option<(&str, &str)> {
     url.split_once(".md").filter(|(topic, _)| !topic.contains('/'))
 }
 
-/// A page as HTML, with a list of contents before its first section.
+/// A page as HTML, with a list of contents after its title.
 fn to_html(events: &[Event<'_>]) -> String {
     let (mut events, mut contents) = (events.to_vec(), String::new());
     for at in 0..events.len() {
@@ -80,7 +80,7 @@ fn to_html(events: &[Event<'_>]) -> String {
     }
     let mut page = String::from("<article id=\"help\">\n");
     html::push_html(&mut page, events.into_iter());
-    page.replacen("<h2", &format!("<nav aria-label=\"Contents\"><ul>\n{contents}</ul></nav>\n<h2"), 1)
+    page.replacen("</h1>", &format!("</h1>\n<nav aria-label=\"Contents\"><ul>\n{contents}</ul></nav>"), 1)
         + "</article>"
 }
 

@@ -218,8 +218,8 @@ fn check_majority_is_lost(own: NodeId, can_start: bool, members: &[Member]) -> R
         return Err(Failure::usage("this node is the only voter and needs no recovery: start it as usual"));
     }
     Err(Failure::usage(format!(
-        "a majority of the members is reachable ({}): if they still have their data, start this node as usual; if other \
-         nodes now run at their addresses, stop those first",
+        "something answers at the addresses of a majority ({}): if those nodes have their data, start this node as usual; \
+         if other nodes run there now, stop them first",
         there.join(", ")
     )))
 }

@@ -10,7 +10,8 @@ use crate::limits::CONDITION_REVISIONS_MAX;
 use crate::raft::types::Index;
 
 /// Added to the error message when `If-Match` lists no tag that could match.
-pub(super) const WEAK_TAG_HINT: &str = " (a weak tag, which a compressing proxy marks with W/, never matches; send the number in quotes without W/)";
+pub(super) const WEAK_TAG_HINT: &str = " (a weak tag, which a compressing proxy marks with W/, never matches; \
+                                        send the number in quotes without W/)";
 
 /// Suffixes that Apache adds to the tag of a compressed response. They do not change the revision.
 const CODING_SUFFIXES: [&[u8]; 2] = [b"-gzip", b"-br"];

@@ -78,6 +78,7 @@ impl Summary {
                 format!("reads and writes do not work: this node has no cluster yet{advice}")
             }
             None => String::from("reads and writes do not work: the nodes have no leader yet"),
+            Some(0) if count == 1 => String::from("healthy: reads and writes work, but depend on one node"),
             Some(0) => String::from("degraded: reads and writes work, but losing 1 more node stops them"),
             Some(spare) => {
                 let nodes = if spare == 1 { "node" } else { "nodes" };
