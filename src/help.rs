@@ -6,7 +6,12 @@ use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter, wrap};
 
 /// The name, description and Markdown text of each topic.
-pub const TOPICS: [(&str, &str, &str); 7] = [
+pub const TOPICS: [(&str, &str, &str); 8] = [
+    (
+        "install",
+        "packages, containers, starting and stopping nodes, upgrades",
+        include_str!("help/install.md"),
+    ),
     ("api", "the HTTP API: requests, status codes and limits", include_str!("help/api.md")),
     ("recipes", "locks, counters and watches with curl or BusyBox", include_str!("help/recipes.md")),
     ("commands", "using keva in a shell", include_str!("help/commands.md")),

@@ -18,7 +18,7 @@ use keva::raft::members::{ADDRESS_UNKNOWN, Member};
 use keva::raft::quorum::majority;
 use keva::raft::storage::{NodeStorage, StorageError};
 use keva::raft::types::{ClusterId, NodeId};
-use keva::replica::recover::{Remains, look, recover};
+use keva::replica::recover::{RemainingData, look, recover};
 use keva::secrets::Keyring;
 #[cfg(feature = "tls")]
 use keva::secrets::certificate::authority_pem;
@@ -29,7 +29,7 @@ use keva::server::signals::Signals;
 use keva::server::{self, BatchSizes, Listeners, NodeSetup, RunError};
 use keva::stopped::Files;
 use keva::storage::{
-    DataDir, DryRun, LogStorage, StorageOptions, check, open_lone, owner, rename, watch_for_bus_errors,
+    DataDir, DryRun, LogStorage, StorageOptions, check, open_single_node, owner, rename, watch_for_bus_errors,
 };
 use keva::util::entropy::entropy;
 use keva::util::loopback::is_loopback;
@@ -123,7 +123,7 @@ fn settings_with_new_name(arguments: &NodeArguments) -> Option<Settings> {
     if settings.node.identity == IDENTITY_DEFAULT || loses_table {
         return None;
     }
-    let members = look(&open_lone(directory)?).ok()?.members;
+    let members = look(&open_single_node(directory)?).ok()?.members;
     let is_here = |member: &Member| is_loopback(&member.address);
     (members.len() == 1 && members.iter().all(is_here)).then_some(settings)
 }
@@ -169,7 +169,7 @@ fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
     let text = if is_confirmed {
         drop(directory);
         let directory = DataDir::open(path).map_err(Failure::usage)?;
-        let (mut storage, _) = LogStorage::open_as_it_is(directory, rng()).map_err(Failure::usage)?;
+        let (mut storage, _) = LogStorage::open_without_repair(directory, rng()).map_err(Failure::usage)?;
         let (own, cluster) = (storage.number(), ClusterId(rng().range(1, u64::MAX)));
         let members = look(&storage).map_err(Failure::usage)?.members;
         check_majority_is_lost(own, !storage.is_removed(), &members)?;
@@ -181,8 +181,8 @@ fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
         )
     } else {
         let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
-        let (storage, _) = LogStorage::open_as_it_is(dry_run, rng()).map_err(Failure::usage)?;
-        let Remains { last, commit_index, members } = look(&storage).map_err(Failure::usage)?;
+        let (storage, _) = LogStorage::open_without_repair(dry_run, rng()).map_err(Failure::usage)?;
+        let RemainingData { last, commit_index, members } = look(&storage).map_err(Failure::usage)?;
         check_majority_is_lost(storage.number(), !storage.is_removed(), &members)?;
         let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
         names.sort_unstable();

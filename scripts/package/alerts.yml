@@ -37,7 +37,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "It works, and the next failure of a node stops it"
+          summary: "The cluster works, but losing 1 more node stops it"
       # A node that is frozen, two clusters after keva recover, and whatever else keva status --strict fails for.
       - alert: KevaNeedsAttention
         expr: max(keva_problems{job="keva"}) > 0 unless on () min(up{job="keva"}) == 0

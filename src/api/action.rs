@@ -53,7 +53,7 @@ pub struct RequestOptions {
     pub waits: bool,
     /// The request asks for the node's status or readiness.
     pub is_probe: bool,
-    /// The client is a browser's EventSource: see [`come_back_later`](super::follow::come_back_later).
+    /// The client is a browser's EventSource: see [`reconnect_later`](super::follow::reconnect_later).
     pub is_event_source: bool,
     /// The response is a stream, so it is the last one on its connection.
     pub is_streamed: bool,
@@ -79,7 +79,7 @@ impl Action {
                 Render::Ready { .. } => options.is_probe = true,
                 Render::Wait(wait) => {
                     options.waits = true;
-                    options.reads_many = matches!(wait.goal, WaitTarget::List { .. });
+                    options.reads_many = matches!(wait.target, WaitTarget::List { .. });
                 }
                 Render::Watch(watch) => {
                     options.is_streamed = true;
@@ -219,7 +219,7 @@ pub struct Wait {
     /// How long it waits, in milliseconds.
     pub wait_ms: u64,
     /// What to return.
-    pub goal: WaitTarget,
+    pub target: WaitTarget,
     /// `If-Match`: a mismatch fails at once. `If-None-Match`: the revisions that the client already has.
     pub condition: Condition,
 }
@@ -248,7 +248,7 @@ impl Wait {
     #[must_use]
     pub fn into_render(self) -> Render {
         let condition = self.condition;
-        match self.goal {
+        match self.target {
             WaitTarget::Key { key, missing_is_error } => {
                 Render::Read { missing_is_error: missing_is_error.then_some(key), condition }
             }
@@ -263,7 +263,7 @@ impl Render {
     pub fn subscription(&self) -> Option<&Subscription> {
         match self {
             Render::Watch(watch) => Some(&watch.subscription),
-            Render::Wait(wait) if matches!(wait.goal, WaitTarget::List { .. }) => Some(&wait.subscription),
+            Render::Wait(wait) if matches!(wait.target, WaitTarget::List { .. }) => Some(&wait.subscription),
             _ => None,
         }
     }

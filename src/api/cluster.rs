@@ -81,14 +81,14 @@ pub(super) fn leader(view: &NodeView<'_>) -> Response {
 pub fn render_transfer(outcome: Outcome, view: &NodeView<'_>) -> Response {
     let name = |id| view.identity(id).unwrap_or("another node");
     let problem = match outcome {
-        Outcome::HandedOver(leader) => {
+        Outcome::Transferred(leader) => {
             return Response::new(Status::OK, TEXT, format!("{}\n", name(leader)));
         }
-        Outcome::NotHandedOver(_, TransferError::Busy) => {
+        Outcome::NotTransferred(_, TransferError::Busy) => {
             let detail = "leadership is being transferred to another node already; try again later";
             Problem::new(Status::SERVICE_UNAVAILABLE, "hand-over-busy", detail)
         }
-        Outcome::NotHandedOver(wanted, TransferError::NoSuccessor) => {
+        Outcome::NotTransferred(wanted, TransferError::NoSuccessor) => {
             let subject = wanted.map_or("no other node can".into(), |id| format!("{} cannot", name(id)));
             let detail = format!(
                 "{subject} take over: the new leader must have answered recently and must not need a snapshot; see /v1/cluster"
@@ -96,7 +96,7 @@ pub fn render_transfer(outcome: Outcome, view: &NodeView<'_>) -> Response {
             Problem::new(Status::SERVICE_UNAVAILABLE, "no-successor", detail)
         }
         // The outcome is unknown: the message that starts the election may still arrive.
-        Outcome::NotHandedOver(wanted, TransferError::GivenUp) => {
+        Outcome::NotTransferred(wanted, TransferError::GivenUp) => {
             let wanted = wanted.map_or("the other node", name);
             let detail = format!("{wanted} did not take over in time; check /v1/cluster/leader, then retry");
             Problem::new(Status::GATEWAY_TIMEOUT, "hand-over-failed", detail)

@@ -14,7 +14,7 @@ use crate::http::status::Status;
 use crate::kv::command::{Condition, Matcher};
 use crate::raft::types::Index;
 use crate::replica::io::{Consistency, Item, KeyRange, Listing, Request};
-use crate::watch::{Format, Kind, Subscription, WaitFor};
+use crate::watch::{Format, Subscription, WaitFor, WatchKind};
 
 /// The media types of a stream. The third is an older name for the second.
 const FORMATS: [&str; 3] = ["text/event-stream", "application/x-ndjson", "application/ndjson"];
@@ -31,7 +31,7 @@ impl Subscription {
 /// The response to an EventSource in place of a temporary error. After an error status it would never reconnect (WHATWG
 /// HTML, section 9.2.3). After the end of a stream it reconnects in `retry` milliseconds.
 #[must_use]
-pub fn come_back_later() -> Response {
+pub fn reconnect_later() -> Response {
     let content_type = Format::ServerSentEvents.content_type();
     Response { is_negotiated: true, ..Response::new(Status::OK, content_type, "retry: 1000\n\n") }
 }
@@ -72,9 +72,9 @@ pub fn follow_key(
                 Some(Matcher::Revisions(_)) => WaitFor::Change,
             };
             let subscription =
-                Subscription::new(KeyRange::key(&key), Kind::Wait(wait_for), None, consistency);
-            let goal = WaitTarget::Key { key: key.clone(), missing_is_error };
-            Render::Wait(Box::new(Wait { subscription, wait_ms, goal, condition }))
+                Subscription::new(KeyRange::key(&key), WatchKind::Wait(wait_for), None, consistency);
+            let target = WaitTarget::Key { key: key.clone(), missing_is_error };
+            Render::Wait(Box::new(Wait { subscription, wait_ms, target, condition }))
         }
     };
     Ok(Action::Submit { request: Request::Read { key, consistency }, timeout_ms, render })
@@ -109,9 +109,9 @@ pub fn follow_listing(
     };
     let (request, render) = match wait_ms {
         Some(wait_ms) if since.is_some() => {
-            let subscription = Subscription::new(range, Kind::Wait(WaitFor::Change), since, consistency);
-            let goal = WaitTarget::List { listing, form };
-            (Request::Barrier, Render::Wait(Box::new(Wait { subscription, wait_ms, goal, condition })))
+            let subscription = Subscription::new(range, WatchKind::Wait(WaitFor::Change), since, consistency);
+            let target = WaitTarget::List { listing, form };
+            (Request::Barrier, Render::Wait(Box::new(Wait { subscription, wait_ms, target, condition })))
         }
         // The client has no revision to compare with, so it gets the current listing at once.
         _ => (Request::List { range, listing, consistency }, Render::Listing { form, condition }),
@@ -130,7 +130,7 @@ fn watch(head: &RequestHead<'_, '_>, query: &Query<'_>, range: KeyRange) -> Resu
     let is_json = preferred(head, &FORMATS) > 0;
     let format = if is_json { Format::JsonLines } else { Format::ServerSentEvents };
     let (since, consistency) = (stream_start(head, query)?, query.consistency()?);
-    let subscription = Subscription::new(range, Kind::Stream(format), since, consistency);
+    let subscription = Subscription::new(range, WatchKind::Stream(format), since, consistency);
     let stream = Stream::new(head, format.content_type(), true);
     let watch = Watch { subscription, is_event_source: is_named(head, FORMATS[0]), stream };
     let (request, timeout_ms) = (Request::Barrier, query.timeout_ms()?);

@@ -24,7 +24,7 @@ pub struct Framing {
     /// Whether the connection stays open.
     pub persistence: Persistence,
     /// `Expect`: the client may wait for `100 Continue` before it sends the body (RFC 9110, section 10.1.1).
-    pub wants_leave: bool,
+    pub expects_continue: bool,
 }
 
 impl BodyLength {
@@ -44,8 +44,8 @@ impl Framing {
         check_host(head)?;
         let length = body_length(head)?;
         // HTTP/1.0 has no `100 Continue`, so a client that asks for it does not wait.
-        let wants_leave = head.members("expect").any(|member| !head.is_http_10 || !is_continue(member));
-        Ok(Framing { length, persistence: persistence(head), wants_leave })
+        let expects_continue = head.members("expect").any(|member| !head.is_http_10 || !is_continue(member));
+        Ok(Framing { length, persistence: persistence(head), expects_continue })
     }
 }
 

@@ -25,7 +25,7 @@ pub struct HeadScanner {
 }
 
 /// Storage for the headers of one request.
-pub type HeaderRoom<'b> = [MaybeUninit<httparse::Header<'b>>; REQUEST_HEADERS_MAX];
+pub type HeaderSlots<'b> = [MaybeUninit<httparse::Header<'b>>; REQUEST_HEADERS_MAX];
 
 /// A parsed head that borrows from the input.
 #[derive(Debug)]
@@ -126,7 +126,7 @@ impl<'h, 'b> RequestHead<'h, 'b> {
     ///
     /// # Errors
     /// The head is malformed or has too many headers.
-    pub fn parse(bytes: &'b [u8], slots: &'h mut HeaderRoom<'b>) -> Result<RequestHead<'h, 'b>, Problem> {
+    pub fn parse(bytes: &'b [u8], slots: &'h mut HeaderSlots<'b>) -> Result<RequestHead<'h, 'b>, Problem> {
         let mut request = httparse::Request::new(&mut []);
         match request.parse_with_uninit_headers(bytes, slots) {
             Ok(httparse::Status::Complete(_)) => {}

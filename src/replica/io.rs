@@ -119,9 +119,9 @@ pub enum Outcome {
     /// The [`Request::Barrier`] was passed.
     Reached,
     /// The given node leads: leadership was transferred to it, or it was the leader already.
-    HandedOver(NodeId),
+    Transferred(NodeId),
     /// Leadership was not transferred to the given node (`None`: to any other node).
-    NotHandedOver(Option<NodeId>, TransferError),
+    NotTransferred(Option<NodeId>, TransferError),
     /// The member was removed.
     Removed,
     /// The member was not removed.

@@ -118,7 +118,7 @@ impl<S: NodeStorage> Replica<S> {
     /// Such writes may be in an earlier leader's log, so they cannot simply be refused. Once the placeholder is
     /// applied, they can never take effect, and their origin reports the refusal.
     fn propose_placeholders(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
-        if !self.leadership.refused.is_empty() && !self.raft.may_leave_full_disk(now) {
+        if !self.leadership.refused.is_empty() && !self.raft.may_transfer_for_space(now) {
             for id in std::mem::take(&mut self.leadership.refused).into_values() {
                 let write = placeholder(NotApplied::DiskFull).into();
                 self.propose(&mut Payload { id, time, write }.encode(), time)?;

@@ -20,7 +20,7 @@ pub const RECOVERY_LEAP: u64 = 1_000_000_000_000;
 
 /// What a stopped node has of its cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Remains {
+pub struct RemainingData {
     /// The last entry.
     pub last: EntryId,
     /// The log is known to be committed at least up to this index.
@@ -33,12 +33,16 @@ pub struct Remains {
 ///
 /// # Errors
 /// When the storage cannot be read, or the node never belonged to a cluster.
-pub fn look(storage: &impl Storage) -> Result<Remains, StorageError> {
+pub fn look(storage: &impl Storage) -> Result<RemainingData, StorageError> {
     let index = storage.last_index();
     let members = members_of(storage)?.members().to_vec();
     let snapshot = storage.snapshot().unwrap_or_default();
     let commit_index = storage.hard_state().commit_index.max(snapshot.last.index);
-    Ok(Remains { last: EntryId::new(storage.term(index).unwrap_or_default(), index), commit_index, members })
+    Ok(RemainingData {
+        last: EntryId::new(storage.term(index).unwrap_or_default(), index),
+        commit_index,
+        members,
+    })
 }
 
 /// Makes the node `own` the only member of a new cluster with all its data. Returns the revision after which the new

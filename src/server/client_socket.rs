@@ -221,7 +221,7 @@ mod tests {
     use crate::net::socket::Tcp;
     use crate::raft::types::Index;
     use crate::replica::io::{Change, ChangeKind, Consistency, History, Item, KeyRange, Store};
-    use crate::watch::{Format, Hub, Kind, Outlets, Subscription};
+    use crate::watch::{Format, Hub, Outlets, Subscription, WatchKind};
 
     const NOW: Millis = Millis(1_000);
     const TICKET: Ticket = Ticket(7);
@@ -321,7 +321,7 @@ mod tests {
         let hub = Hub::new(&history, &store);
         let mut world = World { store, history, hub };
         let mut socket = watching();
-        let (range, kind) = (KeyRange::prefix(""), Kind::Stream(Format::ServerSentEvents));
+        let (range, kind) = (KeyRange::prefix(""), WatchKind::Stream(Format::ServerSentEvents));
         let subscription = Subscription::new(range, kind, None, Consistency::Linearizable);
         world.hub.follow(NOW, TICKET, subscription, &world.history, &world.store);
         world.turn(&mut socket, true);

@@ -126,7 +126,7 @@ impl<S: NodeStorage> Node<S> {
 
     fn answer(&mut self, reply: Reply) {
         if reply.ticket == HUB_TICKET {
-            return self.hub.answer_question(reply.outcome == Outcome::Reached);
+            return self.hub.finish_barrier(reply.outcome == Outcome::Reached);
         }
         // The connection may have closed in this turn.
         let Some(how) = self.clients.take_render(reply.ticket) else { return };
@@ -152,7 +152,7 @@ impl<S: NodeStorage> Node<S> {
     /// Submits a read barrier if the hub needs one. A subscriber is told that nothing has changed only after a barrier
     /// confirms that this node is up to date.
     pub(super) fn submit_hub_barrier(&mut self) {
-        if self.hub.take_question(self.now) {
+        if self.hub.take_barrier_request(self.now) {
             let deadline = self.now.after(self.read_barrier_ms);
             self.replica.submit(self.now, HUB_TICKET, Request::OwnBarrier, deadline);
         }
@@ -170,7 +170,7 @@ impl<S: NodeStorage> Node<S> {
         if watch.stream.is_head {
             return self.respond(ticket, response);
         }
-        if !self.hub.has_room() {
+        if !self.hub.has_capacity() {
             return self.refuse_subscription(ticket);
         }
         // The revision is unknown even after asking the leader: it belongs to another cluster, or its data was lost.
@@ -192,7 +192,7 @@ impl<S: NodeStorage> Node<S> {
         if self.stop_by.is_some() {
             return self.end_wait(ticket, wait, WaitOutcome::Unsure);
         }
-        if !self.hub.has_room() {
+        if !self.hub.has_capacity() {
             return self.refuse_subscription(ticket);
         }
         let (store, history) = (self.replica.store(), self.replica.history());
@@ -232,7 +232,7 @@ impl<S: NodeStorage> Node<S> {
 
     fn end_wait(&mut self, ticket: Ticket, mut wait: Box<Wait>, wait_outcome: WaitOutcome) {
         let applied = self.replica.store().applied_index();
-        let (revision, outcome) = match (&wait.goal, wait_outcome) {
+        let (revision, outcome) = match (&wait.target, wait_outcome) {
             (_, WaitOutcome::Unsure) => {
                 let reason = match self.stop_by {
                     Some(_) => NotApplied::Stopping,

@@ -278,7 +278,7 @@ fn try_start<D: Directory>(
     is_sole_voter: bool,
     report: &mut CheckReport,
 ) -> Result<(), StorageError> {
-    match LogStorage::open_as_it_is(dry_run, Rng::new(0)) {
+    match LogStorage::open_without_repair(dry_run, Rng::new(0)) {
         Ok((storage, recovery)) => {
             describe_log(&storage, &recovery, report);
             report.outcome = match report.is_sound() {

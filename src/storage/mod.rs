@@ -87,7 +87,7 @@ mod write_behind;
 
 pub use check::{CheckReport, check, check_files};
 pub use data_dir::DataDir;
-pub use directory::{Directory, DiskChange as Change, Helper};
+pub use directory::{Directory, DiskChange, Helper};
 pub use dry_run::DryRun;
 pub use identity::owner;
 pub use log_storage::{LogStorage, StorageOptions};
@@ -95,4 +95,4 @@ pub use recovery::{RecoveryReport, TornTail};
 pub use region::{MappedFile, Region, Unreadable, watch_for_bus_errors};
 pub use salvage::{Salvage, salvage};
 pub use set_aside::SetAside;
-pub use single_node::{open_lone, rename};
+pub use single_node::{open_single_node, rename};

@@ -60,7 +60,10 @@ impl<D: Directory> LogStorage<D> {
     ///
     /// # Errors
     /// As [`LogStorage::open`], and when the directory holds nothing of a node.
-    pub fn open_as_it_is(directory: D, rng: Rng) -> Result<(LogStorage<D>, RecoveryReport), StorageError> {
+    pub fn open_without_repair(
+        directory: D,
+        rng: Rng,
+    ) -> Result<(LogStorage<D>, RecoveryReport), StorageError> {
         let directory = WriteBehind::new(directory);
         let options = StorageOptions {
             identity: read_identity(&directory)?,

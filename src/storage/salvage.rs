@@ -77,7 +77,7 @@ pub fn salvage<D: Directory>(directory: D, allow_loss: bool) -> Result<Salvage<D
     let (mut damage, mut is_whole) = (Vec::new(), true);
     loop {
         dry_run.put(HARD_STATE_NAME, slot.to_file());
-        let error = match LogStorage::open_as_it_is(dry_run.fork(), Rng::new(0)) {
+        let error = match LogStorage::open_without_repair(dry_run.fork(), Rng::new(0)) {
             Ok((storage, _)) if storage.last_index() == Index(0) => {
                 // If there was damage, that is why the log is empty.
                 let nothing =

@@ -13,11 +13,11 @@ use crate::util::rng::Rng;
 
 /// Opens the files of a stopped node for reading, if it is the only voter. `None` otherwise, or when they cannot be read.
 #[must_use]
-pub fn open_lone(path: &Path) -> Option<LogStorage<DryRun<DataDir>>> {
+pub fn open_single_node(path: &Path) -> Option<LogStorage<DryRun<DataDir>>> {
     let files = DryRun::new(DataDir::open_to_read(path).ok()?).ok()?;
     // Most nodes are not the only voter. Their log need not be read.
     let (hard_state, _) = HardStateFile::open(&WriteBehind::new(files.fork())).ok()?;
-    let opened = hard_state.slot.is_sole_voter.then(|| LogStorage::open_as_it_is(files, Rng::new(0)));
+    let opened = hard_state.slot.is_sole_voter.then(|| LogStorage::open_without_repair(files, Rng::new(0)));
     opened?.ok().map(|(storage, _)| storage)
 }
 

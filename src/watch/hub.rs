@@ -11,7 +11,7 @@ use crate::replica::io::{Consistency, History, Store, Ticket};
 use crate::util::time::Millis;
 use crate::watch::event::SharedEvents;
 use crate::watch::finder::Finder;
-use crate::watch::watcher::{Dump, Kind, Subscription, WaitOutcome, Watcher};
+use crate::watch::watcher::{Dump, Subscription, WaitOutcome, WatchKind, Watcher};
 
 /// The connections to which events and other streams are written. Calls with an unknown ticket are ignored.
 pub trait Outlets {
@@ -28,8 +28,8 @@ pub trait Outlets {
 
 /// All watchers, by the tickets of their requests. The hub uses no sockets and is deterministic.
 ///
-/// In each turn, call [`Hub::follow`], [`Hub::remove`], [`Hub::drained`], [`Hub::take_question`] and
-/// [`Hub::answer_question`] as needed. After the committed entries are applied, call [`Hub::pump`] once, then
+/// In each turn, call [`Hub::follow`], [`Hub::remove`], [`Hub::drained`], [`Hub::take_barrier_request`] and
+/// [`Hub::finish_barrier`] as needed. After the committed entries are applied, call [`Hub::pump`] once, then
 /// [`Hub::take_wait_outcomes`]. The history and the store that are passed in must be at the same revision.
 #[derive(Debug)]
 pub struct Hub {
@@ -100,7 +100,7 @@ impl Hub {
 
     /// Whether another watcher can be added.
     #[must_use]
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.count() < WATCHERS_MAX
     }
 
@@ -122,13 +122,13 @@ impl Hub {
         history: &History,
         store: &Store,
     ) {
-        assert!(self.has_room(), "the caller checked the capacity");
+        assert!(self.has_capacity(), "the caller checked the capacity");
         self.notice_gap(history, store);
         assert!(subscription.since <= Some(store.applied_index()), "a watcher starts at an applied revision");
         // `None`: the history no longer has all the changes that the watcher needs.
         let number =
             subscription.since.map_or(Some(history.next_number()), |since| history.number_after(since));
-        let is_stream = matches!(subscription.kind, Kind::Stream(_));
+        let is_stream = matches!(subscription.kind, WatchKind::Stream(_));
         let needs_dump = is_stream && (number.is_none() || subscription.since == Some(Index(0)));
         // For a long poll, `catch_up` detects that change 0 is no longer in the history.
         let behind = if needs_dump { history.next_number() } else { number.unwrap_or(0) };
@@ -195,7 +195,7 @@ impl Hub {
         }
     }
 
-    /// Whether [`Hub::take_question`], [`Hub::pump`] or [`Hub::take_wait_outcomes`] has work left, so the loop must not
+    /// Whether [`Hub::take_barrier_request`], [`Hub::pump`] or [`Hub::take_wait_outcomes`] has work left, so the loop must not
     /// sleep.
     #[must_use]
     pub fn has_work(&self, history: &History) -> bool {
@@ -227,8 +227,10 @@ impl Hub {
 
     /// Ends all long polls because the node is stopping.
     pub fn end_waits(&mut self) {
-        let waits =
-            self.watchers.iter().filter(|(_, watcher)| matches!(watcher.subscription.kind, Kind::Wait(_)));
+        let waits = self
+            .watchers
+            .iter()
+            .filter(|(_, watcher)| matches!(watcher.subscription.kind, WatchKind::Wait(_)));
         let mut ids: Vec<Ticket> = waits.map(|(id, _)| *id).collect();
         ids.sort_unstable();
         ids.into_iter().for_each(|id| self.finish(id, WaitOutcome::Unsure));
@@ -259,8 +261,8 @@ impl Hub {
         for id in ids {
             let watcher = self.watchers.get_mut(&id).expect("just listed");
             match watcher.subscription.kind {
-                Kind::Wait(_) => self.finish(id, WaitOutcome::Unknown),
-                Kind::Stream(_) => {
+                WatchKind::Wait(_) => self.finish(id, WaitOutcome::Unknown),
+                WatchKind::Stream(_) => {
                     watcher.behind = None;
                     watcher.dump = Some(Dump::Reset);
                     self.make_ready(id);
@@ -316,7 +318,8 @@ impl Hub {
             return self.finish(id, WaitOutcome::TimeUp { seen: has_seen.then_some(self.revision) });
         }
         watcher.last_sent = at;
-        let (due_at, is_stream) = (watcher.due_at(), matches!(watcher.subscription.kind, Kind::Stream(_)));
+        let (due_at, is_stream) =
+            (watcher.due_at(), matches!(watcher.subscription.kind, WatchKind::Stream(_)));
         watcher.owes_bookmark |= is_stream;
         self.set_timer(id, due_at);
         if is_stream {
@@ -325,8 +328,8 @@ impl Hub {
     }
 
     /// Whether the caller must start a read barrier at `now`, because watchers are due to be told that nothing has
-    /// changed. Report its result with [`Hub::answer_question`]. No other barrier is requested until then.
-    pub fn take_question(&mut self, now: Millis) -> bool {
+    /// changed. Report its result with [`Hub::finish_barrier`]. No other barrier is requested until then.
+    pub fn take_barrier_request(&mut self, now: Millis) -> bool {
         let is_needed = self.barrier.is_none() && !self.needs_barrier.is_empty();
         if is_needed {
             let ids = std::mem::take(&mut self.needs_barrier);
@@ -337,7 +340,7 @@ impl Hub {
 
     /// Reports the result of the read barrier. A failure ends the watchers that waited for it, and also those that
     /// became due later: the leader was unreachable until now, so another barrier would only delay them.
-    pub fn answer_question(&mut self, is_up_to_date: bool) {
+    pub fn finish_barrier(&mut self, is_up_to_date: bool) {
         if is_up_to_date {
             self.barrier.iter_mut().for_each(|barrier| barrier.has_passed = true);
             return;

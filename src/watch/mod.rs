@@ -29,4 +29,4 @@ mod watcher;
 
 pub use event::Format;
 pub use hub::{Hub, Outlets};
-pub use watcher::{Kind, Subscription, WaitFor, WaitOutcome};
+pub use watcher::{Subscription, WaitFor, WaitOutcome, WatchKind};

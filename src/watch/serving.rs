@@ -9,7 +9,7 @@ use crate::raft::types::Index;
 use crate::replica::io::{Change, KeyRange, Ticket};
 use crate::watch::event::Resume;
 use crate::watch::hub::{Hub, Turn};
-use crate::watch::watcher::{Dump, Kind, WaitOutcome, Watcher};
+use crate::watch::watcher::{Dump, WaitOutcome, WatchKind, Watcher};
 
 /// The result of one slice of work for a watcher.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,7 +74,7 @@ impl Hub {
         if !watcher.wants(change) {
             return Slice::Done;
         }
-        let Kind::Stream(format) = watcher.subscription.kind else {
+        let WatchKind::Stream(format) = watcher.subscription.kind else {
             turn.spend(WATCH_WAKE_BYTES);
             self.finish(id, WaitOutcome::News(change.clone()));
             return Slice::Stuck;
@@ -134,8 +134,8 @@ impl Hub {
     /// Ends a watcher whose position is no longer in the history.
     fn give_up(&mut self, turn: &mut Turn<'_>, id: Ticket) {
         match self.watchers[&id].subscription.kind {
-            Kind::Wait(_) => self.finish(id, WaitOutcome::Unknown),
-            Kind::Stream(_) => {
+            WatchKind::Wait(_) => self.finish(id, WaitOutcome::Unknown),
+            WatchKind::Stream(_) => {
                 self.remove(id);
                 turn.outlets.close(id);
             }
@@ -148,7 +148,7 @@ impl Hub {
         let revision = self.revision;
         assert_eq!(revision, turn.store.applied_index(), "a dump starts from the dispatched revision");
         let watcher = self.watchers.get_mut(&id).expect("the watcher exists");
-        let Kind::Stream(format) = watcher.subscription.kind else { return Slice::Done };
+        let WatchKind::Stream(format) = watcher.subscription.kind else { return Slice::Done };
         if watcher.dump == Some(Dump::Reset) {
             if !turn.send(id, watcher, &format.reset(revision)) {
                 return Slice::Stuck;

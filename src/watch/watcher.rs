@@ -49,7 +49,7 @@ impl WaitOutcome {
 
 /// The two ways to watch keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub enum WatchKind {
     /// An endless stream of events.
     Stream(Format),
     /// A long poll with one response.
@@ -62,7 +62,7 @@ pub struct Subscription {
     /// The watched keys. The changes of one entry are sorted by key, so those in a range are consecutive.
     pub range: Rc<KeyRange>,
     /// A stream or a long poll.
-    pub kind: Kind,
+    pub kind: WatchKind,
     /// Report the changes after this revision. `None`: from the start of the subscription.
     pub since: Option<Index>,
     /// The deadline of a long poll.
@@ -74,7 +74,12 @@ pub struct Subscription {
 impl Subscription {
     /// A subscription without a deadline.
     #[must_use]
-    pub fn new(range: KeyRange, kind: Kind, since: Option<Index>, consistency: Consistency) -> Subscription {
+    pub fn new(
+        range: KeyRange,
+        kind: WatchKind,
+        since: Option<Index>,
+        consistency: Consistency,
+    ) -> Subscription {
         Subscription { range: Rc::new(range), kind, since, until: Millis::NEVER, consistency }
     }
 }
@@ -125,9 +130,9 @@ impl Watcher {
     pub(super) fn wants(&self, change: &Change) -> bool {
         let is_put = matches!(change.kind, ChangeKind::Put(_));
         let is_awaited = match self.subscription.kind {
-            Kind::Stream(_) | Kind::Wait(WaitFor::Change) => true,
-            Kind::Wait(WaitFor::Presence) => is_put,
-            Kind::Wait(WaitFor::Absence) => !is_put,
+            WatchKind::Stream(_) | WatchKind::Wait(WaitFor::Change) => true,
+            WatchKind::Wait(WaitFor::Presence) => is_put,
+            WatchKind::Wait(WaitFor::Absence) => !is_put,
         };
         let is_dumped = match &self.dump {
             None | Some(Dump::Sync) => true,

@@ -63,7 +63,7 @@ fn names_that_are_known() {
         let mut client = client();
         let answer = ask(&mut client, "PUT", K, host);
         assert_eq!(answer.problem(), (421, "unknown-host".into()), "{host}");
-        assert!(answer.member("detail").starts_with(&format!("{host} is none of this node's names")));
+        assert!(answer.member("detail").starts_with(&format!("{host} is not one of this node's names")));
         assert!(client.calls.is_empty() && !client.is_closing());
     }
     let mut client = client();

@@ -456,11 +456,11 @@ fn a_full_disk_and_a_node_in_repair_say_what_to_do() {
         json["detail"].as_str().unwrap().to_owned()
     };
     let full = detail(NotApplied::DiskFull);
-    for part in ["has no space", "nothing was written", "make space", "delete keys"] {
+    for part in ["is full", "nothing was written", "make space", "delete keys"] {
         assert!(full.contains(part), "{full}");
     }
     let behind = detail(NotApplied::Behind);
-    for part in ["is so full", "had no effect", "send it to host2 or another node", "make space", "stale"] {
+    for part in ["is too full", "had no effect", "send it to host2 or another node", "make space", "stale"] {
         assert!(behind.contains(part), "{behind}");
     }
     let repair = detail(NotApplied::NotReady);

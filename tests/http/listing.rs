@@ -349,7 +349,7 @@ fn values_mean_nothing_with_watch() {
     for headers in ["", JSON] {
         let answer = list(&mut filled(&["a"]), "watch&values", headers);
         assert_eq!(answer.status, 400);
-        assert_eq!(answer.member("detail"), "values means nothing with watch; leave one of them out");
+        assert_eq!(answer.member("detail"), "values cannot be used with watch; leave one of them out");
     }
 }
 
@@ -369,11 +369,11 @@ fn deletion_by_prefix() {
 
     let long = format!("prefix={}", "x".repeat(KEY_BYTES_MAX + 1));
     for (query, headers, code, part) in [
-        ("", "", "bad-parameter", "?all deletes every key"),
-        ("prefix=", "", "bad-parameter", "a prefix that is not empty"),
-        ("prefix", "", "bad-parameter", "a prefix that is not empty"),
-        ("all&prefix=a", "", "bad-parameter", "exclude one another"),
-        ("all&prefix=", "", "bad-parameter", "exclude one another"),
+        ("", "", "bad-parameter", "keys?all"),
+        ("prefix=", "", "bad-parameter", "the prefix is missing or empty"),
+        ("prefix", "", "bad-parameter", "the prefix is missing or empty"),
+        ("all&prefix=a", "", "bad-parameter", "cannot be combined"),
+        ("all&prefix=", "", "bad-parameter", "cannot be combined"),
         ("all=true", "", "bad-parameter", "takes no value"),
         (long.as_str(), "", "bad-parameter", "no key has more than 1024"),
         ("prefix=a&if_rev=1", "", "unknown-parameter", "if_rev"),

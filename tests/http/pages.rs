@@ -124,7 +124,7 @@ fn the_html_page_says_how_the_cluster_is_without_its_script() {
     for part in [
         "<!DOCTYPE html>",
         "<title>Keva: a&lt;b</title>",
-        "<b class=\"warn\">reads and writes work; the next failure of a node stops them</b>",
+        "<b class=\"warn\">degraded: reads and writes work, but losing 1 more node stops them</b>",
         "<li>c&quot;&#39;&amp; is down, or cut off, since before this node started</li>",
         "<th scope=\"row\">a&lt;b</th><td>leader</td><td>voter</td><td>0</td><td>ok</td>",
         "<a href=\"//[fd00::2]:8000/\">&lt;script&gt;alert(1)&lt;/script&gt;</a></th>\
@@ -143,7 +143,7 @@ fn the_html_page_says_how_the_cluster_is_without_its_script() {
     let leaderless = html(&ReplicaStatus { leader: None, ..status() });
     assert!(leaderless.contains("<b class=\"bad\">reads and writes do not work"), "{leaderless}");
     let follower = ReplicaStatus { role: RoleName::Follower, leader: Some(NodeId(2)), ..status() };
-    assert!(html(&follower).contains("alert(1)&lt;/script&gt; says more about the others"));
+    assert!(html(&follower).contains("alert(1)&lt;/script&gt;, shows more about the other nodes"));
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn health_is_told() {
     };
     assert_eq!(
         health_text(&healthy),
-        "votes: yes\ndisk: has room\nsnapshot: up to entry 90, 4096 bytes\nlog: entries 81 to 99\n"
+        "votes: yes\ndisk: has space\nsnapshot: up to entry 90, 4096 bytes\nlog: entries 81 to 99\n"
     );
     let ill = ReplicaStatus {
         standing: MemberStatus::Learner,
@@ -275,7 +275,7 @@ fn health_is_told() {
         "votes: not yet, it is getting its data",
         "disk: full; make space",
         "next snapshot: 10 of 20 bytes",
-        "log: empty, goes on with entry 91",
+        "log: empty, the next entry is 91",
     ] {
         assert!(health_text(&ill).contains(part), "{}", health_text(&ill));
     }
@@ -311,7 +311,7 @@ fn readiness() {
     assert!(
         verbose
             .text()
-            .starts_with("ok\nleader: host2\nlinearizable read: works\nvotes: yes\ndisk: has room\n")
+            .starts_with("ok\nleader: host2\nlinearizable read: works\nvotes: yes\ndisk: has space\n")
     );
     let nodes = [node(1, "a")];
     let leaderless = view_of(&ReplicaStatus { leader: None, ..status() }, &nodes, LINK);
@@ -362,7 +362,7 @@ fn requests_to_hand_over() {
 fn ends_of_a_hand_over() {
     let nodes = [node(1, "host1"), node(2, "host2")];
     let view = view_of(&status(), &nodes, LINK);
-    let stays = |to, error| Outcome::NotHandedOver(to, error);
+    let stays = |to, error| Outcome::NotTransferred(to, error);
     let rows = [
         (stays(None, TransferError::Busy), 503, "hand-over-busy", "no", "to another node already"),
         (
@@ -382,7 +382,7 @@ fn ends_of_a_hand_over() {
         ),
         (stays(None, TransferError::GivenUp), 504, "hand-over-failed", "unknown", "the other node did not"),
         (Outcome::NotApplied(NotApplied::NoLeader), 503, "no-leader", "no", "no leader could be reached"),
-        (Outcome::OutcomeUnknown, 504, "outcome-unknown", "unknown", "GET /v1/cluster/leader says who leads"),
+        (Outcome::OutcomeUnknown, 504, "outcome-unknown", "unknown", "check /v1/cluster/leader"),
     ];
     for (end, status, code, applied, part) in rows {
         let response = render_transfer(end.clone(), &view);
@@ -391,7 +391,7 @@ fn ends_of_a_hand_over() {
         assert_eq!(json["applied"].as_str(), Some(applied), "{end:?}");
         assert!(json["detail"].as_str().unwrap().contains(part), "{json}");
     }
-    let done = render_transfer(Outcome::HandedOver(NodeId(2)), &view);
+    let done = render_transfer(Outcome::Transferred(NodeId(2)), &view);
     assert_eq!((done.status.code, done.body.as_slice()), (200, &b"host2\n"[..]));
     let nobody = no_such_node("x", &view);
     assert_eq!(nobody.detail, "no node is called \"x\"; the nodes are host1, host2");

@@ -19,7 +19,7 @@ fn what_is_wrong_is_in_the_summary() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
     let healthy = ReplicaStatus { peers: Vec::new(), ..status() };
     for (status, summary, works, problem) in [
-        (healthy.clone(), "work; 1 more node may fail", true, None),
+        (healthy.clone(), "would survive the loss of 1 more node", true, None),
         (ReplicaStatus { is_full: true, ..healthy.clone() }, "writes do not", false, Some("disk of a")),
         (ReplicaStatus { leader: None, ..healthy.clone() }, "no leader", false, None),
         (
@@ -88,13 +88,13 @@ fn troubles_are_in_the_summary() {
     let refuses = |id| Trouble { refuses: true, ..full(id) };
     let follower = ReplicaStatus { id: NodeId(2), role: RoleName::Follower, peers: Vec::new(), ..status() };
     for (troubles, summary, problem) in [
-        (vec![frozen(3)], "work; the next failure", "c has not answered the leader for 1 second"),
+        (vec![frozen(3)], "degraded: ", "c has not answered the leader for 1 second"),
         (vec![frozen(2), frozen(3)], "reads and writes do not work", "b has not"),
-        (vec![behind(2)], "work; the next failure", "b has to catch up on 4 entries"),
+        (vec![behind(2)], "degraded: ", "b has to catch up on 4 entries"),
         (vec![behind(3), behind(2)], "reads work, writes wait for b and c to catch up", "b has to"),
-        (vec![behind(1)], "work; the next failure", "the disk of a hangs"),
-        (vec![full(3), full(2)], "work; the next failure", "the disk of b is full"),
-        (vec![refuses(3)], "work; the next failure", "the disk of c is full"),
+        (vec![behind(1)], "degraded: ", "the disk of a hangs"),
+        (vec![full(3), full(2)], "degraded: ", "the disk of b is full"),
+        (vec![refuses(3)], "degraded: ", "the disk of c is full"),
         (vec![refuses(2), refuses(3)], "reads work, writes do not", "the disk of b is full"),
     ] {
         for status in [status(), follower.clone()] {
@@ -103,7 +103,7 @@ fn troubles_are_in_the_summary() {
             let json = json(&describe(StatusPage::Cluster, &view));
             assert!(json["summary"].as_str().is_some_and(|text| text.contains(summary)), "{json}");
             assert!(json["problems"][0].as_str().is_some_and(|text| text.contains(problem)), "{json}");
-            assert_eq!(json["works"], summary.starts_with("work;"), "{json}");
+            assert_eq!(json["works"], summary.starts_with("degraded"), "{json}");
             assert_eq!(json["failures_tolerated"], 0, "{json}");
             let metrics = describe(StatusPage::Metrics, &view);
             let works = format!("\nkeva_works {}\n", u8::from(json["works"] == true));
@@ -130,7 +130,7 @@ fn a_spare_is_no_problem() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c"), spare];
     let status = status();
     for (absent, note) in [
-        ("", "d is a spare: it gets a vote when a voter is removed, or with a second spare"),
+        ("", "d is a spare: it gets a vote when a voter is removed or a second spare joins"),
         ("c", "d is a spare; `keva remove c` gives it c's vote"),
         ("d", ""),
     ] {

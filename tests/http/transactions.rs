@@ -105,7 +105,7 @@ fn what_is_wrong_is_named() {
         (r#"{"then":[{"put":"a","value":{"b":1}}]}"#, "then[0]: invalid type: map, expected a string"),
         (
             r#"{"then":[{"put":"a","value":"","value_base64":""}]}"#,
-            "then[0]: \"value\" and \"value_base64\" exclude",
+            "then[0]: \"value\" and \"value_base64\" cannot be combined",
         ),
         (r#"{"then":[{"put":"a","value_base64":"=="}]}"#, "then[0]: \"value_base64\" is not standard base64"),
         (r#"{"then":[{"put":"a","value_base64":"YQ"}]}"#, "is not standard base64: Invalid padding"),
@@ -173,8 +173,8 @@ fn what_is_wrong_is_named() {
     for (body, hint) in [
         ("// all\n{\"then\":[]}", "line 1 column 1; JSON has no comments"),
         ("{\"then\":[]\n# all\n}", "line 2 column 1; JSON has no comments"),
-        ("{'then':[]}", "line 1 column 2; in JSON, strings and names stand in \"double quotes\""),
-        ("{\"then\":[{\"get\":'a'}]}", "column 17; in JSON, strings"),
+        ("{'then':[]}", "line 1 column 2; JSON strings and names need \"double quotes\""),
+        ("{\"then\":[{\"get\":'a'}]}", "column 17; JSON strings"),
     ] {
         assert!(refusal(body).contains(hint), "{}", refusal(body));
     }

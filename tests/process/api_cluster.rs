@@ -169,7 +169,7 @@ fn pages_about_the_cluster() {
     for page in round.ask_all("GET", "/", &[("Accept", "text/html,*/*;q=0.8")]) {
         assert_eq!(page.header("Content-Type"), Some("text/html; charset=utf-8"));
         assert!(page.text().starts_with("<!DOCTYPE html>"), "{}", page.text());
-        assert!(page.text().contains(">reads and writes work; 1 more node may fail<"), "{}", page.text());
+        assert!(page.text().contains(", and would survive the loss of 1 more node<"), "{}", page.text());
     }
 
     // Asked of the leader, then of the others, which may not even have heard of the change before.

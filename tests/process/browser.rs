@@ -104,9 +104,7 @@ fn people_look_at_keys_and_change_them() {
     cluster.node(leader).kill();
     let names = (1..=3).map(|number| format!("host{number}")).collect::<Vec<_>>();
     let problem = format!("text('problems').startsWith('{} is down')", names[leader]);
-    browser.wait(&format!(
-        "byId('problems') && {problem} && text('summary').startsWith('reads and writes work')"
-    ));
+    browser.wait(&format!("byId('problems') && {problem} && text('summary').startsWith('degraded')"));
     put(&mut client, "page", "after");
     browser.wait("text('value') === 'after'");
     cluster.node(position).kill();

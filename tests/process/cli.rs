@@ -127,10 +127,13 @@ fn manual_and_completions() {
 fn help_on_what_has_no_text() {
     let directory = scratch();
     let ask = |topic: &str| outcome(keva(directory.path()).args(["help", topic]));
-    let line = "keva: there is no text about lock; see keva lock --help\n";
+    let line = "keva: there is no help page about lock; see keva lock --help\n";
     assert_eq!(ask("lock"), (2, String::new(), line.into()));
     let (code, _, stderr) = ask("locks");
-    assert!(code == 2 && stderr.starts_with("keva: there is no text about locks; there are:\n"), "{stderr}");
+    assert!(
+        code == 2 && stderr.starts_with("keva: there is no help page about locks; the topics are:\n"),
+        "{stderr}"
+    );
     assert!(stderr.contains("\n  recipes   locks, counters"), "{stderr}");
 }
 

@@ -310,7 +310,7 @@ fn transactions(shell: &Shell, directory: &std::path::Path) {
     let results: Value = serde_json::from_str(&results).expect("JSON");
     assert_eq!((&results["succeeded"], &results["results"][0]["value"]), (&false.into(), &"1".into()));
     shell.fail_unread(&["txn"], otherwise);
-    shell.fail_on(&["txn"], b"{", 2, "no transaction");
+    shell.fail_on(&["txn"], b"{", 2, "not a valid transaction");
 }
 
 /// A watch whose output is read line by line.
@@ -405,7 +405,7 @@ fn status(cluster: &mut Cluster, shell: &Shell, [one, two]: [usize; 2]) {
     assert!(text.contains(&format!("leader: host{}\n", leader + 1)), "{text}");
     let dead = 3 - one - two;
     let problem = format!("host{} is down, or cut off, for ", dead + 1);
-    let health = format!("reads and writes work; the next failure of a node stops them\n{problem}");
+    let health = format!("degraded: reads and writes work, but losing 1 more node stops them\n{problem}");
     assert!(text.starts_with(&health), "{text}");
     assert_eq!(shell.fail(&["status", "--strict"], 1, &problem).lines().count(), text.lines().count());
     shell.fail_unread(&["status", "--strict"], b"");

@@ -217,7 +217,7 @@ fn deletions_make_room_on_a_full_follower() {
     cluster.wait_all_ready();
     let (mut client, mut full, value) = (cluster.client(1), cluster.client(0), "v".repeat(1_000_000));
     let mut written = 0;
-    while !get(&mut full, "/readyz?verbose").text().contains("full, also for what the other nodes write") {
+    while !get(&mut full, "/readyz?verbose").text().contains("full, even for replicated writes") {
         // While leadership goes to a node with space, a write may be refused.
         written += usize::from(put(&mut client, &format!("big/{written}"), &value).status == 200);
         assert!(written < 200, "the disk of host1 does not become full");
@@ -291,7 +291,7 @@ fn one_full_disk_stops_nobody() {
 
     // Once they have written more than it has space for, it says at once what it cannot do any more, and who can.
     let (mut full, start) = (cluster.client(0), Instant::now());
-    while !get(&mut full, "/readyz?verbose").text().contains("full, also for what the other nodes write") {
+    while !get(&mut full, "/readyz?verbose").text().contains("full, even for replicated writes") {
         assert!(start.elapsed() < PATIENCE, "host1 still takes what the others write");
         assert_eq!(put(&mut client, "ballast", &value).status, 200);
     }

@@ -360,7 +360,7 @@ fn a_node_is_removed() {
     assert_eq!(members(&cluster, 1).len(), 2);
     assert_eq!(
         page(&cluster, 1)["notes"],
-        json!(["keva.toml of host2 still names host3, which is no member; that does no harm"])
+        json!(["keva.toml of host2 still names host3, which is not a member; this is harmless"])
     );
     let directory = cluster.node(2).working_directory().to_str().expect("text").to_owned();
     let (code, text) = run(&["check", "--working-directory", &directory]);
@@ -393,7 +393,7 @@ fn a_lost_majority() {
     assert!(running.0 == Some(2) && running.1.contains("in use by process"), "{}", running.1);
     cluster.node(2).kill();
     let needless = recover(cluster.node(2).working_directory(), &["--yes"]);
-    assert!(needless.0 == Some(2) && needless.1.contains("start this node as always"), "{}", needless.1);
+    assert!(needless.0 == Some(2) && needless.1.contains("start this node as usual"), "{}", needless.1);
     for node in [0, 1] {
         cluster.node(node).kill();
         empty_directory(cluster.node(node).working_directory());
@@ -405,9 +405,9 @@ fn a_lost_majority() {
         assert!(code == Some(0) && has_all, "it only says so: {text}");
     }
     let (code, text) = recover(&directory, &["--yes"]);
-    assert!(code == Some(0) && text.starts_with("done: revisions go on behind 1000000000000"), "{text}");
+    assert!(code == Some(0) && text.starts_with("done: revisions continue after 1000000000000"), "{text}");
     let again = recover(&directory, &["--yes"]);
-    assert!(again.0 == Some(2) && again.1.contains("this node needs no other one"), "{}", again.1);
+    assert!(again.0 == Some(2) && again.1.contains("this node is the only voter"), "{}", again.1);
     cluster.start_node(2);
     assert_all_there(&mut cluster.client(2), &kept);
     let revision = put(&mut cluster.client(2), "after", "v").revision().expect("a revision");
@@ -459,7 +459,7 @@ fn a_given_up_majority() {
         assert_eq!(put(&mut cluster.client(2), "k", "after").status, 200);
         [0, 1].iter().for_each(|node| cluster.node(*node).start());
         cluster.wait_leader(&[0, 1]);
-        [0, 1].iter().for_each(|node| wait_problem(&cluster, *node, "a new cluster of the data of host3"));
+        [0, 1].iter().for_each(|node| wait_problem(&cluster, *node, "a new cluster from the data of host3"));
         wait_problem(&cluster, 2, "that of host1, host2");
         let refused = put(&mut cluster.client(0), "k", "old");
         assert!(refused.status == 503 && refused.text().contains("given-up"), "{}", refused.text());

@@ -53,7 +53,7 @@ fn no_voter_goes_past_its_limit() {
     }
     assert!(mebibytes(&mut cluster, small, "RssAnon:") < 64);
     assert_eq!(put(0).status, 200, "a value that does not grow");
-    let problem = format!("host{} has reached its limit of memory", small + 1);
+    let problem = format!("host{} has reached its memory limit", small + 1);
     wait_for("all nodes to say so", || {
         let is_refused =
             round.ask("PUT", &format!("/v1/storage/key/{}", fastrand::u64(..)), &[], &VALUE).status == 507;

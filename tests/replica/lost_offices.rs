@@ -35,7 +35,7 @@ fn a_write_of_a_lost_office_is_taken_again() {
         cluster.lose(is_forward);
         cluster.run(ELECTION_TIMEOUT_MS);
         let ticket = cluster.submit(new, Request::TransferLeader { to: Some(old) }, PATIENCE_MS);
-        assert_eq!(cluster.await_reply(ticket).outcome, Outcome::HandedOver(old));
+        assert_eq!(cluster.await_reply(ticket).outcome, Outcome::Transferred(old));
         assert_eq!(cluster.copies_in_log(old, "k"), 0, "it was cut off");
         assert_eq!(cluster.reply(write), None);
         cluster.heal();
@@ -68,7 +68,7 @@ fn an_expiry_of_a_lost_office_holds_nothing_up() {
     cluster.heal();
     cluster.run(ELECTION_TIMEOUT_MS);
     let ticket = cluster.submit(new, Request::TransferLeader { to: Some(old) }, PATIENCE_MS);
-    assert_eq!(cluster.await_reply(ticket).outcome, Outcome::HandedOver(old));
+    assert_eq!(cluster.await_reply(ticket).outcome, Outcome::Transferred(old));
     let write = cluster.submit(old, write_of(put_with_ttl("k2", "v", Some(300))), PATIENCE_MS);
     assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
     cluster.run(400);

@@ -184,7 +184,7 @@ fn a_node_that_cannot_follow_says_so_at_once() {
         cluster.run_until("it follows", |cluster| cluster.replica(node).status().leader.is_some());
     }
     let handed_over = ask(&mut cluster, Request::TransferLeader { to: Some(other) });
-    assert_eq!(handed_over, Outcome::HandedOver(other), "that needs no space here");
+    assert_eq!(handed_over, Outcome::Transferred(other), "that needs no space here");
 
     set_stuffed(&cluster, node, false);
     cluster.run(ELECTION_TIMEOUT_MS);
@@ -216,7 +216,7 @@ fn who_refuses_is_left_alone() {
         for next in [None, Some(other)] {
             if let Some(next) = next {
                 let ticket = cluster.submit(node, Request::TransferLeader { to: Some(next) }, PATIENCE_MS);
-                assert_eq!(cluster.await_reply(ticket).outcome, Outcome::HandedOver(next));
+                assert_eq!(cluster.await_reply(ticket).outcome, Outcome::Transferred(next));
             }
             let (mut bytes, mut messages) = (0, 0);
             for _ in 0..300 {

@@ -28,7 +28,7 @@ fn every_node_can_be_asked_for_every_node() {
                 let write = cluster.start_write(asked, "during", "v");
                 let read = cluster.start_read(to, "before");
                 let outcome = transfer_leader(&mut cluster, asked, Some(to));
-                assert_eq!(outcome, Outcome::HandedOver(to), "seed {seed}: {asked} is asked for {to}");
+                assert_eq!(outcome, Outcome::Transferred(to), "seed {seed}: {asked} is asked for {to}");
                 assert_eq!(cluster.replica(asked).status().leader, Some(to));
                 assert_eq!(cluster.await_reply(write).outcome, WRITTEN, "seed {seed}");
                 assert!(matches!(cluster.await_reply(read).outcome, Outcome::Value(Some(_))), "seed {seed}");
@@ -43,7 +43,7 @@ fn without_a_name_another_node_takes_over() {
     for asked in cluster.ids() {
         let leader = cluster.await_leader();
         let term = cluster.replica(leader).raft().term();
-        let Outcome::HandedOver(next) = transfer_leader(&mut cluster, asked, None) else {
+        let Outcome::Transferred(next) = transfer_leader(&mut cluster, asked, None) else {
             panic!("two are there")
         };
         assert_ne!(next, leader, "{asked} is asked");
@@ -58,12 +58,12 @@ fn without_a_name_another_node_takes_over() {
 fn only_the_leader_of_its_term_heeds_a_message() {
     let (mut cluster, leader) = Cluster::with_leader(3, 2);
     let [asked, other] = cluster.others(leader)[..] else { panic!("three nodes") };
-    assert!(matches!(transfer_leader(&mut cluster, asked, None), Outcome::HandedOver(_)));
+    assert!(matches!(transfer_leader(&mut cluster, asked, None), Outcome::Transferred(_)));
     let is_wish = |envelope: &&Envelope| matches!(envelope.message, Message::TransferLeader { .. });
     let wishes: Vec<Envelope> = cluster.sent.iter().filter(is_wish).cloned().collect();
     let [wish] = &wishes[..] else { panic!("it was sent once: {wishes:?}") };
     // The office comes back to the node that the message was for.
-    assert_eq!(transfer_leader(&mut cluster, other, Some(leader)), Outcome::HandedOver(leader));
+    assert_eq!(transfer_leader(&mut cluster, other, Some(leader)), Outcome::Transferred(leader));
     let leader = cluster.await_leader();
     let repeat = |cluster: &mut Cluster, wish: &Envelope| {
         let now = cluster.clock(wish.to);
@@ -89,18 +89,18 @@ fn what_cannot_be_handed_over() {
     let others = cluster.others(leader);
     for asked in cluster.ids() {
         let nobody = transfer_leader(&mut cluster, asked, Some(node(9)));
-        assert_eq!(nobody, Outcome::NotHandedOver(Some(node(9)), TransferError::NoSuccessor), "{asked}");
+        assert_eq!(nobody, Outcome::NotTransferred(Some(node(9)), TransferError::NoSuccessor), "{asked}");
     }
     cluster.lose(|envelope| matches!(envelope.message, Message::TimeoutNow));
     let first = ask(&mut cluster, others[0], Some(others[0]));
     cluster.run_until("it is begun", |cluster| cluster.replica(leader).raft().is_transferring());
     for asked in cluster.ids() {
         let busy = transfer_leader(&mut cluster, asked, Some(others[1]));
-        assert_eq!(busy, Outcome::NotHandedOver(Some(others[1]), TransferError::Busy), "{asked}");
+        assert_eq!(busy, Outcome::NotTransferred(Some(others[1]), TransferError::Busy), "{asked}");
     }
     let same = [ask(&mut cluster, leader, Some(others[0])), ask(&mut cluster, others[0], None)];
     assert_eq!(cluster.reply(first), None);
-    let given_up = |to| Outcome::NotHandedOver(to, TransferError::GivenUp);
+    let given_up = |to| Outcome::NotTransferred(to, TransferError::GivenUp);
     assert_eq!(cluster.await_reply(first).outcome, given_up(Some(others[0])));
     assert_eq!(cluster.await_reply(same[0]).outcome, given_up(Some(others[0])));
     assert_eq!(cluster.await_reply(same[1]).outcome, given_up(None));
@@ -115,7 +115,7 @@ fn what_was_given_up_may_still_happen() {
     let [next, asked] = cluster.others(leader)[..] else { panic!("three nodes") };
     cluster.pause(next);
     let outcome = transfer_leader(&mut cluster, asked, Some(next));
-    assert_eq!(outcome, Outcome::NotHandedOver(Some(next), TransferError::GivenUp));
+    assert_eq!(outcome, Outcome::NotTransferred(Some(next), TransferError::GivenUp));
     cluster.unpause();
     cluster.run_until("it leads", |cluster| cluster.leader() == Some(next));
 }
@@ -126,12 +126,12 @@ fn a_slow_node_takes_over_from_a_new_leader() {
     let (mut cluster, leader) = Cluster::with_leader(3, 8);
     let [next, slow] = cluster.others(leader)[..] else { panic!("three nodes") };
     cluster.pause(slow);
-    assert_eq!(transfer_leader(&mut cluster, leader, Some(next)), Outcome::HandedOver(next));
+    assert_eq!(transfer_leader(&mut cluster, leader, Some(next)), Outcome::Transferred(next));
     let waits = ask(&mut cluster, leader, Some(slow));
     cluster.run(20);
     assert_eq!(cluster.reply(waits), None);
     cluster.heal();
-    assert_eq!(cluster.await_reply(waits).outcome, Outcome::HandedOver(slow));
+    assert_eq!(cluster.await_reply(waits).outcome, Outcome::Transferred(slow));
 }
 
 /// A node that is not there is not waited for, and one that goes away in the middle only for a while.
@@ -145,11 +145,11 @@ fn a_node_that_is_gone_does_not_take_over() {
     let just_seen = ask(&mut cluster, asked, Some(gone));
     let write = cluster.start_write(leader, "k", "x");
     let outcome = cluster.await_reply(just_seen).outcome;
-    assert_eq!(outcome, Outcome::NotHandedOver(Some(gone), TransferError::GivenUp));
+    assert_eq!(outcome, Outcome::NotTransferred(Some(gone), TransferError::GivenUp));
     assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
     cluster.run(ELECTION_TIMEOUT_MS);
     let late = transfer_leader(&mut cluster, asked, Some(gone));
-    assert_eq!(late, Outcome::NotHandedOver(Some(gone), TransferError::NoSuccessor));
+    assert_eq!(late, Outcome::NotTransferred(Some(gone), TransferError::NoSuccessor));
     assert_eq!(cluster.leader(), Some(leader));
     // Nor can the lonely node say who leads.
     assert_eq!(transfer_leader(&mut cluster, gone, None), not_applied(NotApplied::NoLeader));
@@ -171,8 +171,8 @@ fn a_node_far_behind_does_not_take_over() {
     let is_install = |envelope: &Envelope| matches!(envelope.message, Message::InstallSnapshot { .. });
     cluster.run_until("it is sent a snapshot", |cluster| cluster.sent.iter().any(is_install));
     let outcome = transfer_leader(&mut cluster, asked, Some(late));
-    assert_eq!(outcome, Outcome::NotHandedOver(Some(late), TransferError::NoSuccessor));
-    assert_eq!(transfer_leader(&mut cluster, asked, None), Outcome::HandedOver(asked));
+    assert_eq!(outcome, Outcome::NotTransferred(Some(late), TransferError::NoSuccessor));
+    assert_eq!(transfer_leader(&mut cluster, asked, None), Outcome::Transferred(asked));
 }
 
 #[test]
@@ -180,11 +180,11 @@ fn a_lone_node_keeps_its_office() {
     let (mut cluster, leader) = Cluster::with_leader(1, 5);
     assert_eq!(
         transfer_leader(&mut cluster, leader, Some(leader)),
-        Outcome::HandedOver(leader),
+        Outcome::Transferred(leader),
         "it leads already"
     );
     let alone = transfer_leader(&mut cluster, leader, None);
-    assert_eq!(alone, Outcome::NotHandedOver(None, TransferError::NoSuccessor));
+    assert_eq!(alone, Outcome::NotTransferred(None, TransferError::NoSuccessor));
 }
 
 /// What is asked for before anybody leads is done when somebody does.
@@ -193,7 +193,7 @@ fn a_request_waits_for_a_leader() {
     let mut cluster = Cluster::new(3, 6);
     for to in cluster.ids() {
         let early = ask(&mut cluster, node(1), Some(to));
-        assert_eq!(cluster.await_reply(early).outcome, Outcome::HandedOver(to));
+        assert_eq!(cluster.await_reply(early).outcome, Outcome::Transferred(to));
     }
 }
 
@@ -213,5 +213,5 @@ fn a_lost_message() {
     cluster.lose(|_| false);
     assert_eq!((cluster.reply(saved), cluster.leader()), (None, Some(leader)));
     cluster.connect(asked, leader);
-    assert_eq!(cluster.await_reply(saved).outcome, Outcome::HandedOver(asked));
+    assert_eq!(cluster.await_reply(saved).outcome, Outcome::Transferred(asked));
 }

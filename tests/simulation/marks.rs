@@ -64,7 +64,7 @@ marks! {
     RefusedBehind: "request refused by a node that is too full to follow",
     ReserveUsed: "reserve used",
     FullHandedOver: "leader handed over because its disk was full",
-    HandedOver: "leadership handed over",
+    Transferred: "leadership handed over",
     PauseInTurn: "pause between two steps of a turn",
     LongPauseOfLeader: "leader paused for longer than its office",
     PartitionHealed: "partition healed",

@@ -112,7 +112,7 @@ impl World {
         disk.update_faults(|faults| faults.crash_at = crash_at);
         let number = |rng: &mut Rng| keva::util::rng::Rng::new(rng.u64(..));
         for _ in 0..2 {
-            let opened = LogStorage::open_as_it_is(disk.directory(), number(rng));
+            let opened = LogStorage::open_without_repair(disk.directory(), number(rng));
             let done = opened.and_then(|(mut storage, _): (SimStorage, _)| {
                 if look(&storage)?.last.index < Index(RECOVERY_LEAP) {
                     let own = storage.number();

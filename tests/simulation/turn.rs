@@ -321,7 +321,7 @@ fn note_message(env: &mut Env, envelope: &Envelope, raft: &Raft<SimStorage>) {
         }
         Message::PreVoteResponse { granted: false, .. } => env.mark(Mark::PreVoteRefused),
         Message::RequestVoteResponse { granted: false } => env.mark(Mark::VoteRefused),
-        Message::TimeoutNow => env.mark(Mark::HandedOver),
+        Message::TimeoutNow => env.mark(Mark::Transferred),
         Message::HeartbeatResponse { is_full: true, .. } | Message::Heartbeat { is_full: true, .. } => {
             env.mark(Mark::FullTold);
         }
@@ -373,10 +373,10 @@ fn note_reply(env: &mut Env, outcome: &Outcome, is_later_term: bool, is_leader: 
         Outcome::OutcomeUnknown => env.mark(Mark::WriteUnknown),
         Outcome::Applied(_) | Outcome::Page(_) | Outcome::Count(_) | Outcome::Reached => {}
         Outcome::Removed | Outcome::NotRemoved(_) => {}
-        Outcome::HandedOver(_) => env.mark(Mark::TransferDone),
-        Outcome::NotHandedOver(_, TransferError::NoSuccessor) => env.mark(Mark::TransferImpossible),
-        Outcome::NotHandedOver(_, TransferError::Busy) => env.mark(Mark::TransferBusy),
-        Outcome::NotHandedOver(_, TransferError::GivenUp) => env.mark(Mark::TransferGivenUp),
+        Outcome::Transferred(_) => env.mark(Mark::TransferDone),
+        Outcome::NotTransferred(_, TransferError::NoSuccessor) => env.mark(Mark::TransferImpossible),
+        Outcome::NotTransferred(_, TransferError::Busy) => env.mark(Mark::TransferBusy),
+        Outcome::NotTransferred(_, TransferError::GivenUp) => env.mark(Mark::TransferGivenUp),
     }
 }
 

@@ -285,7 +285,7 @@ fn unsound_directories() {
     assert!(report.is_sound() && noted, "{report}");
     assert!(open(&disk.fork(), 2).is_ok());
     disk.flip("hard-state", 72, 1);
-    assert_unsound(&disk, &["neither copy", "nobody knows whose files"]);
+    assert_unsound(&disk, &["neither copy", "the owner of these files is unknown"]);
 
     let disk = sample();
     disk.flip(&names[0], 20, 1);
@@ -303,7 +303,7 @@ fn unsound_directories() {
 
     let disk = sample();
     disk.put("keva.id", b"nonsense");
-    assert_unsound(&disk, &["keva.id cannot be read", "nobody knows whose files"]);
+    assert_unsound(&disk, &["keva.id cannot be read", "the owner of these files is unknown"]);
 }
 
 /// The verdict is that of a start, for a flipped bit in every byte.

@@ -9,7 +9,7 @@ use keva::raft::entry::{Entry, EntryKind, encode_entry};
 use keva::raft::members::{Configuration, configuration_entry};
 use keva::raft::storage::{NodeStorage as _, Storage, StorageError};
 use keva::raft::types::{ClusterId, EntryId, HardState, Incarnation, Index, NodeId, Term};
-use keva::replica::recover::{RECOVERY_LEAP, Remains, look, recover};
+use keva::replica::recover::{RECOVERY_LEAP, RemainingData, look, recover};
 use keva::storage::LogStorage;
 use keva::util::rng::Rng;
 use keva::util::time::LogicalTime;
@@ -58,15 +58,16 @@ fn sample() -> (SimDisk, NodeId) {
 }
 
 fn open(disk: &SimDisk) -> Result<SimStorage, StorageError> {
-    LogStorage::open_as_it_is(disk.directory(), Rng::new(3)).map(|(storage, _)| storage)
+    LogStorage::open_without_repair(disk.directory(), Rng::new(3)).map(|(storage, _)| storage)
 }
 
 #[test]
 fn a_power_cut_leaves_one_cluster_or_the_other() {
     let (disk, own) = sample();
-    let names = |remains: &Remains| remains.members.iter().map(|it| it.id).collect::<BTreeSet<NodeId>>();
+    let names =
+        |remains: &RemainingData| remains.members.iter().map(|it| it.id).collect::<BTreeSet<NodeId>>();
     let members = look(&open(&disk).unwrap()).unwrap().members;
-    let old = Remains { last: EntryId::new(Term(4), Index(3)), commit_index: Index(2), members };
+    let old = RemainingData { last: EntryId::new(Term(4), Index(3)), commit_index: Index(2), members };
     assert_eq!(names(&old), BTreeSet::from([own, NodeId(2), NodeId(3)]));
     let mut outcomes = [0, 0];
     cut_everywhere(

@@ -88,7 +88,7 @@ impl TestNode {
             Action::Submit { request, render: how, .. } => self.submit(request, how, &view),
             Action::TransferLeader { to, .. } => match to {
                 Some(name) if name != "host1" => no_such_node(&name, &view).to_response(),
-                _ => render_transfer(Outcome::HandedOver(NodeId(1)), &view),
+                _ => render_transfer(Outcome::Transferred(NodeId(1)), &view),
             },
             Action::Answer(response) => response,
         }
@@ -100,7 +100,7 @@ impl TestNode {
             Render::Watch(watch) => return watch.stream.response(self.store.applied_index()),
             Render::Backup(stream) => return stream.response(self.store.applied_index()),
             // As in `keva::server`.
-            Render::Wait(wait) if matches!(wait.goal, WaitTarget::List { .. }) => {
+            Render::Wait(wait) if matches!(wait.target, WaitTarget::List { .. }) => {
                 let condition = Condition { if_none_match: Some(Matcher::Any), ..wait.condition.clone() };
                 let how = Wait { condition, ..(**wait).clone() }.into_render();
                 let reply =

@@ -12,7 +12,7 @@ use std::fmt;
 use std::io;
 use std::rc::Rc;
 
-use keva::storage::Change;
+use keva::storage::DiskChange;
 
 use super::sim_region::SimDirectory;
 
@@ -104,7 +104,7 @@ pub(super) struct Work {
 #[derive(Default)]
 pub(super) struct HelperWork {
     pub(super) number: u64,
-    pub(super) batch: Option<Vec<Change<SimDirectory>>>,
+    pub(super) batch: Option<Vec<DiskChange<SimDirectory>>>,
     /// How the last batch ended, until somebody asks.
     pub(super) result: Option<io::Result<bool>>,
 }
@@ -131,7 +131,7 @@ impl SimDisk {
 
     /// The batches of changes that wait for [`SimDisk::work`]: the number of each, and how many syncs are in it.
     pub fn waiting_work(&self) -> Vec<(u64, usize)> {
-        let is_sync = |change: &&Change<_>| matches!(change, Change::Sync(_) | Change::SyncNames);
+        let is_sync = |change: &&DiskChange<_>| matches!(change, DiskChange::Sync(_) | DiskChange::SyncNames);
         let work = self.1.borrow();
         let waiting = work.helpers.iter().filter_map(|helper| Some((helper.number, helper.batch.as_ref()?)));
         waiting.map(|(number, batch)| (number, batch.iter().filter(is_sync).count())).collect()
@@ -148,7 +148,7 @@ impl SimDisk {
             if helper.number == number { helper.batch.take() } else { None }
         };
         let Some(batch) = self.1.borrow_mut().helpers.iter_mut().find_map(is_meant) else { return };
-        let result = Change::carry_out(&batch, &mut SimDirectory::on(self.clone()));
+        let result = DiskChange::carry_out(&batch, &mut SimDirectory::on(self.clone()));
         let mut work = self.1.borrow_mut();
         let helper = work.helpers.iter_mut().find(|helper| helper.number == number);
         helper.expect("looked at above").result = Some(result);
@@ -160,7 +160,7 @@ impl SimDisk {
         let helpers = std::mem::take(&mut self.1.borrow_mut().helpers);
         for batch in helpers.into_iter().filter_map(|helper| helper.batch) {
             // The power may be gone.
-            let _ = Change::carry_out(&batch[..choose(batch.len())], &mut SimDirectory::on(self.clone()));
+            let _ = DiskChange::carry_out(&batch[..choose(batch.len())], &mut SimDirectory::on(self.clone()));
         }
     }
 

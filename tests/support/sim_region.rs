@@ -6,7 +6,7 @@ use std::io;
 
 use keva::raft::storage::Wake;
 use keva::storage::region::Writer;
-use keva::storage::{Change, Directory, Helper, Region, Unreadable};
+use keva::storage::{Directory, DiskChange, Helper, Region, Unreadable};
 
 use super::sim_disk::{File, HelperWork, NameChange, SimDisk, State};
 
@@ -280,7 +280,7 @@ impl Writer for SimFile {
 }
 
 impl Helper<SimDirectory> for SimHelper {
-    fn begin(&mut self, batch: Vec<Change<SimDirectory>>) {
+    fn begin(&mut self, batch: Vec<DiskChange<SimDirectory>>) {
         let mut work = self.0.work_mut();
         work.number += 1;
         let number = work.number;

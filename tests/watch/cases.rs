@@ -8,7 +8,7 @@ use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMEN
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::Millis;
-use keva::watch::{Format, Kind, Outlets, Subscription, WaitOutcome};
+use keva::watch::{Format, Outlets, Subscription, WaitOutcome, WatchKind};
 
 use crate::reader::Reader;
 use crate::world::{Pipe, World};
@@ -151,20 +151,20 @@ fn questions_are_shared() {
     for _ in 0..WATCH_COMMENT_MS {
         world.now = world.now.after(1);
         world.pump_to(&mut taker);
-        if world.hub.take_question(world.now) {
+        if world.hub.take_barrier_request(world.now) {
             questions += 1;
-            world.hub.answer_question(true);
+            world.hub.finish_barrier(true);
         }
     }
     assert!(questions <= WATCH_COMMENT_MS / WATCH_COMMENT_GRID_MS + 1, "{questions}");
-    assert!(!world.hub.take_question(world.now));
+    assert!(!world.hub.take_barrier_request(world.now));
     world.now = world.now.after(WATCH_COMMENT_MS / 2);
     world.pump_to(&mut taker);
-    assert!(world.hub.take_question(world.now));
+    assert!(world.hub.take_barrier_request(world.now));
     world.now = world.now.after(WATCH_COMMENT_MS);
     world.pump_to(&mut taker);
-    assert!(!world.hub.take_question(world.now), "one is open");
-    world.hub.answer_question(false);
+    assert!(!world.hub.take_barrier_request(world.now), "one is open");
+    world.hub.finish_barrier(false);
     assert!(world.hub.count() == 0, "all were due meanwhile");
 }
 
@@ -238,7 +238,7 @@ impl World {
 
     fn add(&mut self, range: KeyRange, format: Format) -> Ticket {
         let id = self.new_id();
-        let subscription = Subscription::new(range, Kind::Stream(format), None, Consistency::Stale);
+        let subscription = Subscription::new(range, WatchKind::Stream(format), None, Consistency::Stale);
         self.hub.follow(self.now, id, subscription, &self.history, &self.store);
         id
     }

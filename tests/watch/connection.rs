@@ -9,7 +9,7 @@ use keva::raft::types::Index;
 use keva::replica::io::KeyRange;
 use keva::server::client::{Call, ClientConnection, ClientContext};
 use keva::util::time::Millis;
-use keva::watch::{Format, Kind};
+use keva::watch::{Format, WatchKind};
 
 const WATCH: &str = "GET /v1/storage/key/k?watch HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
@@ -258,7 +258,7 @@ fn parameters() {
     };
     let plain = watch("a%2Fb?watch", "");
     assert_eq!(*plain.range, KeyRange::key("a/b"));
-    assert_eq!((plain.kind, plain.since), (Kind::Stream(Format::ServerSentEvents), None));
+    assert_eq!((plain.kind, plain.since), (WatchKind::Stream(Format::ServerSentEvents), None));
     assert_eq!(watch("k?watch&since=0", "").since, Some(Index(0)));
     assert_eq!(watch("k?watch&since=7", "").since, Some(Index(7)));
     // A browser repeats the first address; the header says where it was.
@@ -275,7 +275,7 @@ fn parameters() {
         ("application/x-ndjson;q=0", Format::ServerSentEvents),
     ] {
         let asked = watch("k?watch", &format!("Accept: {accept}\r\n"));
-        assert_eq!(asked.kind, Kind::Stream(format), "{accept}");
+        assert_eq!(asked.kind, WatchKind::Stream(format), "{accept}");
     }
     for (target, headers) in [
         ("k?watch=1", ""),

@@ -2,7 +2,7 @@
 
 use keva::watch::Format;
 
-use crate::world::{Kind, Record, Truth};
+use crate::world::{Record, Truth, WatchKind};
 use support::watch_event::{Event, parse};
 
 /// Where a reader is: behind this change. `None`: behind all of that revision.
@@ -162,9 +162,9 @@ impl Truth {
         let record = record.filter(|record| record.revision == event.revision);
         let record = record.unwrap_or_else(|| panic!("{event:?} never happened"));
         let (name, value) = match &record.kind {
-            Kind::Put(value) => ("put", Some(value)),
-            Kind::Delete => ("delete", None),
-            Kind::Expire => ("expire", None),
+            WatchKind::Put(value) => ("put", Some(value)),
+            WatchKind::Delete => ("delete", None),
+            WatchKind::Expire => ("expire", None),
         };
         assert_eq!((event.name.as_str(), event.value.as_ref()), (name, value), "at {}", event.revision);
     }

@@ -5,7 +5,7 @@ use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_MS};
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::Millis;
-use keva::watch::{Kind, Subscription, WaitFor, WaitOutcome};
+use keva::watch::{Subscription, WaitFor, WaitOutcome, WatchKind};
 
 use crate::world::World;
 
@@ -26,7 +26,7 @@ fn delete(key: &str) -> Command {
 impl World {
     fn wait(&mut self, range: KeyRange, wait_for: WaitFor, since: Option<u64>, until: u64) -> Ticket {
         let id = self.new_id();
-        let (kind, since) = (Kind::Wait(wait_for), since.map(Index));
+        let (kind, since) = (WatchKind::Wait(wait_for), since.map(Index));
         let subscription = Subscription::new(range, kind, since, Consistency::Linearizable);
         let subscription = Subscription { until: Millis(until), ..subscription };
         self.hub.follow(self.now, id, subscription, &self.history, &self.store);
@@ -50,7 +50,7 @@ fn a_change_ends_those_who_wait_for_it() {
     let mut world = World::new(100_000);
     world.apply(put("a"));
     let change = world.wait(KeyRange::key("a"), WaitFor::Change, Some(1), 99_000);
-    let peer_health = world.wait(KeyRange::key("b"), WaitFor::PeerHealth, Some(1), 99_000);
+    let presence = world.wait(KeyRange::key("b"), WaitFor::Presence, Some(1), 99_000);
     let absence = world.wait(KeyRange::key("a"), WaitFor::Absence, Some(1), 99_000);
     let range = world.wait(KeyRange::prefix("b"), WaitFor::Change, Some(1), 99_000);
     assert_eq!(world.ended(), []);
@@ -58,7 +58,7 @@ fn a_change_ends_those_who_wait_for_it() {
     world.apply(delete("b"));
     assert_eq!(world.ended(), [], "the deletion of an absent key is no change");
     world.apply(put("b"));
-    assert_eq!(world.ended(), [(range, 4), (peer_health, 4)]);
+    assert_eq!(world.ended(), [(range, 4), (presence, 4)]);
     world.apply(put("a"));
     assert_eq!(world.ended(), [(change, 5)]);
     world.apply(delete("a"));
@@ -71,7 +71,7 @@ fn a_change_ends_those_who_wait_for_it() {
 fn a_long_value_is_not_given_to_all_in_one_turn() {
     let mut world = World::new(10_000_000);
     let all: Vec<Ticket> =
-        (0..10).map(|_| world.wait(KeyRange::key("a"), WaitFor::PeerHealth, Some(0), 99_000)).collect();
+        (0..10).map(|_| world.wait(KeyRange::key("a"), WaitFor::Presence, Some(0), 99_000)).collect();
     let value = vec![b'x'; WATCH_BYTES_PER_TURN_MAX / 2];
     let (key, condition) = ("a".into(), Condition::default());
     world.apply(Command::Put { key, value, content_type: None, condition, ttl_ms: None });
@@ -89,7 +89,7 @@ fn a_long_value_is_not_given_to_all_in_one_turn() {
 #[test]
 fn many_waits_end_in_several_turns() {
     let mut world = World::new(100_000);
-    (0..300).for_each(|_| _ = world.wait(KeyRange::key("a"), WaitFor::PeerHealth, Some(0), 99_000));
+    (0..300).for_each(|_| _ = world.wait(KeyRange::key("a"), WaitFor::Presence, Some(0), 99_000));
     world.apply(put("a"));
     assert_eq!([world.ended().len(), world.ended().len()], [256, 44]);
 }
@@ -182,12 +182,12 @@ fn who_waits_anew_is_not_remembered_twice() {
     world.now = Millis(5_000);
     let World { hub, history, store, pipes, now, .. } = &mut world;
     hub.pump(*now, history, store, pipes);
-    assert!(hub.take_question(*now));
+    assert!(hub.take_barrier_request(*now));
     hub.remove(id);
-    let kind = Kind::Wait(WaitFor::Change);
+    let kind = WatchKind::Wait(WaitFor::Change);
     let subscription = Subscription::new(KeyRange::key("a"), kind, None, Consistency::Linearizable);
     hub.follow(*now, id, Subscription { until: Millis(7_000), ..subscription }, history, store);
-    hub.answer_question(true);
+    hub.finish_barrier(true);
     hub.pump(*now, history, store, pipes);
     hub.remove(id);
     assert_eq!(hub.next_deadline(), None, "nobody is left");

@@ -18,7 +18,7 @@ use crate::reader::Reader;
 
 /// What happened to a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum WatchKind {
     Put(Vec<u8>),
     Delete,
     Expire,
@@ -29,7 +29,7 @@ pub(crate) enum Kind {
 pub(crate) struct Record {
     pub(crate) revision: u64,
     pub(crate) key: String,
-    pub(crate) kind: Kind,
+    pub(crate) kind: WatchKind,
 }
 
 type State = BTreeMap<String, (u64, Vec<u8>)>;
@@ -54,10 +54,10 @@ impl Truth {
         let before = self.states.last().unwrap_or(&empty);
         let mut records = BTreeMap::new();
         for key in before.keys().filter(|key| !state.contains_key(*key)) {
-            records.insert(key.clone(), if is_expiry { Kind::Expire } else { Kind::Delete });
+            records.insert(key.clone(), if is_expiry { WatchKind::Expire } else { WatchKind::Delete });
         }
         for (key, (_, value)) in state.iter().filter(|(_, (written, _))| *written == revision) {
-            records.insert(key.clone(), Kind::Put(value.clone()));
+            records.insert(key.clone(), WatchKind::Put(value.clone()));
         }
         self.records.extend(records.into_iter().map(|(key, kind)| Record { revision, key, kind }));
         self.states.push(state);
@@ -207,7 +207,7 @@ impl World {
         let applied = self.store.applied_index();
         let since = reader.resume.map(Index);
         let is_kept = since.is_none_or(|since| since.0 > 0 && self.history.number_after(since).is_some());
-        let kind = watch::Kind::Stream(reader.format);
+        let kind = watch::WatchKind::Stream(reader.format);
         let subscription = Subscription::new(range, kind, since, Consistency::Linearizable);
         self.hub.follow(self.now, id, subscription, &self.history, &self.store);
         reader.connected(since.unwrap_or(applied).0, !is_kept);
@@ -217,8 +217,8 @@ impl World {
     /// A turn, and another one if the hub had to ask first.
     pub(crate) fn pump(&mut self) {
         self.hub.pump(self.now, &self.history, &self.store, &mut self.pipes);
-        if self.hub.take_question(self.now) {
-            self.hub.answer_question(!self.is_cut_off);
+        if self.hub.take_barrier_request(self.now) {
+            self.hub.finish_barrier(!self.is_cut_off);
             self.hub.pump(self.now, &self.history, &self.store, &mut self.pipes);
         }
         self.fired.extend(self.hub.take_wait_outcomes());

@@ -198,13 +198,13 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Checks, once after each handshake, that this log has the configuration that the peer named: see
-    /// [`Raft::compare_list`](crate::raft::raft::Raft::compare_list).
+    /// [`Raft::compare_configuration`](crate::raft::raft::Raft::compare_configuration).
     pub(crate) fn compare_configuration(&mut self, peer: NodeId) -> Result<(), StorageError> {
         if let Some(claim) = self.membership.claims.get_mut(&peer).filter(|claim| !claim.is_compared)
             && let Some(theirs) = claim.membership
             && self.membership.own.is_some_and(|own| own.cluster == theirs.cluster)
         {
-            claim.is_compared = self.raft.compare_list(peer, theirs.listed, theirs.list_crc)?;
+            claim.is_compared = self.raft.compare_configuration(peer, theirs.listed, theirs.list_crc)?;
         }
         Ok(())
     }

@@ -24,8 +24,8 @@ use crate::util::time::Millis;
 fn outcome(request: &ClusterRequest, now: Millis, term: Term, leader: Option<NodeId>) -> Option<Outcome> {
     let ClusterChange::Transfer { from, term: asked_in, to, .. } = request.change else { return None };
     match leader {
-        Some(leader) if to.map_or(leader != from, |to| leader == to) => Some(Outcome::HandedOver(leader)),
-        Some(_) if term > asked_in => Some(Outcome::NotHandedOver(to, TransferError::GivenUp)),
+        Some(leader) if to.map_or(leader != from, |to| leader == to) => Some(Outcome::Transferred(leader)),
+        Some(_) if term > asked_in => Some(Outcome::NotTransferred(to, TransferError::GivenUp)),
         _ => (request.deadline <= now).then_some(Outcome::OutcomeUnknown),
     }
 }
@@ -56,7 +56,7 @@ impl<S: NodeStorage> Replica<S> {
             let ClusterChange::Transfer { term: asked_in, to: wanted, .. } = request.change else {
                 return None;
             };
-            ((asked_in, wanted) == (term, to)).then_some(Outcome::NotHandedOver(to, error))
+            ((asked_in, wanted) == (term, to)).then_some(Outcome::NotTransferred(to, error))
         });
     }
 
@@ -115,8 +115,8 @@ mod tests {
     #[test]
     fn a_transfer_ends_with_a_new_leader_or_at_its_deadline() {
         let [old, wanted, third] = [1, 2, 3].map(NodeId);
-        let given_up = |to| Some(Outcome::NotHandedOver(to, TransferError::GivenUp));
-        let done = |leader| Some(Outcome::HandedOver(leader));
+        let given_up = |to| Some(Outcome::NotTransferred(to, TransferError::GivenUp));
+        let done = |leader| Some(Outcome::Transferred(leader));
         let rows = [
             (99, 5, Some(old), None, None),
             (100, 5, Some(old), Some(Outcome::OutcomeUnknown), Some(Outcome::OutcomeUnknown)),

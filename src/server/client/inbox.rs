@@ -209,7 +209,7 @@ impl Inbox {
         match begun {
             Ok(((action, decoder), grant)) => {
                 let request = Incoming { action: Some(action), persistence: framing.persistence, is_head };
-                let (pace, expects_continue) = (Pace::new(now), framing.wants_leave);
+                let (pace, expects_continue) = (Pace::new(now), framing.expects_continue);
                 self.partial = Some(PartialRequest { request, grant, decoder, pace, expects_continue });
                 Ok(None)
             }
@@ -222,7 +222,7 @@ impl Inbox {
     /// or may not follow (RFC 9110, section 10.1.1).
     fn refuse(&mut self, now: Millis, problem: &Problem, framing: Framing, is_head: bool) -> Incoming {
         let is_end_known =
-            framing.length.is_empty() || !framing.wants_leave && framing.length != BodyLength::Chunked;
+            framing.length.is_empty() || !framing.expects_continue && framing.length != BodyLength::Chunked;
         match BodyDecoder::new(framing.length, DRAIN_BYTES_MAX, false) {
             Ok(decoder) if is_end_known && framing.persistence != Persistence::Close => {
                 let persistence = framing.persistence;

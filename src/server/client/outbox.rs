@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::action::RequestOptions;
-use crate::api::follow::come_back_later;
+use crate::api::follow::reconnect_later;
 use crate::http::response::{Body, Persistence, Pieces, Response};
 use crate::http::status::Status;
 use crate::limits::{PIPELINED_REQUESTS_MAX, UNSENT_BYTES_MAX};
@@ -96,7 +96,7 @@ impl Outbox {
             counts.add_work(work, slot.since);
         }
         if slot.options.is_event_source && response.status == Status::SERVICE_UNAVAILABLE {
-            response = come_back_later();
+            response = reconnect_later();
         }
         slot.response = Some(response);
     }

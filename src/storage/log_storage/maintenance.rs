@@ -31,7 +31,7 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
         self.change_slot(|slot| slot.is_removed = is_removed)
     }
 
-    fn log_bytes_behind(&self, covered: Index) -> u64 {
+    fn log_bytes_after(&self, covered: Index) -> u64 {
         self.log.bytes_after(covered)
     }
 
