@@ -1,8 +1,8 @@
-//! What nodes answer, as a user reads it.
+//! Parses the HTTP responses that clients receive.
 
 use std::ops::Range;
 
-/// The head of an answer.
+/// The status line and headers of a response.
 #[derive(Debug)]
 pub(crate) struct Head {
     pub(crate) status: u16,
@@ -10,16 +10,16 @@ pub(crate) struct Head {
     pub(crate) revision: Option<u64>,
     pub(crate) ttl: Option<u64>,
     pub(crate) content_type: Option<String>,
-    /// Of a listing as text: where the next page begins.
+    /// In a listing as text: where the next page begins.
     pub(crate) next: Option<String>,
     pub(crate) is_last: bool,
     pub(crate) is_chunked: bool,
     pub(crate) body_len: usize,
-    /// Bytes of the head itself.
+    /// Length of the head in bytes.
     pub(crate) len: usize,
 }
 
-/// A whole answer.
+/// A complete response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) head: Head,
@@ -27,7 +27,7 @@ pub(crate) struct Answer {
 }
 
 impl Head {
-    /// The head at the start of `input`, if it is whole.
+    /// Parses the head at the start of `input`, if it is complete.
     pub(crate) fn parse(input: &[u8]) -> Option<Head> {
         let len = input.windows(4).position(|window| window == b"\r\n\r\n")? + 4;
         let text = std::str::from_utf8(&input[..len]).expect("a head is text");
@@ -50,7 +50,7 @@ impl Head {
             match name {
                 "ETag" => head.etag = value.trim_start_matches("W/").trim_matches('"').parse().ok(),
                 "Keva-Revision" => head.revision = Some(value.parse().expect("a revision is a number")),
-                "Keva-TTL" => head.ttl = Some(value.parse().expect("a life is a number")),
+                "Keva-TTL" => head.ttl = Some(value.parse().expect("a TTL is a number")),
                 "Content-Type" => head.content_type = Some(value.to_owned()),
                 "Keva-Next" => head.next = Some(decode_percent(value)),
                 "Content-Length" => head.body_len = value.parse().expect("a length is a number"),
@@ -68,23 +68,23 @@ impl Head {
 }
 
 impl Answer {
-    /// Takes the answer at the start of `input`, if it is whole.
+    /// Removes the response at the start of `input`, if it is complete.
     pub(crate) fn take(input: &mut Vec<u8>) -> Option<Answer> {
         let head = Head::parse(input)?;
-        assert!(!head.is_chunked, "nobody asked for a stream: {head:?}");
+        assert!(!head.is_chunked, "unexpected chunked response: {head:?}");
         let body = input.get(head.body())?.to_vec();
         input.drain(..head.body().end);
         Some(Answer { head, body })
     }
 
-    /// The machine-readable word of an answer that is no success.
+    /// The error code of a response that is not a success.
     pub(crate) fn code(&self) -> String {
         let problem: serde_json::Value = serde_json::from_slice(&self.body).unwrap_or_default();
         problem["code"].as_str().unwrap_or_default().to_owned()
     }
 }
 
-/// Moves what whole chunks hold. Says whether the last one has come.
+/// Moves the content of complete chunks to `text`. Returns whether the last chunk has arrived.
 pub(crate) fn take_chunks(input: &mut Vec<u8>, text: &mut Vec<u8>) -> bool {
     let mut used = 0;
     let mut is_over = false;
@@ -102,7 +102,7 @@ pub(crate) fn take_chunks(input: &mut Vec<u8>, text: &mut Vec<u8>) -> bool {
     is_over
 }
 
-/// The text that a percent-encoded one stands for.
+/// Decodes percent-encoded text.
 pub(crate) fn decode_percent(text: &str) -> String {
     let mut bytes = Vec::new();
     let mut rest = text.as_bytes();
@@ -119,7 +119,7 @@ pub(crate) fn decode_percent(text: &str) -> String {
     String::from_utf8(bytes).expect("keys are text")
 }
 
-/// A key in a request's target.
+/// Encodes a key for a URL.
 pub(crate) fn encode_percent(text: &str) -> String {
     let encode = |byte: &u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' => char::from(*byte).to_string(),

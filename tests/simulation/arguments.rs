@@ -4,12 +4,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::plan::{Class, Overrides};
 
-/// What to do.
+/// The parsed options.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Arguments {
-    /// A fixed set, as a test.
+    /// Run the fixed set of seeds, as `cargo test` does.
     pub(crate) is_test: bool,
-    /// This one only.
+    /// Run only this seed.
     pub(crate) seed: Option<u64>,
     pub(crate) start: u64,
     pub(crate) seeds: u64,
@@ -58,7 +58,7 @@ impl Arguments {
                 "--trace" => arguments.is_tracing = true,
                 "--shrink" => arguments.is_shrinking = true,
                 "--marks" => arguments.wants_marks = true,
-                // Of the usual test harness, as cargo passes them on.
+                // Options of the standard test harness, which cargo passes on.
                 "--nocapture" | "--quiet" | "-q" | "--show-output" => arguments.is_test = true,
                 other if other.starts_with('-') => return Err(format!("there is no option {other}")),
                 _filter => {}

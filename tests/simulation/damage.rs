@@ -1,4 +1,4 @@
-//! What happens to disks: crashes, rot, and blocks in wrong places.
+//! Disk faults: crashes, flipped bits and misplaced blocks.
 
 use keva::raft::entry::Entry;
 
@@ -24,8 +24,8 @@ impl Faults {
         }
     }
 
-    /// Changes some bits where nothing but damage can explain it: not at the end of the newest segment's records, which
-    /// may as well have been torn by a crash.
+    /// Flips some bits where only corruption can explain it. That excludes the last records of the newest segment,
+    /// which a crash could also have torn.
     pub(crate) fn rot_disk(&mut self, disk: &SimDisk) {
         let names = names_in_use(disk);
         if names.is_empty() {
@@ -49,7 +49,7 @@ impl Faults {
             if sure == 0 {
                 continue;
             }
-            // The front, where the data is, more often than the zeros behind it.
+            // Prefer the start of the file, where the data is, to the zeros after it.
             let offset = match (rng.u32(..3), name.as_str()) {
                 (0, _) => rng.usize(..sure),
                 (_, "hard-state") => rng.usize(..112) + 4096 * rng.usize(..2),
@@ -60,7 +60,7 @@ impl Faults {
         }
     }
 
-    /// Changes bits of files that the process only reads from time to time. Says whether there are any.
+    /// Flips a bit in a file that the running process reads only occasionally. Returns whether there is such a file.
     pub(crate) fn rot_in_use(&mut self, disk: &SimDisk) -> bool {
         let mut names = names_in_use(disk);
         let newest = names.iter().filter(|name| name.starts_with("seg-")).max().cloned();
@@ -77,7 +77,7 @@ impl Faults {
         true
     }
 
-    /// Puts copies of blocks where other blocks belong. What is overwritten obeys the same rule as rot.
+    /// Copies blocks to wrong offsets. It overwrites only what [`Faults::rot_disk`] may change.
     pub(crate) fn misdirect(&mut self, disk: &SimDisk) {
         let names = names_in_use(disk);
         let rng = self.rng(Class::Misdirect);
@@ -90,7 +90,7 @@ impl Faults {
                 return;
             }
             let (to, sure) = targets[rng.usize(..targets.len())];
-            // Often from the same file, where everything but the place is right.
+            // Often from the same file, so that only the offset is wrong.
             let from = if rng.bool() { to } else { &names[rng.usize(..names.len())] };
             let from_blocks = disk.len_of(from) / BLOCK_BYTES;
             if from_blocks == 0 {
@@ -105,14 +105,14 @@ impl Faults {
     }
 }
 
-/// The files that something depends on.
+/// The files that the node needs.
 fn names_in_use(disk: &SimDisk) -> Vec<String> {
     let is_in_use = |name: &String| !name.ends_with(".tmp") && !name.starts_with("damaged-");
     disk.names().into_iter().filter(is_in_use).collect()
 }
 
-/// How many bytes of a file nothing but damage can change. The end of the newest segment's records may as well have
-/// been torn by a crash.
+/// How many bytes at the start of a file only corruption can change. A crash could also have torn the last records of
+/// the newest segment.
 fn damageable(disk: &SimDisk, names: &[String], name: &String) -> usize {
     let newest = names.iter().filter(|name| name.starts_with("seg-")).max();
     let bytes = disk.bytes(name);
@@ -124,7 +124,7 @@ fn damageable(disk: &SimDisk, names: &[String], name: &String) -> usize {
     if Some(name) == newest { surely_durable(&bytes) } else { bytes.len() }
 }
 
-/// How many bytes of a segment a later record in it calls durable.
+/// How many bytes of a segment are durable according to a later record in it.
 fn surely_durable(bytes: &[u8]) -> usize {
     let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
     let (mut at, mut ends, mut durable) = (4096, Vec::new(), 0);
@@ -136,7 +136,7 @@ fn surely_durable(bytes: &[u8]) -> usize {
         at += (16 + entry.bytes().len()).next_multiple_of(16);
         ends.push((entry.index().0, at));
     }
-    // The record that says so must stay.
+    // The record that says so must stay intact.
     let last = ends.len().saturating_sub(1);
     ends[..last].iter().rfind(|(index, _)| *index <= durable).map_or(4096, |(_, end)| *end)
 }

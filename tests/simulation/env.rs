@@ -16,34 +16,34 @@ use crate::plan::Plan;
 pub(crate) enum Event {
     /// Bytes arrive at the end of a pipe.
     Deliver { pipe: usize },
-    /// A pipe has been silent for too long, if it stalled at `since`.
+    /// Checks whether a pipe has been stalled for too long, since `since`.
     Silence { pipe: usize, since: u64 },
-    /// A node's process goes on.
+    /// A node's process runs.
     Turn { node: usize },
-    /// The disk has done what it was given, if that was the batch of this number.
+    /// The disk completes this batch of work.
     Disk { node: usize, batch: u64 },
-    /// A user looks at the clock.
+    /// A user, watcher or operator wakes up.
     User { user: usize },
     /// A node's host starts its process.
     Start { node: usize },
     /// A fault of a kind is due.
     Fault { class: u8 },
-    /// The others lose the leader whose answers are held back.
+    /// The followers lose contact with the leader whose responses are held back.
     Depose,
     /// A partition ends.
     Heal { number: u64 },
-    /// A host sleeps no more.
+    /// A host wakes from sleep.
     Awake,
 }
 
-/// See the module's text.
+/// See the module documentation.
 pub(crate) struct Env {
     pub(crate) now: u64,
     queue: BinaryHeap<Reverse<(u64, u64, Event)>>,
     sequence: u64,
     pub(crate) events: u64,
     hash: u64,
-    /// Until then all users are in a hurry.
+    /// Until this time, all users send requests faster.
     pub(crate) rush_until: u64,
     pub(crate) is_tracing: bool,
     pub(crate) plan: Plan,
@@ -74,7 +74,7 @@ impl Env {
         self.queue.push(Reverse((at.max(self.now), self.sequence, event)));
     }
 
-    /// Takes what the network wants to happen later into the queue.
+    /// Moves the network's pending events into the queue.
     pub(crate) fn schedule_network(&mut self) {
         let mut scheduled = std::mem::take(&mut self.network.borrow_mut().scheduled);
         while let Some((at, event)) = scheduled.pop() {
@@ -82,18 +82,18 @@ impl Env {
         }
     }
 
-    /// The next event; time moves to it.
+    /// Takes the next event, and advances time to it.
     pub(crate) fn next(&mut self) -> Option<Event> {
         let Reverse((at, sequence, event)) = self.queue.pop()?;
         self.now = at;
         self.events += 1;
         self.network.borrow_mut().now = at;
-        self.checks.record.lives.now = at;
+        self.checks.record.ttls.now = at;
         self.note(at ^ sequence.rotate_left(32));
         Some(event)
     }
 
-    /// Makes a number part of the trace's hash.
+    /// Mixes a number into the hash of the run.
     pub(crate) fn note(&mut self, number: u64) {
         self.hash = (self.hash.rotate_left(5) ^ number).wrapping_mul(0x517c_c1b7_2722_0a95);
     }
@@ -107,7 +107,7 @@ impl Env {
         self.marks.hit(mark);
     }
 
-    /// A line of the trace, if anybody wants it.
+    /// Prints a line, with `--trace`.
     pub(crate) fn trace(&self, line: impl FnOnce() -> String) {
         if self.is_tracing {
             println!("{:>11.3} {}", self.now as f64 / 1000.0, line());

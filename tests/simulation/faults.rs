@@ -1,4 +1,4 @@
-//! What goes wrong, and when.
+//! Schedules and injects faults.
 
 use fastrand::Rng;
 use keva::limits::{IDEMPOTENCY_MS_MIN, TIME_CHECKPOINT_MS};
@@ -13,7 +13,7 @@ use support::sim_disk::SimDisk;
 
 /// Faults that last for seconds, however short the election timeout is.
 pub(crate) const LONG: [Class; 3] = [Class::Suspend, Class::LongPause, Class::LongCut];
-/// How long a run with them lasts at least, how far apart those of a kind are on average, and how long each lasts.
+/// In microseconds: the minimum length of a run with such faults, the mean time between two of a kind, and their length.
 pub(crate) const LONG_RUN_US: u64 = 15_000_000;
 const LONG_FAULTS_APART_US: u64 = 4_000_000;
 pub(crate) const LONG_FAULT_US: std::ops::Range<u64> = 300_000..9_000_000;
@@ -21,24 +21,24 @@ pub(crate) const LONG_FAULT_US: std::ops::Range<u64> = 300_000..9_000_000;
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Death {
-    /// The host goes on, with its cache, and closes the sockets.
+    /// The host keeps running: it keeps its page cache and closes the sockets.
     Kill,
     /// The host stops.
     PowerCut,
 }
 
-/// What the world has to do: everything else is done here.
+/// The faults that `World` carries out. This file handles all others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Order {
     Die(usize, Death),
     Stop(usize),
     Wipe(usize),
     RollBack(usize),
-    /// The node gets another cluster's directory, or whichever has one gets its own back.
+    /// The node gets another cluster's directory. If a node already has one, that node gets its own back.
     Visit(usize),
 }
 
-/// Draws the faults. Each kind has a stream of its own.
+/// Draws the faults. Each kind has its own random stream.
 #[derive(Debug)]
 pub(crate) struct Faults {
     streams: Vec<Rng>,
@@ -58,7 +58,7 @@ impl Faults {
         faults
     }
 
-    /// The draws of a kind.
+    /// The random stream of a kind of fault.
     pub(crate) fn rng(&mut self, class: Class) -> &mut Rng {
         &mut self.streams[class as usize]
     }
@@ -121,7 +121,7 @@ impl Faults {
         });
         let rng = self.rng(class);
         let any = rng.usize(..nodes.len());
-        // Leaders are where it hurts.
+        // Prefer the leader, where faults do the most harm.
         let node = leader.filter(|_| rng.u32(..3) == 0).unwrap_or(any);
         if env.network.borrow_mut().closed_to_users == Some(node) && class != Class::Foreign {
             return;
@@ -150,15 +150,15 @@ impl Faults {
             }
             Class::Leap => {
                 let mut leap = rng.u64(..env.plan.unit() * 10);
-                // Outcomes are remembered for a while, and that may not pass by leaps.
-                let may_be_long = env.checks.record.lives.leapt < IDEMPOTENCY_MS_MIN * 1000 / 2;
+                // Idempotency keys are remembered for a limited time, which leaps must not use up.
+                let may_be_long = env.checks.record.ttls.leapt < IDEMPOTENCY_MS_MIN * 1000 / 2;
                 let is_long = leap.is_multiple_of(2) && may_be_long;
-                if is_long && env.plan.classes.has(Class::Ttls) && nodes.len() == 1 {
-                    // So long that the time is written down. With others, such a leader would be none any more.
+                if is_long && env.plan.classes.has(Class::Lives) && nodes.len() == 1 {
+                    // Long enough to force a time checkpoint. In a larger cluster, such a leap would depose the leader.
                     leap += TIME_CHECKPOINT_MS * 1000;
                 }
                 nodes[node].clock.leap(leap);
-                env.checks.record.lives.leapt += leap;
+                env.checks.record.ttls.leapt += leap;
                 nodes[node].wake(env, env.now);
             }
             Class::Freeze => {
@@ -166,7 +166,7 @@ impl Faults {
                 env.mark(Mark::ClockStoodStill);
                 nodes[node].clock.freeze(env.now, until);
                 // All other clocks leap, as seen from this one.
-                env.checks.record.lives.leapt += until - env.now;
+                env.checks.record.ttls.leapt += until - env.now;
                 if rng.bool() {
                     nodes[node].stand_still(env, until);
                 }
@@ -216,7 +216,7 @@ impl Faults {
                 disks[node].update_faults(|faults| faults.free_bytes = free);
             }
             Class::Rot if rng.bool() && env.checks.may_harm(node, disks) => {
-                // Afterwards, nobody can read any more what the node wrote in a turn that stands still.
+                // Observe the node first: what it wrote in a paused turn may be unreadable afterwards.
                 if let Some(process) = &nodes[node].process {
                     env.checks.observe(&mut env.marks, node, &process.node.replica, disks);
                 }
@@ -226,7 +226,7 @@ impl Faults {
                 }
             }
             Class::Rot | Class::Misdirect => {
-                // At rest: it shows at the next start.
+                // Corrupt the disk while the node is down. It shows at the next start.
                 nodes[node].rot = Some(class);
                 orders.push(Order::Die(node, Death::PowerCut));
             }
@@ -238,7 +238,7 @@ impl Faults {
                     let process = node.process.as_ref().filter(|process| !process.node.is_stopping());
                     process.is_some_and(|process| process.node.backups.refusal().is_some())
                 });
-                // One that is giving a backup has something to break off.
+                // Prefer a node that is sending a backup, because it must abort that.
                 orders.push(Order::Stop(giver.unwrap_or(node)));
             }
             Class::Wipe if env.checks.may_harm(node, disks) => orders.push(Order::Wipe(node)),
@@ -260,7 +260,7 @@ impl Faults {
             0 | 1 => (place(from) < split) != (place(to) < split),
             2 => from == order[0] || to == order[0],
             3 => leader.is_some_and(|leader| from == leader || to == leader),
-            // A ring: everybody reaches two others.
+            // A ring: each node reaches two others.
             4 => {
                 !matches!(place(from).abs_diff(place(to)), 1) && place(from).abs_diff(place(to)) != nodes - 1
             }

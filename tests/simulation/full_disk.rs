@@ -1,7 +1,6 @@
-//! The last act of some runs. One node's disk has no space, for good as far as anybody can tell, and the others go on
-//! without it until they have nothing for it but a snapshot. Then nobody writes, and next to nothing may happen: no
-//! messages and no log lines without end. Whoever asks the full node gets an answer at once. At last there is space
-//! again.
+//! A final phase of some runs. One node's disk stays full, and the other nodes continue until it needs a snapshot. Then
+//! all writes stop, and the cluster must be quiet: no endless messages or log lines. The full node must answer its
+//! clients promptly. Finally it gets space again, and must recover.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,31 +13,31 @@ use crate::plan::{Class, stream};
 use crate::users::User;
 use crate::world::World;
 
-/// How long nobody writes, in microseconds.
+/// How long the writes stop, in microseconds.
 const SILENCE_US: u64 = 10_000_000;
-/// Bytes of a heartbeat and its answer, with what else small messages say.
+/// Bytes of a heartbeat and its response, plus other small messages.
 const HEARTBEAT_BYTES: u64 = 600;
-/// What may still have been on its way when the silence began.
+/// Bytes that may still be in transit when the writes stop.
 const SLACK_BYTES: u64 = 4 << 20;
-/// Lines that a node may log in that time: keys that expire are a reason for a snapshot, and that makes space.
+/// Lines that a node may log in that time. Expiring keys can trigger a snapshot, which frees space.
 const LINES_PER_NODE_MAX: u64 = 5;
 /// Lines about another node that cannot be reached: its link broke, and dialling it fails.
 const LINES_PER_UNREACHABLE_MAX: u64 = 2;
-/// How often all users write before the full node is given up on.
+/// Most rounds of writes that may pass before the full node needs a snapshot.
 const ROUNDS_MAX: u32 = 30;
 
 thread_local! {
     static LINES: Cell<u64> = const { Cell::new(0) };
-    /// Clients' streams that their node broke off.
+    /// Streams to clients that a node has aborted.
     pub(crate) static STREAMS_BROKEN_OFF: Cell<u64> = const { Cell::new(0) };
-    /// Those among them that were backups whose clients read too slowly.
+    /// Those of them that were backups for clients that read too slowly.
     pub(crate) static BACKUPS_BROKEN_OFF: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Counts what the nodes log, but for the debug level.
+/// Counts the nodes' log lines above the debug level.
 struct LineCounter;
 
-/// All that is logged is printed, too.
+/// Whether log lines are also printed.
 static IS_TRACING: AtomicBool = AtomicBool::new(false);
 
 impl log::Log for LineCounter {
@@ -62,15 +61,15 @@ impl log::Log for LineCounter {
     fn flush(&self) {}
 }
 
-/// To be called once.
+/// Installs the logger. Call it once.
 pub(crate) fn count_lines(is_tracing: bool) {
     IS_TRACING.store(is_tracing, Ordering::Relaxed);
-    log::set_logger(&LineCounter).expect("nobody else logs");
+    log::set_logger(&LineCounter).expect("no other logger is installed");
     log::set_max_level(log::LevelFilter::Debug);
 }
 
 impl World {
-    /// See the module's text. The nodes of `core` work, and all have the same.
+    /// See the module documentation. The nodes of `core` are healthy and up to date.
     pub(crate) fn fill_a_disk(&mut self, core: &[usize]) {
         let leads = |node: &usize| {
             self.nodes[*node].process.as_ref().is_some_and(|process| process.node.replica.raft().is_leader())
@@ -97,22 +96,22 @@ impl World {
         self.await_recovery(core);
     }
 
-    /// Whether the others can do without any one node of `core`.
+    /// Whether `core` keeps a majority after the loss of any one node.
     pub(crate) fn can_lose_one(&self, core: &[usize]) -> bool {
-        let voters = core.iter().filter(|node| self.env.plan.copy != Some(**node)).count();
+        let voters = core.iter().filter(|node| self.env.plan.read_only != Some(**node)).count();
         let is_enough = voters > self.env.plan.majority() && !self.env.plan.may_have_one_voter();
-        // Without a node that goes at the same time, each would be needed.
-        let is_enough = is_enough && !self.env.checks.is_moving();
-        // So would it be when another one finds out only now what its disk has lost.
-        is_enough && core.iter().all(|node| self.env.checks.atlas.is_sound(*node))
+        // A removal in progress may make every remaining node necessary.
+        let is_enough = is_enough && !self.env.checks.is_removing();
+        // So may a node that has not yet noticed what its disk has lost.
+        is_enough && core.iter().all(|node| self.env.checks.harms.is_sound(*node))
     }
 
     pub(crate) fn begin_final_requests(&mut self) {
         for user in &mut self.users {
             user.start_final(&mut self.env, &mut self.load);
         }
-        for follower in &mut self.followers {
-            follower.start_final(&mut self.env, &self.load);
+        for watcher in &mut self.watchers {
+            watcher.start_final(&mut self.env, &self.load);
         }
         self.settle_network();
     }
@@ -125,7 +124,7 @@ impl World {
         }
     }
 
-    /// The others' users are served, until the full node needs a snapshot that it has no space for.
+    /// Writes through the other nodes, until the full node needs a snapshot for which it has no space.
     fn write_without(&mut self, full: usize) {
         for _ in 0..ROUNDS_MAX {
             self.begin_final_requests();
@@ -134,8 +133,9 @@ impl World {
             });
             let rafts = self.nodes.iter().filter_map(|node| Some(node.process.as_ref()?.node.replica.raft()));
             let mut peers = rafts.flat_map(Raft::peers);
-            let needs_snapshot = peers
-                .any(|(peer, progress)| crate::node::place(peer) == full && progress.is_sending_snapshot());
+            let needs_snapshot = peers.any(|(peer, progress)| {
+                crate::node::host_index(peer) == full && progress.is_sending_snapshot()
+            });
             let process = self.nodes[full].process.as_ref().expect("a full disk ends no process");
             if process.node.replica.raft().falls_behind() && needs_snapshot {
                 self.env.mark(Mark::FullNeedsSnapshot);
@@ -159,12 +159,12 @@ impl World {
             let (bytes, lines) =
                 (self.env.network.borrow_mut().bytes_between_nodes - sent, LINES.get() - lines);
             let millis = (self.env.now - start) / 1000;
-            assert!(bytes <= bytes_max, "nobody writes, and the nodes send {bytes} bytes in {millis} ms");
-            assert!(lines <= lines_max, "nobody writes, and the nodes log {lines} lines in {millis} ms");
+            assert!(bytes <= bytes_max, "without writes, the nodes send {bytes} bytes in {millis} ms");
+            assert!(lines <= lines_max, "without writes, the nodes log {lines} lines in {millis} ms");
         }
     }
 
-    /// It does what it can, and refuses the rest at once, however much time it is given.
+    /// The full node must serve or refuse each request promptly, however long the request's timeout is.
     fn ask_the_full_node(&mut self, full: usize) {
         let timeout_ms = self.env.plan.timeout_ms;
         self.env.plan.timeout_ms = self.env.plan.election_ms * 100;

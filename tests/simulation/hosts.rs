@@ -10,20 +10,25 @@ use crate::checks::Harm;
 use crate::env::Event;
 use crate::faults::{Death, Order};
 use crate::marks::Mark;
-use crate::node::{Clock, name_of, place};
+use crate::node::{Clock, host_index, name_of};
 use crate::plan::{Class, Plan, exponential};
 use crate::world::World;
 use support::sim_disk::SimDisk;
 
 impl Plan {
-    /// Whether a node is what it is to be in the end, and none of its earlier directories is left. Who votes
-    /// alone waits for two others.
-    pub(crate) fn is_in_place(&self, node: usize, standing: MemberStatus, members: &Configuration) -> bool {
+    /// Whether a node has its final role, and the configuration has none of its earlier IDs. A single voter promotes
+    /// learners only when there are two.
+    pub(crate) fn has_final_role(
+        &self,
+        node: usize,
+        standing: MemberStatus,
+        members: &Configuration,
+    ) -> bool {
         let own = members.members().iter().filter(|member| member.name == name_of(node));
         let waiting = members.members().iter().filter(|member| !member.votes && member.may_vote);
         let is_right = match standing {
-            MemberStatus::Voter => self.copy != Some(node),
-            MemberStatus::ReadOnly => self.copy == Some(node),
+            MemberStatus::Voter => self.read_only != Some(node),
+            MemberStatus::ReadOnly => self.read_only == Some(node),
             MemberStatus::Learner => members.voters().count() == 1 && waiting.count() == 1,
             MemberStatus::Spare => waiting.count() == 1,
             MemberStatus::New => false,
@@ -46,13 +51,13 @@ impl World {
 
     /// Copies a disk now and then while its process runs.
     pub(crate) fn keep_recent_copy(&mut self, node: usize) {
-        let is_due = self.env.plan.classes.has(Class::RollBack) && self.env.checks.atlas.is_sound(node);
+        let is_due = self.env.plan.classes.has(Class::RollBack) && self.env.checks.harms.is_sound(node);
         if is_due && self.faults.rng(Class::RollBack).u32(..100) == 0 {
             self.recent[node] = Some(self.disks[node].fork());
         }
     }
 
-    /// Puts a copy in a disk's place that was made since the last start.
+    /// Replaces a disk by a copy made since the last start, if that is due and safe.
     pub(crate) fn maybe_set_back(&mut self) {
         let Some(node) = self.set_back_due.filter(|_| !self.env.checks.is_calm) else { return };
         let Some(copy) = &self.recent[node] else {
@@ -60,7 +65,7 @@ impl World {
             return;
         };
         let rafts = self.nodes.iter().filter_map(|node| Some(node.process.as_ref()?.node.replica.raft()));
-        let known = rafts.flat_map(Raft::peers).filter(|(peer, _)| place(*peer) == node);
+        let known = rafts.flat_map(Raft::peers).filter(|(peer, _)| host_index(*peer) == node);
         let matched = known.map(|(_, progress)| progress.match_index()).max().unwrap_or_default();
         if !self.env.checks.may_set_back(node, copy, matched, &self.disks) {
             return;
@@ -77,13 +82,13 @@ impl World {
         self.nodes[node].rot = None;
     }
 
-    /// Puts an older copy in a disk's place, one so old that all others will notice.
+    /// Replaces a disk by a copy that is so old that all peers will notice.
     pub(crate) fn roll_back(&mut self, node: usize) {
         if self.recent[node].is_some() && self.faults.rng(Class::RollBack).bool() {
             self.set_back_due = Some(node);
             return;
         }
-        let Some(met) = self.env.checks.atlas.noticed_before(node) else { return };
+        let Some(met) = self.env.checks.harms.noticed_before(node) else { return };
         let copies = std::mem::take(&mut self.copies[node]);
         let old: Vec<_> = copies.iter().filter(|(_, incarnation, _)| *incarnation <= met).collect();
         if old.is_empty() {
@@ -100,20 +105,20 @@ impl World {
         self.env.checks.on_harm(node, Harm::RolledBack, disk);
         self.disks[node] = copy.fork();
         self.nodes[node].rot = None;
-        // From before the first start: its operator has it join, as after every loss of a disk.
+        // The copy is from before the first start. The operator makes the node join, as after any loss of a disk.
         self.nodes[node].was_emptied |= self.disks[node].names().is_empty();
     }
 
     pub(crate) fn die(&mut self, node: usize, death: Death) {
         self.note_end(node);
-        // First, so that a host without power says nothing more.
+        // Do this first, so that a host without power sends nothing more.
         match death {
             Death::Kill => self.env.network.borrow_mut().end_process(node),
             Death::PowerCut => self.env.network.borrow_mut().end_power(node),
         }
         let host = &mut self.nodes[node];
         (host.process, host.wake_at, host.has_power) = (None, None, death == Death::Kill);
-        // The helper ends with the process, in the middle of its work.
+        // The helper thread dies with the process, in the middle of its work.
         self.disks[node].end_work(|changes| host.rng.usize(..=changes));
         self.env.checks.on_end(node);
         if !self.env.checks.is_calm {
@@ -124,12 +129,12 @@ impl World {
         } else {
             self.env.schedule(self.env.now + 1, Event::Start { node });
         }
-        // Whoever forgets that another one's disk went back will not notice again, if its list of members does not say so,
-        // and a process that is not the first one on such a disk may count its starts like one that is known. The operator
-        // empties the disk before that, if the node has not been told yet.
+        // This node forgets that a peer's disk was rolled back, and will not notice again unless its configuration
+        // shows it. A later process on such a disk may also reach an incarnation that looks valid. So the operator
+        // empties that disk now, if its node has not been told yet.
         for host in 0..self.nodes.len() {
-            let atlas = &self.env.checks.atlas;
-            if atlas.harm(host) == Some(Harm::RolledBack) && !atlas.remembers(node, host) {
+            let harms = &self.env.checks.harms;
+            if harms.harm(host) == Some(Harm::RolledBack) && !harms.remembers(node, host) {
                 self.orders.push(Order::Wipe(host));
             }
         }
@@ -153,7 +158,7 @@ impl World {
             self.env.mark(Mark::RefusedEmptied);
             self.wipe(node);
         }
-        // Before that, somebody may try it with the old directory.
+        // A removed node is sometimes started with its old directory first.
         if self.nodes[node].is_removed && (self.env.checks.is_calm || self.nodes[node].rng.bool()) {
             self.env.mark(Mark::RemovedCameBack);
             self.wipe(node);
@@ -164,7 +169,7 @@ impl World {
         self.maybe_move(node);
         self.wake_disk(node);
         let (host, disk) = (&mut self.nodes[node], &self.disks[node]);
-        let keeps_copies = self.env.plan.classes.has(Class::RollBack) && self.env.checks.atlas.is_sound(node);
+        let keeps_copies = self.env.plan.classes.has(Class::RollBack) && self.env.checks.harms.is_sound(node);
         let copy = keeps_copies.then(|| disk.fork());
         let is_calm = self.env.checks.is_calm;
         if self.env.plan.classes.has(Class::RecoveryCrash) && !is_calm {
@@ -190,11 +195,11 @@ impl World {
         }
     }
 
-    /// [`Class::Movement`]. Only one host moves, and not the only one that new hosts know.
+    /// [`Class::Movement`]. Only one host changes its address, and never the only one that new hosts know.
     fn maybe_move(&mut self, node: usize) {
         let plan = &self.env.plan;
-        let is_only_one = (0..plan.founders).all(|other| other == node || plan.copy == Some(other));
-        // Who was removed meanwhile would look for it where it was, and nobody looks for that one.
+        let is_only_one = (0..plan.founders).all(|other| other == node || plan.read_only == Some(other));
+        // A node that was removed meanwhile would dial the old address, and no peer dials a removed node.
         let can_lose = is_only_one || plan.classes.has(Class::Removals);
         let may_move = plan.classes.has(Class::Movement) && !can_lose && !self.env.checks.is_calm;
         let is_mover = node as u64 == plan.seed % plan.nodes as u64;
@@ -204,7 +209,7 @@ impl World {
         }
     }
 
-    /// A disk that was missing for the last start is there again, and what the node has begun without it is gone.
+    /// A disk that was missing at the last start is mounted again. It hides what the node has written without it.
     fn mount(&mut self, node: usize) {
         let is_time = !self.env.checks.is_calm && self.visit.is_none() && self.nodes[node].named == node;
         let was_missed = is_time && !self.disks[node].names().is_empty();
@@ -218,22 +223,22 @@ impl World {
         }
     }
 
-    /// [`Class::Namesake`]: the mistake is made with an empty disk, and noticed before the next start.
+    /// [`Class::Namesake`]: the operator gives a wrong name to an empty disk, and notices before the next start.
     fn name(&mut self, node: usize) {
         if self.nodes[node].named != node {
             self.wipe(node);
             self.nodes[node].named = node;
         }
         let is_new = self.nodes[node].was_emptied && self.disks[node].names().is_empty();
-        // Where nodes are removed, it would get the vote of one that is gone, and take it along.
+        // In runs with removals, the node would get the vote of a removed node, and lose it when its disk is emptied.
         let classes = self.env.plan.classes;
         let may_err =
             classes.has(Class::Namesake) && !classes.has(Class::Removals) && !self.env.checks.is_calm;
         if is_new && may_err && self.env.checks.record.len() > 0 {
             let rng = self.faults.rng(Class::Namesake);
             let (errs, other) = (rng.bool(), rng.usize(..self.nodes.len()));
-            // With the name of somebody who has no vote it would get a second one for its host.
-            let has_vote = self.env.plan.copy != Some(other)
+            // With the name of a node that has no vote, its host would get a second vote.
+            let has_vote = self.env.plan.read_only != Some(other)
                 && !self.env.checks.members.was_without(&name_of(other), (u64::MAX, u64::MAX));
             if errs && other != node && has_vote {
                 self.env.trace(|| format!("node{} is started with the name of node{}", node + 1, other + 1));
@@ -243,7 +248,7 @@ impl World {
         }
     }
 
-    /// What the disk holds when a process looks at it.
+    /// Applies crash and corruption to the disk before a process opens it.
     fn wake_disk(&mut self, node: usize) {
         let (host, disk) = (&mut self.nodes[node], &self.disks[node]);
         if host.has_power {
@@ -252,7 +257,7 @@ impl World {
             self.faults.crash_disk(&self.env.plan, disk);
             host.has_power = true;
         }
-        // A node that loses its data while another cluster's has a place here would join that one. So would the visitor.
+        // A node that loses its data while another cluster's directory is here would join that cluster, and the reverse.
         let has_visitor = self.env.network.borrow().closed_to_users.is_some();
         let Some(kind) = host.rot.take_if(|_| !has_visitor) else { return };
         if !self.env.checks.may_harm(node, &self.disks) {
@@ -267,7 +272,7 @@ impl World {
         self.env.trace(|| format!("node{}'s disk is damaged: {kind}", node + 1));
         let rng = self.faults.rng(kind);
         if rng.u32(..3) == 0 {
-            // While it is put in order.
+            // Crash during the repair.
             let (crash_at, crash_after) = (disk.operations() + rng.u64(..24), rng.bool());
             disk.update_faults(|faults| {
                 (faults.crash_at, faults.crash_after) = (Some(crash_at), crash_after);
@@ -277,10 +282,11 @@ impl World {
 
     fn keep_copy(&mut self, node: usize, copy: Option<SimDisk>) {
         let raft = self.nodes[node].process.as_ref().expect("just started").node.replica.raft();
-        // One that votes alone serves before anybody can tell it that others vote by now.
+        // A single voter serves clients before a peer can tell it that there are other voters now.
         let copy = copy.filter(|_| raft.configuration().voters().count() != 1);
         let copies = &mut self.copies[node];
-        // Starts under another number do not compare. The start that changed it may have been cut short, without a report.
+        // Incarnations of different IDs are not comparable. The start that changed the ID may have crashed before its
+        // report.
         copies.retain(|(number, ..)| *number == raft.id());
         copies.extend(copy.map(|copy| (raft.id(), raft.storage().process_id().incarnation, copy)));
         if copies.len() > 4 {
@@ -293,11 +299,11 @@ impl World {
         env.trace(|| format!("node{} starts: {report}", node + 1));
         let raft = self.nodes[node].process.as_ref().expect("just started").node.replica.raft();
         let (is_set_aside, has_snapshot) = (report.set_aside.is_some(), raft.storage().snapshot().is_some());
-        let was_rotten = env.checks.atlas.harm(node) == Some(Harm::Rotten);
+        let was_rotten = env.checks.harms.harm(node) == Some(Harm::Rotten);
         let is_misplaced = self.nodes[node].rotted_by == Some(Class::Misdirect);
         let is_new = self.nodes[node].starts == 1;
         if is_set_aside {
-            // They are of a number that nobody has any more.
+            // The copies belong to an ID that is no longer in use.
             self.copies[node].clear();
         }
         let rare = [
@@ -305,7 +311,7 @@ impl World {
             (report.hard_state.is_some_and(|case| case.contains("only")), Mark::SlotLost),
             (report.segments > 1, Mark::SegmentBegun),
             (is_new && node >= env.plan.founders, Mark::HostCame),
-            (is_new && env.plan.copy == Some(node), Mark::ReadOnly),
+            (is_new && env.plan.read_only == Some(node), Mark::ReadOnly),
             (report.rewritten_bytes > 0, Mark::TailRewritten),
             (report.clean, Mark::RecoveryClean),
             (report.first_start && self.nodes[node].starts > 1, Mark::StartCutShort),
@@ -332,13 +338,13 @@ impl World {
             self.env.mark(Mark::RecoveryCutShort);
             return self.die(node, death);
         }
-        let is_rotten = self.env.checks.atlas.harm(node) == Some(Harm::Rotten);
+        let is_rotten = self.env.checks.harms.harm(node) == Some(Harm::Rotten);
         assert!(is_rotten, "node{} does not start, on a good disk: {error}", node + 1);
         // Everything else can be repaired.
         let text = error.to_string();
         let has_begun = self.disks[node].names().iter().any(|name| name == "hard-state");
         let is_beyond_repair = ["keva.id", "hard-state"].iter().any(|name| text.contains(name)) || !has_begun;
-        // After a block from an earlier life of the disk has got to a file's beginning, the file looks like another node's.
+        // If a block from an earlier use of the disk overwrites the start of a file, the file looks like another node's.
         let looks_foreign = self.nodes[node].rotted_by == Some(Class::Misdirect)
             && text.contains("belongs to another working directory");
         assert!(

@@ -1,12 +1,12 @@
-//! Listings: what users ask, and whether every page is the state at its revision.
+//! Listing requests, and the check that every page equals the state at its revision.
 
 use keva::kv::range::KeyRange;
 use serde_json::Value;
 
 use crate::answer::{Answer, decode_percent, encode_percent};
-use crate::asks::Request;
 use crate::checks::Record;
 use crate::checks::model::Content;
+use crate::requests::Request;
 
 /// A listing.
 #[derive(Clone, Debug)]
@@ -84,14 +84,14 @@ impl List {
     fn read_json(&self, revision: u64, answer: &Answer) -> Result<(Vec<Listed>, Option<String>), String> {
         let body: Value = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
         if body["revision"] != revision {
-            return Err("another revision than in the head".to_owned());
+            return Err("the revisions of body and head differ".to_owned());
         }
         let keys = body["keys"].as_array().ok_or("no keys")?;
         let listed = keys.iter().map(|key| Listed {
             key: key["key"].as_str().unwrap_or_default().to_owned(),
             size: key["size"].as_u64(),
             revision: key["revision"].as_u64(),
-            ttl: Some(key.get("ttl").map(|ttl| ttl.as_u64().expect("a life is a number"))),
+            ttl: Some(key.get("ttl").map(|ttl| ttl.as_u64().expect("a TTL is a number"))),
             value: self.with_values.then(|| key["value"].as_str().unwrap_or_default().to_owned()),
         });
         Ok((listed.collect(), body["next"].as_str().map(str::to_owned)))

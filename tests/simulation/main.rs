@@ -1,15 +1,63 @@
-//! Whole clusters in one thread, with virtual time, bad networks and bad disks: one number decides everything that
-//! happens. `scripts/sim.sh --help` says how to use it.
+//! The simulator runs whole clusters in one thread: the production code of the nodes, with virtual time, a faulty network
+//! and faulty disks. A seed decides everything that happens, so every failure can be repeated. `scripts/sim.sh --help` says
+//! how to run it.
+//!
+//! A run has two phases. First, clients send requests while faults happen. Then the faults end, the cluster must recover
+//! in time, and the history of all requests is checked. Times are virtual microseconds; ticks only order the history.
+//!
+//! # Files
+//!
+//! | files | what they do |
+//! |---|---|
+//! | `runner`, `arguments`, `shrink`, `corpus` | run seeds, reduce a failing one, repeat those that once found a bug |
+//! | `plan` | what a seed decides: nodes, load, kinds of faults |
+//! | `world`, `env` | the event loop of one run, and its event queue; **start reading here** |
+//! | `node`, `turn`, `hosts` | a host and its clock; one turn of its process; starts, crashes and replaced disks |
+//! | `network`, `sockets` | TCP connections, and the sockets that the nodes get |
+//! | `faults`, `storms`, `damage`, `visits` | random faults; faults aimed at elections; disk damage; foreign directories |
+//! | `users`, `requests`, `retries`, `listings`, `answer` | clients that read and write, and the checks of their responses |
+//! | `watchers`, `operators` | watches and long polls; backups, leadership transfers and removals |
+//! | `full_disk`, `outages`, `survivor` | final phases of some runs: a full disk, long outages, `keva recover` |
+//! | `marks` | counters of rare events, which show what the runs have covered |
+//!
+//! # What is checked
+//!
+//! A failed check panics. The checks in `checks/` run after every step that can affect them:
+//!
+//! | files | what must hold |
+//! |---|---|
+//! | `safety`, `members`, `leadership` | Raft's safety properties, and the rules for membership changes and transfers |
+//! | `promises`, `durable` | a vote or an acknowledgement is on the disk before it is sent |
+//! | `record`, `model`, `stream`, `backup` | responses, watches and backups match a second state machine |
+//! | `order` | at the end: the order of the log agrees with real time |
+//! | `ttl`, `late_writes` | no key expires early, and no abandoned write overwrites a much newer one |
+//! | `snapshots` | snapshots are the same on all nodes, and disk usage is bounded |
+//!
+//! `checks/harm` keeps the faults within what Raft can survive.
+//!
+//! # How to add a fault
+//!
+//! 1. In `plan`, append a variant to `Class` and to `CLASSES`. Its position selects its random stream, so inserting it
+//!    elsewhere would change all seeds. Add its name to the help of `scripts/sim.sh`.
+//! 2. Give it an interval in `Faults::schedule`, and an effect in `Faults::strike`. Draw only from `Faults::rng` of the new
+//!    class. Ask `Checks::may_harm` before you destroy data.
+//! 3. End any lasting effect in `World::calm_down`.
+//! 4. Add a `Mark` for the situation that it should cause. `scripts/sim.sh --marks` fails if that never happens.
+//! 5. Add `--without NAME` to each line of `corpus` whose seed now has the fault.
+//!
+//! # How to add an operation
+//!
+//! 1. In `requests`, draw it in `Chooser::choose`, and encode it in `write_command`. To keep existing seeds unchanged, draw
+//!    it only in runs with a new `Class`.
+//! 2. Compute its effect in `Model::execute`, without the product's code, and compare the response in `check_write`.
+//! 3. In `checks/record`, let `tag_of` find its tag, so that the check notices if it is applied twice.
 
 mod answer;
 mod arguments;
-mod asks;
 mod checks;
 mod damage;
-mod deeds;
 mod env;
 mod faults;
-mod followers;
 mod full_disk;
 mod hosts;
 mod listings;
@@ -19,6 +67,8 @@ mod node;
 mod operators;
 mod outages;
 mod plan;
+mod requests;
+mod retries;
 mod runner;
 mod shrink;
 mod sockets;
@@ -27,6 +77,7 @@ mod survivor;
 mod turn;
 mod users;
 mod visits;
+mod watchers;
 mod world;
 
 use std::process::ExitCode;

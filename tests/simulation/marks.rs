@@ -1,20 +1,20 @@
-//! Rare things that must have happened somewhere in a long run: a simulator that never sees them tests little.
+//! Marks count rare events. A long run must see each of them: otherwise the simulator does not test that case.
 
 macro_rules! marks {
     ($($name:ident: $text:literal,)*) => {
-        /// Something rare.
+        /// A rare event.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         #[repr(usize)]
         pub(crate) enum Mark { $($name,)* }
 
-        /// What each mark means, in their order.
+        /// The description of each mark, in the order of the enum.
         pub(crate) const MARKS: &[&str] = &[$($text,)*];
     };
 }
 
 marks! {
     LeaderElected: "leader elected",
-    LeadershipLost: "leader lost office",
+    LeadershipLost: "leadership lost",
     SecondLeaderInOldTerm: "deposed leader did not know it yet",
     ElectionRepeated: "election without a winner",
     SuffixTruncated: "suffix truncated",
@@ -63,10 +63,10 @@ marks! {
     FullNeedsSnapshot: "full node without space for the snapshot that it needs",
     RefusedBehind: "request refused by a node that is too full to follow",
     ReserveUsed: "reserve used",
-    FullHandedOver: "leader handed over because its disk was full",
-    HandedOver: "leadership handed over",
+    FullHandedOver: "leadership transferred because the disk was full",
+    HandedOver: "leadership transferred",
     PauseInTurn: "pause between two steps of a turn",
-    LongPauseOfLeader: "leader paused for longer than its office",
+    LongPauseOfLeader: "leader paused for longer than an election timeout",
     PartitionHealed: "partition healed",
     LinkResetInFrame: "link reset in the middle of a frame",
     LinkStalledOut: "link given up after silence",
@@ -110,8 +110,8 @@ marks! {
     Expired: "key expired",
     ExpiryOvertaken: "key written while it expired",
     Ticked: "time written down for its own sake",
-    Renewed: "life renewed",
-    RenewedTooLate: "life not renewed because it was over",
+    Renewed: "TTL renewed",
+    RenewedTooLate: "TTL not renewed because the key had expired",
     Repeated: "request repeated",
     RepeatedElsewhere: "request repeated after an unknown outcome",
     KeyReused: "idempotency key used for something else",
@@ -134,17 +134,17 @@ marks! {
     BackupWhole: "backup taken",
     BackupWhileChanging: "backup taken while keys changed",
     BackupCut: "backup ended before it was whole",
-    BackupBrokenOff: "backup broken off by its node",
+    BackupBrokenOff: "backup aborted by its node",
     BackupRefused: "backup refused while another one is taken",
-    TransferDone: "leadership handed over for a client",
-    TransferImpossible: "no node to hand leadership over to",
-    TransferBusy: "hand-over refused during another one",
-    TransferGivenUp: "hand-over given up",
-    LateTransferIgnored: "request to hand over came too late",
+    TransferDone: "leadership transferred for a client",
+    TransferImpossible: "no node to transfer leadership to",
+    TransferBusy: "transfer refused during another one",
+    TransferGivenUp: "transfer given up",
+    LateTransferIgnored: "request for a transfer came too late",
     DirectoryOfAnotherCluster: "node started with another cluster's directory",
     MemberRemoved: "member removed",
     MemberNeeded: "member not removed because it was needed",
-    NoMember: "nobody to remove",
+    NoMember: "no such member to remove",
     RemovedTold: "removed node was told",
     RemovedCameBack: "removed node came back with an empty disk",
     HostCame: "host came to a cluster that was there",
@@ -169,7 +169,7 @@ impl Marks {
         self.0[mark as usize] += 1;
     }
 
-    /// Adds up two runs: in how many runs each was seen.
+    /// Adds one run, to count in how many runs each mark was seen.
     pub(crate) fn add_run(&mut self, run: &Marks) {
         for (sum, count) in self.0.iter_mut().zip(&run.0) {
             *sum += u64::from(*count > 0);

@@ -1,5 +1,5 @@
-//! Connections between hosts: byte streams that keep order and lose nothing, as TCP does, but that are slow, stall, are
-//! cut into pieces, and break.
+//! Connections between hosts. As in TCP, bytes arrive in order and without gaps, but connections can be slow, stall,
+//! split writes, and break.
 //!
 //! Hosts are numbered: nodes first, then users. A connection has two sides, 0 dialled and 1 accepted, and a pipe from
 //! each side to the other.
@@ -16,7 +16,7 @@ use crate::env::Event;
 use crate::plan::{Class, Plan, exponential, stream};
 use crate::sockets::readiness;
 
-/// How long TCP waits before it sends lost bytes again.
+/// How long TCP waits before it retransmits lost bytes.
 const RETRANSMISSION_US: u64 = 20_000;
 
 /// One side of a connection: twice the connection's number, plus the side.
@@ -24,7 +24,7 @@ pub(crate) type Socket = usize;
 
 #[derive(Debug)]
 enum Item {
-    /// SYN, to a host that had so many addresses before.
+    /// SYN, with the number of address changes that the target had when it was dialled.
     Dial(u32),
     /// SYN, ACK.
     Accepted,
@@ -35,7 +35,7 @@ enum Item {
     Reset,
 }
 
-/// What is on its way in one direction.
+/// The items in transit in one direction.
 #[derive(Debug, Default)]
 struct Pipe {
     items: VecDeque<(u64, Item)>,
@@ -52,13 +52,13 @@ pub(crate) enum Status {
     Open,
     /// The other side or the network broke it.
     Broken,
-    /// This side's system has given it up: the other one did not answer.
+    /// This side's kernel timed out because the other side did not answer.
     Silent,
-    /// Nobody listened.
+    /// No process was listening.
     Refused,
     /// This side's process has closed it, or is gone.
     Closed,
-    /// The host lost its power and with it all memory of the connection.
+    /// The host lost power, and with it all state of the connection.
     Forgotten,
 }
 
@@ -69,12 +69,12 @@ struct End {
     received: Vec<u8>,
     /// The other side sends nothing more.
     is_ended: bool,
-    wants_room: bool,
+    wants_space: bool,
     is_listed: bool,
-    /// What a node's process calls it.
+    /// The name under which a node's process has registered the socket.
     source: Option<Source>,
     /// See [`Network::set_patience`].
-    patience_us: Option<u64>,
+    silence_timeout_us: Option<u64>,
 }
 
 /// A host's part in the network.
@@ -83,14 +83,14 @@ struct Host {
     is_listening: bool,
     has_power: bool,
     sleeps_until: u64,
-    /// Sockets with something new.
+    /// Sockets with new events.
     ready: Vec<Socket>,
     accepted: Vec<Socket>,
-    /// Links that other nodes dialled and this one has said something on.
+    /// Links that other nodes dialled, and on which this host has written.
     answered: Vec<Socket>,
 }
 
-/// What a read found behind the bytes.
+/// The state of a connection after all received bytes are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReadEnd {
     Empty,
@@ -100,7 +100,7 @@ pub(crate) enum ReadEnd {
     Refused,
 }
 
-/// See the module's text.
+/// See the module documentation.
 #[derive(Debug)]
 pub(crate) struct Network {
     pub(crate) now: u64,
@@ -112,12 +112,12 @@ pub(crate) struct Network {
     blocked: Vec<bool>,
     /// Events for the queue.
     pub(crate) scheduled: Vec<(u64, Event)>,
-    /// Hosts that have something to look at.
+    /// Hosts that have new events.
     pub(crate) woken: Vec<usize>,
     pub(crate) hash: u64,
     pub(crate) stalled_out: u64,
     pub(crate) full: u64,
-    /// Connections between nodes that broke in the middle of what was written.
+    /// How many connections between nodes broke in the middle of a write.
     pub(crate) cut_short: u64,
     pub(crate) bytes_between_nodes: u64,
     delay_min: u64,
@@ -127,13 +127,13 @@ pub(crate) struct Network {
     cut: u32,
     backs_off: bool,
     capacity: usize,
-    /// Of connections with hosts from `followers` on.
-    follower_capacity: usize,
-    followers: usize,
+    /// The capacity of connections to the hosts from `watchers` on.
+    watcher_capacity: usize,
+    watchers: usize,
     /// The same for those from `operators` on.
     operator_capacity: usize,
     operators: usize,
-    /// This node takes no connections but those of other nodes.
+    /// This node accepts connections only from other nodes.
     pub(crate) closed_to_users: Option<usize>,
     /// How often each node got another address.
     pub(crate) moves: Vec<u32>,
@@ -147,7 +147,7 @@ impl Network {
             rng: stream(plan.seed, 2),
             pipes: Vec::new(),
             ends: Vec::new(),
-            hosts: (0..plan.nodes + plan.users + plan.followers + plan.operators).map(|_| host()).collect(),
+            hosts: (0..plan.nodes + plan.users + plan.watchers + plan.operators).map(|_| host()).collect(),
             nodes: plan.nodes,
             blocked: vec![false; plan.nodes * plan.nodes],
             scheduled: Vec::new(),
@@ -164,10 +164,10 @@ impl Network {
             cut: plan.cut,
             backs_off: plan.classes.has(Class::LongCut),
             capacity: plan.capacity,
-            follower_capacity: plan.capacity.min(plan.follower_capacity),
-            followers: plan.nodes + plan.users,
+            watcher_capacity: plan.capacity.min(plan.watcher_capacity),
+            watchers: plan.nodes + plan.users,
             operator_capacity: plan.capacity.min(plan.operator_capacity),
-            operators: plan.nodes + plan.users + plan.followers,
+            operators: plan.nodes + plan.users + plan.watchers,
             closed_to_users: None,
             moves: vec![0; plan.nodes],
         }
@@ -193,7 +193,7 @@ impl Network {
         self.ends[socket].host
     }
 
-    /// Gives bytes to a connection and says how many it took.
+    /// Writes to a connection. Returns how many bytes it accepted.
     pub(crate) fn write(&mut self, socket: Socket, bytes: &[u8]) -> usize {
         if self.ends[socket].status != Status::Open {
             return 0;
@@ -201,25 +201,25 @@ impl Network {
         let held = self.pipes[socket].bytes + self.ends[socket ^ 1].received.len();
         let capacity = match self.ends[socket ^ 1].host {
             host if host >= self.operators => self.operator_capacity,
-            host if host >= self.followers => self.follower_capacity,
+            host if host >= self.watchers => self.watcher_capacity,
             _ => self.capacity,
         };
-        let room = capacity.saturating_sub(held).min(bytes.len());
-        if room < bytes.len() {
-            self.ends[socket].wants_room = true;
+        let space = capacity.saturating_sub(held).min(bytes.len());
+        if space < bytes.len() {
+            self.ends[socket].wants_space = true;
             self.full += 1;
         }
         let is_between_nodes = self.is_between_nodes(socket);
         if is_between_nodes {
-            self.bytes_between_nodes += room as u64;
+            self.bytes_between_nodes += space as u64;
             let (host, other) = (self.ends[socket].host, self.ends[socket ^ 1].host);
             let answered = &mut self.hosts[host].answered;
-            // A node may find itself at an address that it was told to try.
+            // A node may reach itself at one of its contact addresses.
             if socket % 2 == 1 && host != other && !answered.contains(&socket) {
                 answered.push(socket);
             }
         }
-        let mut rest = &bytes[..room];
+        let mut rest = &bytes[..space];
         while !rest.is_empty() {
             let is_cut = rest.len() > 1 && self.chance(self.cut);
             let len = if is_cut { self.rng.usize(1..rest.len()) } else { rest.len() };
@@ -228,17 +228,17 @@ impl Network {
                 self.cut_short += u64::from(is_between_nodes && len > 1);
                 self.put(socket, Item::Data(chunk[..len / 2].to_vec()));
                 self.put(socket, Item::Reset);
-                return room;
+                return space;
             }
             self.put(socket, Item::Data(chunk.to_vec()));
         }
-        room
+        space
     }
 
     /// Takes what has arrived.
     pub(crate) fn read(&mut self, socket: Socket, into: &mut Vec<u8>) -> ReadEnd {
         into.append(&mut self.ends[socket].received);
-        self.give_room(socket ^ 1);
+        self.notify_writer(socket ^ 1);
         match self.ends[socket].status {
             Status::Refused => ReadEnd::Refused,
             Status::Silent => ReadEnd::Silent,
@@ -248,25 +248,25 @@ impl Network {
         }
     }
 
-    /// The same, as much as there is room for.
+    /// Takes what has arrived, as much as fits into `buffer`.
     pub(crate) fn read_some(&mut self, socket: Socket, buffer: &mut [u8]) -> usize {
         let received = &mut self.ends[socket].received;
         let count = received.len().min(buffer.len());
         buffer[..count].copy_from_slice(&received[..count]);
         received.drain(..count);
         if count > 0 {
-            self.give_room(socket ^ 1);
+            self.notify_writer(socket ^ 1);
         }
         count
     }
 
-    fn give_room(&mut self, writer: Socket) {
-        if std::mem::take(&mut self.ends[writer].wants_room) {
+    fn notify_writer(&mut self, writer: Socket) {
+        if std::mem::take(&mut self.ends[writer].wants_space) {
             self.list(writer);
         }
     }
 
-    /// Events of the socket are reported with this name from here on, the first one at once.
+    /// From now on, events of the socket are reported under this name. The first one is reported immediately.
     pub(crate) fn register(&mut self, socket: Socket, source: Source) {
         self.ends[socket].source = Some(source);
         self.list(socket);
@@ -300,7 +300,7 @@ impl Network {
         ready
     }
 
-    /// The same with the names that the process has given.
+    /// Takes the ready sockets, under their registered names.
     pub(crate) fn take_events(&mut self, host: usize) -> Vec<(Source, Readiness)> {
         let ready = self.take_ready(host).into_iter();
         let ends = ready.map(|socket| &self.ends[socket]);
@@ -309,7 +309,8 @@ impl Network {
         ends.filter_map(event).collect()
     }
 
-    /// After a turn: a link takes the place of the earlier one from the same one of the `peers` that the host's process knows.
+    /// After a turn: a host keeps at most one incoming link for each of its `peers`, because a new link replaces the
+    /// old one.
     pub(crate) fn check_links(&mut self, host: usize, peers: usize) {
         let (ends, answered) = (&self.ends, &mut self.hosts[host].answered);
         answered.retain(|socket| ends[*socket].status == Status::Open);
@@ -329,7 +330,7 @@ impl Network {
         self.hosts[host].has_power = true;
     }
 
-    /// The process is gone: its system closes its sockets.
+    /// The process has ended: the kernel closes its sockets.
     pub(crate) fn end_process(&mut self, host: usize) {
         (self.hosts[host].is_listening, self.hosts[host].sleeps_until) = (false, 0);
         for socket in self.sockets_of(host) {
@@ -338,7 +339,7 @@ impl Network {
         self.forget_lists(host);
     }
 
-    /// The host is gone without a word.
+    /// The host loses power, and sends nothing more.
     pub(crate) fn end_power(&mut self, host: usize) {
         (self.hosts[host].is_listening, self.hosts[host].sleeps_until) = (false, 0);
         self.hosts[host].has_power = false;
@@ -347,9 +348,9 @@ impl Network {
             (end.status, end.received) = (Status::Forgotten, Vec::new());
             self.pipes[socket].items.clear();
             self.pipes[socket].bytes = 0;
-            // Nobody acknowledges what the other side sends, and nobody answers its probes.
+            // The other side gets no acknowledgements, and no answers to its keepalive probes.
             self.pipes[socket].stalled_since = Some(self.now);
-            let at = self.now + self.patience(socket ^ 1);
+            let at = self.now + self.timeout_us(socket ^ 1);
             self.scheduled.push((at, Event::Silence { pipe: socket, since: self.now }));
         }
         self.forget_lists(host);
@@ -369,7 +370,7 @@ impl Network {
         (0..self.ends.len()).filter(|socket| self.ends[*socket].host == host).filter(is_alive).collect()
     }
 
-    // ---- the way --------------------------------------------------------------------------------
+    // ---- delivery -------------------------------------------------------------------------------
 
     fn chance(&mut self, rate: u32) -> bool {
         rate > 0 && self.rng.u32(..1 << 16) < rate
@@ -462,7 +463,7 @@ impl Network {
                     self.list(socket);
                 }
                 self.break_end(socket);
-                // Something on the way may have ended it. Whoever has nothing to say hears that from the system's probes.
+                // A middlebox may have sent the reset. An idle sender learns of it from its keepalive probes.
                 self.expect_silence(pipe);
             }
         }
@@ -476,7 +477,7 @@ impl Network {
             self.ends[socket].received.extend_from_slice(bytes);
             self.list(socket);
         } else if matches!(self.ends[socket].status, Status::Closed | Status::Forgotten) {
-            // A reset is an answer. It does not wait until TCP sends the end of the connection again.
+            // A reset is a reply, so it does not wait for the retransmission of the FIN.
             let back = &mut self.pipes[socket];
             if self.backs_off && back.stalled_since.take().is_some() {
                 (back.items, back.bytes, back.is_scheduled) = (Default::default(), 0, false);
@@ -485,7 +486,7 @@ impl Network {
         }
     }
 
-    /// Tells the socket's owner that there is something new.
+    /// Tells the socket's owner that there is a new event.
     fn list(&mut self, socket: Socket) {
         let end = &mut self.ends[socket];
         if matches!(end.status, Status::Closed | Status::Forgotten) || end.is_listed {

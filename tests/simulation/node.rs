@@ -28,9 +28,9 @@ pub(crate) const TURN_US: u64 = 30;
 /// Why a process ends in the middle of a turn.
 #[derive(Debug)]
 pub(crate) enum Halt {
-    /// The storage failed: nothing else may leave.
+    /// The storage failed, so the node must send nothing more.
     Storage(StorageError),
-    /// It was killed there.
+    /// It was killed.
     Killed,
     /// It stopped because it was asked to.
     Stopped,
@@ -42,13 +42,13 @@ impl From<StorageError> for Halt {
     }
 }
 
-/// A host's monotonic clock: its own rate, its own start, leaps, and times when it stands still.
+/// A host's monotonic clock. It has its own rate and origin, and can leap and stop.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    /// It runs from here on, possibly in the future.
+    /// It runs from this time on, which may be in the future.
     started: u64,
     offset_us: u64,
-    /// Thousandths of true time.
+    /// Its speed, in thousandths of true time.
     rate: u64,
 }
 
@@ -67,7 +67,7 @@ impl Clock {
         self.offset_us + now.saturating_sub(self.started) * self.rate / 1000
     }
 
-    /// When the clock will show this.
+    /// The true time at which the clock will show `at`.
     fn when(&self, at: Millis) -> u64 {
         let local = at.0.saturating_mul(1000).saturating_sub(self.offset_us);
         self.started + local.saturating_mul(1000).div_ceil(self.rate)
@@ -77,13 +77,13 @@ impl Clock {
         self.offset_us += micros;
     }
 
-    /// Stands still until then.
+    /// Stops the clock until `until`.
     pub(crate) fn freeze(&mut self, now: u64, until: u64) {
         self.offset_us = self.micros(now);
         self.started = until.max(self.started);
     }
 
-    /// Goes on at once.
+    /// Restarts a stopped clock now.
     pub(crate) fn thaw(&mut self, now: u64) {
         self.started = self.started.min(now);
     }
@@ -95,9 +95,9 @@ pub(crate) struct Process {
     pub(crate) process_id: ProcessId,
     /// The time that the second half of the turn works with.
     pub(crate) now: Millis,
-    /// Of each request: the term in which it was asked, and when it has to be answered if it waits.
+    /// For each request: the term in which it arrived, and its deadline.
     pub(crate) asked: BTreeMap<Ticket, (Term, Millis)>,
-    /// In this turn it took a message that asks for a promise.
+    /// In this turn it received a message that asks for a vote or an acknowledgement.
     pub(crate) has_promised: bool,
     pub(crate) spins: u32,
 }
@@ -109,11 +109,11 @@ pub(crate) struct Node {
     pub(crate) clock: Clock,
     pub(crate) process: Option<Process>,
     pub(crate) wake_at: Option<u64>,
-    /// The process does not go on before this.
+    /// The process does not run before this time.
     pub(crate) busy_until: u64,
-    /// Until then the disk does nothing for anybody.
+    /// The disk completes no work before this time.
     pub(crate) disk_stalls_until: u64,
-    /// After this many steps the process stands still for this long.
+    /// After this many steps, the process pauses for this many microseconds.
     pub(crate) pause: Option<(u32, u64)>,
     /// The process dies after this many messages.
     pub(crate) die_at_send: Option<u32>,
@@ -123,17 +123,17 @@ pub(crate) struct Node {
     pub(crate) rot: Option<Class>,
     /// How it was damaged last.
     pub(crate) rotted_by: Option<Class>,
-    /// Its disk is damaged so that it refuses to start. Somebody will empty it.
+    /// It refuses to start on its damaged disk. The operator will empty the disk.
     pub(crate) has_refused: bool,
-    /// The others have removed it. Somebody will empty its disk.
+    /// It was removed from the cluster. The operator will empty its disk.
     pub(crate) is_removed: bool,
     /// Its disk was emptied at least once.
     pub(crate) was_emptied: bool,
-    /// Whose name it was started with: its own, but for somebody's mistake.
+    /// The node whose name it was started with: its own, unless the operator made a mistake.
     pub(crate) named: usize,
     pub(crate) starts: u64,
     pub(crate) is_disk_full: bool,
-    /// Since its last process ended.
+    /// Whether the host has had power ever since its last process ended.
     pub(crate) has_power: bool,
     /// At the end of a run: not in the majority that has to recover.
     pub(crate) is_outside: bool,
@@ -143,9 +143,9 @@ pub(crate) fn name_of(node: usize) -> String {
     format!("node{}", node + 1)
 }
 
-/// Which host's directory has this number. One that only stands for a node tells nothing.
-pub(crate) fn place(id: NodeId) -> usize {
-    // There are never more hosts.
+/// The host that a node ID belongs to. The result is meaningless for a placeholder ID.
+pub(crate) fn host_index(id: NodeId) -> usize {
+    // A run has fewer than 16 hosts.
     (id.0 % 16) as usize
 }
 
@@ -186,7 +186,7 @@ impl Node {
             identity: name_of(self.named),
             segment_bytes: plan.segment_bytes,
             log_margin_bytes: plan.log_margin_bytes,
-            rng: self.draw_number(),
+            rng: self.storage_rng(),
         };
         let (mut storage, report) = LogStorage::open(disk.directory(), options)?;
         storage.start_helper(Arc::new(|| {}))?;
@@ -216,9 +216,8 @@ impl Node {
         Ok(report)
     }
 
-    /// What the host's operator has written down, with its own table at the end. A host that comes to a cluster knows the
-    /// nodes that were there before; one that comes back with an empty disk must not found another one with those of an
-    /// old file.
+    /// The host's keva.toml, with its own table last. A host that joins a cluster knows the nodes that were there
+    /// before. A host that returns with an empty disk must not found a second cluster with the nodes of an old file.
     fn configuration(&self, env: &Env) -> Config {
         let plan = &env.plan;
         let classes = plan.classes;
@@ -251,11 +250,12 @@ impl Node {
         }
     }
 
-    /// Draws for the storage, which begins with the directory's number, if it needs one: it tells the host (see [`place`]).
-    fn draw_number(&mut self) -> keva::util::rng::Rng {
+    /// The storage's random generator. Its first draw becomes the node ID, if one is needed, and must encode this host:
+    /// see [`host_index`].
+    fn storage_rng(&mut self) -> keva::util::rng::Rng {
         loop {
             let rng = keva::util::rng::Rng::new(self.rng.u64(..));
-            if place(NodeId(rng.clone().range(1, u64::MAX))) == self.index {
+            if host_index(NodeId(rng.clone().range(1, u64::MAX))) == self.index {
                 return rng;
             }
         }
@@ -270,14 +270,14 @@ impl Node {
         }
     }
 
-    /// The process stands still between two turns.
+    /// Pauses the process between two turns.
     pub(crate) fn stand_still(&mut self, env: &mut Env, until: u64) {
         self.busy_until = self.busy_until.max(until);
         self.wake_at = None;
         self.wake(env, until);
     }
 
-    /// The turn is over: sleeps until there is something to do, unless there is already.
+    /// Ends the turn. The process sleeps until its next deadline, unless it has work left.
     pub(crate) fn sleep(&mut self, env: &mut Env) {
         let process = self.process.as_mut().expect("it has just finished a turn");
         let now = self.clock.read(env.now);
@@ -286,9 +286,9 @@ impl Node {
         assert!(deadline <= waiting, "it would sleep until {deadline} with an answer due at {waiting}");
         let node = &process.node;
         let at_once = node.has_work() || deadline <= now;
-        // Work that is left over takes more turns, but not any number of them.
+        // Leftover work may take more turns, but not an unlimited number.
         process.spins = if at_once && deadline <= now { process.spins + 1 } else { 0 };
-        assert!(process.spins < 2_000, "turn after turn, and nothing gets done");
+        assert!(process.spins < 2_000, "the loop spins without progress");
         self.busy_until = env.now + TURN_US;
         let at = if at_once { env.now } else { self.clock.when(deadline) };
         self.wake(env, at);
@@ -303,7 +303,7 @@ impl Process {
     }
 }
 
-/// What a file says of a node.
+/// A node's table in keva.toml.
 fn table(plan: &Plan, node: usize, address: IpAddr) -> NodeConfig {
     NodeConfig {
         identity: name_of(node),
@@ -313,6 +313,6 @@ fn table(plan: &Plan, node: usize, address: IpAddr) -> NodeConfig {
         keva_port: KEVA_PORT,
         user_port: 2,
         wait_time_ms: plan.election_ms,
-        votes: plan.copy != Some(node),
+        votes: plan.read_only != Some(node),
     }
 }

@@ -1,5 +1,4 @@
-//! Users that look after the cluster: they take backups, some of them slowly, hand leadership over, and remove nodes, at
-//! any node.
+//! Operators: clients that take backups (some slowly), transfer leadership and remove nodes, through any node.
 
 use fastrand::Rng;
 
@@ -13,9 +12,9 @@ use crate::node::name_of;
 use crate::plan::{Class, DUTIES, Plan, exponential, stream};
 use crate::users::Load;
 
-/// What was asked on a connection.
+/// The request in progress on a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum TransferRequest {
+enum AdminRequest {
     Backup {
         is_stale: bool,
     },
@@ -23,13 +22,13 @@ enum TransferRequest {
     TransferLeader {
         to: Option<usize>,
     },
-    /// This node is to go.
+    /// Remove this node.
     Removal {
         of: usize,
     },
 }
 
-/// The part of a backup that has come.
+/// The part of a backup that has arrived.
 #[derive(Debug)]
 struct Download {
     revision: u64,
@@ -38,7 +37,7 @@ struct Download {
     file: Vec<u8>,
 }
 
-/// One of them.
+/// One operator.
 #[derive(Debug)]
 pub(crate) struct Operator {
     index: usize,
@@ -46,18 +45,18 @@ pub(crate) struct Operator {
     rng: Rng,
     socket: Option<Socket>,
     output: Vec<u8>,
-    /// It sends nothing behind that, and says so.
+    /// It shuts down its sending side after the request.
     closes_one_side: bool,
     input: Vec<u8>,
-    wish: Option<TransferRequest>,
+    request: Option<AdminRequest>,
     download: Option<Download>,
     call: u64,
     next_at: u64,
     give_up_at: u64,
     asleep_until: u64,
-    /// What it does.
+    /// The kinds of requests that it sends.
     duties: Vec<Class>,
-    /// At the end each of them has to succeed once more.
+    /// In the final phase, each duty must succeed once more.
     is_final: bool,
     pub(crate) wake_at: Option<u64>,
 }
@@ -65,7 +64,7 @@ pub(crate) struct Operator {
 impl Operator {
     pub(crate) fn new(number: usize, plan: &Plan) -> Operator {
         let mut rng = stream(plan.seed, 6000 + number as u64);
-        let index = plan.users + plan.followers + number;
+        let index = plan.users + plan.watchers + number;
         let duties = DUTIES.into_iter().filter(|class| plan.classes.has(*class));
         Operator {
             index,
@@ -76,7 +75,7 @@ impl Operator {
             output: Vec::new(),
             closes_one_side: false,
             input: Vec::new(),
-            wish: None,
+            request: None,
             download: None,
             call: 0,
             give_up_at: u64::MAX,
@@ -94,15 +93,15 @@ impl Operator {
         }
     }
 
-    /// No more faults: everything that it does has to work.
+    /// The faults are over: every duty must now succeed.
     pub(crate) fn start_final(&mut self, env: &mut Env, load: &Load) {
         self.is_final = true;
         self.asleep_until = 0;
-        // From here on nobody goes.
+        // No node is removed from now on.
         self.duties.retain(|duty| *duty != Class::Removals);
         if load.targets.len() == 1 || env.plan.may_have_one_voter() {
-            // There is nobody to hand over to.
-            self.duties.retain(|duty| *duty != Class::Transfers);
+            // There is no node to transfer leadership to.
+            self.duties.retain(|duty| *duty != Class::HandOvers);
         }
         self.leave(env);
         self.wake(env, env.now);
@@ -112,7 +111,7 @@ impl Operator {
         self.duties.is_empty()
     }
 
-    /// Does whatever is to be done at the moment.
+    /// Does everything that is due now.
     pub(crate) fn act(&mut self, env: &mut Env, load: &mut Load) {
         drop(env.network.borrow_mut().take_ready(self.host));
         if env.now < self.asleep_until {
@@ -140,12 +139,12 @@ impl Operator {
         }
     }
 
-    /// Dials, or asks.
+    /// Connects, or sends a request.
     fn advance(&mut self, env: &mut Env, load: &Load) {
         let Some(socket) = self.socket else {
             let target = load.targets[self.rng.usize(..load.targets.len())];
             self.socket = Some(env.network.borrow_mut().dial(self.host, target));
-            // A dial that nobody answers is given up too.
+            // An unanswered connection attempt times out too.
             self.next_at = env.now + env.plan.unit();
             return;
         };
@@ -157,56 +156,56 @@ impl Operator {
     }
 
     fn ask(&mut self, env: &mut Env, load: &Load) {
-        let wish = match self.duties[self.rng.usize(..self.duties.len())] {
-            Class::Backups => TransferRequest::Backup { is_stale: self.rng.u32(..3) == 0 },
-            Class::Removals => TransferRequest::Removal { of: self.rng.usize(..env.plan.nodes) },
+        let request = match self.duties[self.rng.usize(..self.duties.len())] {
+            Class::Backups => AdminRequest::Backup { is_stale: self.rng.u32(..3) == 0 },
+            Class::Removals => AdminRequest::Removal { of: self.rng.usize(..env.plan.nodes) },
             _ => {
                 let any = load.targets[self.rng.usize(..load.targets.len())];
-                TransferRequest::TransferLeader { to: self.rng.bool().then_some(any) }
+                AdminRequest::TransferLeader { to: self.rng.bool().then_some(any) }
             }
         };
-        if let TransferRequest::Removal { of } = wish {
-            if env.checks.atlas.is_deceived() {
+        if let AdminRequest::Removal { of } = request {
+            if env.checks.harms.has_unnoticed_loss() {
                 return self.leave(env);
             }
             env.checks.members.unwanted.insert(name_of(of));
-            env.checks.members.moving_until = env.now + env.plan.timeout_ms * 1500 + env.plan.unit() * 10;
+            env.checks.members.removing_until = env.now + env.plan.timeout_ms * 1500 + env.plan.unit() * 10;
         }
-        let line = match wish {
-            TransferRequest::Backup { is_stale: true } => "GET /v1/snapshot?consistency=stale&".to_owned(),
-            TransferRequest::Backup { is_stale: false } => "GET /v1/snapshot?".to_owned(),
-            TransferRequest::TransferLeader { to: Some(to) } => {
+        let line = match request {
+            AdminRequest::Backup { is_stale: true } => "GET /v1/snapshot?consistency=stale&".to_owned(),
+            AdminRequest::Backup { is_stale: false } => "GET /v1/snapshot?".to_owned(),
+            AdminRequest::TransferLeader { to: Some(to) } => {
                 format!("POST /v1/cluster/leader?to={}&", name_of(to))
             }
-            TransferRequest::TransferLeader { to: None } => "POST /v1/cluster/leader?".to_owned(),
-            TransferRequest::Removal { of } => format!("DELETE /v1/cluster/members/{}?", name_of(of)),
+            AdminRequest::TransferLeader { to: None } => "POST /v1/cluster/leader?".to_owned(),
+            AdminRequest::Removal { of } => format!("DELETE /v1/cluster/members/{}?", name_of(of)),
         };
         let timeout_ms = env.plan.timeout_ms;
         self.output =
             format!("{line}timeout={timeout_ms}ms HTTP/1.1\r\nHost: localhost\r\n\r\n").into_bytes();
         self.closes_one_side = self.rng.u32(..6) == 0;
         self.call = env.checks.next_tick();
-        self.wish = Some(wish);
+        self.request = Some(request);
         self.next_at = u64::MAX;
         self.give_up_at = env.now + timeout_ms * 1500 + env.plan.unit() * 2;
-        env.trace(|| format!("operator{} asks: {wish:?}", self.index));
+        env.trace(|| format!("operator{} asks: {request:?}", self.index));
     }
 
-    /// Closes the connection, and comes back.
+    /// Closes the connection, and plans the next one.
     fn leave(&mut self, env: &mut Env) {
         if let Some(socket) = self.socket.take() {
             env.network.borrow_mut().close(socket);
         }
         if let Some(download) = self.download.take() {
             env.mark(Mark::BackupCut);
-            // Only its end has not come.
+            // Only the last, empty chunk is missing.
             if backup::looks_whole(&download.file) {
                 backup::check(&env.checks.record, &download.file, download.revision, download.begun_at);
             }
         }
         self.input.clear();
         self.output.clear();
-        (self.wish, self.give_up_at) = (None, u64::MAX);
+        (self.request, self.give_up_at) = (None, u64::MAX);
         let pause = if self.is_final { env.plan.unit() / 5 } else { env.plan.unit() * 3 };
         self.next_at = env.now + 1 + exponential(&mut self.rng, pause);
     }
@@ -214,16 +213,16 @@ impl Operator {
     fn receive(&mut self, env: &mut Env, load: &mut Load) {
         let Some(socket) = self.socket else { return };
         let end = env.network.borrow_mut().read(socket, &mut self.input);
-        match self.wish {
+        match self.request {
             None if env.network.borrow_mut().status(socket) == Status::Open => self.next_at = env.now,
             None => {}
-            Some(TransferRequest::Backup { is_stale }) => self.read_backup(env, load, is_stale),
-            Some(wish) => {
+            Some(AdminRequest::Backup { is_stale }) => self.read_backup(env, load, is_stale),
+            Some(request) => {
                 if let Some(answer) = Answer::take(&mut self.input) {
-                    match wish {
-                        TransferRequest::Removal { of } => self.finish_removal(env, of, &answer),
-                        TransferRequest::TransferLeader { to } => self.finish_transfer(env, to, &answer),
-                        TransferRequest::Backup { .. } => unreachable!("it is no stream"),
+                    match request {
+                        AdminRequest::Removal { of } => self.finish_removal(env, of, &answer),
+                        AdminRequest::TransferLeader { to } => self.finish_transfer(env, to, &answer),
+                        AdminRequest::Backup { .. } => unreachable!("it is no stream"),
                     }
                     return self.leave(env);
                 }
@@ -234,7 +233,7 @@ impl Operator {
         }
     }
 
-    /// It works: at the end, once is enough.
+    /// In the final phase, one success per duty is enough.
     fn succeed(&mut self, duty: Class) {
         if self.is_final {
             self.duties.retain(|other| *other != duty);
@@ -248,7 +247,7 @@ impl Operator {
             let Some(head) = Head::parse(&self.input) else { return };
             if head.status != 200 {
                 let Some(answer) = Answer::take(&mut self.input) else { return };
-                assert!(matches!(head.status, 408 | 503), "a backup is not refused like this: {answer:?}");
+                assert!(matches!(head.status, 408 | 503), "unexpected refusal of a backup: {answer:?}");
                 if answer.code() == "overloaded" {
                     env.mark(Mark::BackupRefused);
                 }
@@ -262,7 +261,7 @@ impl Operator {
         if is_over {
             return self.finish_backup(env);
         }
-        // A file that is read slowly shows what has changed meanwhile, if anything does.
+        // Reading slowly reveals whether concurrent writes leak into the backup.
         if !self.is_final && self.rng.u32(..3) == 0 {
             self.asleep_until = env.now + exponential(&mut self.rng, env.plan.unit());
         }
@@ -283,12 +282,12 @@ impl Operator {
         self.download = Some(Download { revision, begun_at: env.now, file: Vec::new() });
     }
 
-    /// The end of the stream says that the file is whole.
+    /// A stream that ends cleanly must hold a complete backup.
     fn finish_backup(&mut self, env: &mut Env) {
         let Download { revision, begun_at, file } = self.download.take().expect("it has begun");
         env.trace(|| format!("operator{} has a backup of {revision}: {} bytes", self.index, file.len()));
         let text = String::from_utf8_lossy(&file);
-        assert!(backup::looks_whole(&file), "a backup ended in good order and is not whole: {text:?}");
+        assert!(backup::looks_whole(&file), "a backup ended cleanly but is incomplete: {text:?}");
         let record = &env.checks.record;
         backup::check(record, &file, revision, begun_at);
         let is_old = record.model.changes.last().is_some_and(|change| change.revision > revision);
@@ -299,7 +298,7 @@ impl Operator {
 
     // ---- members --------------------------------------------------------------------------------
 
-    /// Who is said to be no member was none, at some time since that was asked, and that was certain.
+    /// If a node is reported not to be a member, a committed configuration lacked it at some point during the request.
     fn finish_removal(&mut self, env: &mut Env, of: usize, answer: &Answer) {
         let name = name_of(of);
         env.trace(|| format!("operator{} is told {answer:?} for the removal of {name}", self.index));
@@ -312,34 +311,34 @@ impl Operator {
             }
             409 => env.mark(Mark::MemberNeeded),
             408 | 503 | 504 => {}
-            _ => panic!("a removal is not answered like this: {answer:?}"),
+            _ => panic!("unexpected response to a removal: {answer:?}"),
         }
     }
 
     // ---- leadership -----------------------------------------------------------------------------
 
     fn finish_transfer(&mut self, env: &mut Env, to: Option<usize>, answer: &Answer) {
-        env.trace(|| format!("operator{} is told {answer:?} for a hand-over to {to:?}", self.index));
+        env.trace(|| format!("operator{} is told {answer:?} for a transfer to {to:?}", self.index));
         match answer.head.status {
             200 => {}
             408 | 503 | 504 => return,
-            // Who is asked may know of less than what is committed by now, or of more.
+            // The node that was asked may be ahead of the committed configuration, or lag it.
             400 if to.is_some_and(|to| env.checks.members.may_be_unknown(&name_of(to))) => return,
-            _ => panic!("a hand-over is not answered like this: {answer:?}"),
+            _ => panic!("unexpected response to a transfer: {answer:?}"),
         }
         let end = env.checks.next_tick();
         let name = String::from_utf8_lossy(&answer.body);
         let leader = (0..env.plan.nodes).find(|node| name_of(*node) == name.trim_end());
         let Some(leader) = leader else {
             // The node that was asked has not heard yet that this one is a member.
-            assert_eq!(name, "another node\n", "no node is called so");
+            assert_eq!(name, "another node\n", "no node has this name");
             return;
         };
-        assert!(to.is_none_or(|to| to == leader), "handed over to {name:?} instead of node {to:?}");
-        let is_so = env.checks.offices.was_handed_to(leader, to.is_some(), (self.call, end));
+        assert!(to.is_none_or(|to| to == leader), "transferred to {name:?} instead of node {to:?}");
+        let is_so = env.checks.leadership.was_handed_to(leader, to.is_some(), (self.call, end));
         // A host may have had that name by mistake.
         let is_so = is_so || env.plan.classes.has(Class::Namesake);
-        assert!(is_so, "leadership was said to be handed over to {name:?}, which did not lead");
-        self.succeed(Class::Transfers);
+        assert!(is_so, "leadership was reported as transferred to {name:?}, which did not lead");
+        self.succeed(Class::HandOvers);
     }
 }

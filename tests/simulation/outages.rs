@@ -1,5 +1,6 @@
-//! The last act of some runs: how long writes stay away after the network was cut for seconds, and after the leader's host is
-//! gone. What users wait for meanwhile is answered then. And time goes on for keys while all hosts sleep.
+//! A final phase of some runs. It limits how long writes are unavailable after a network cut of several seconds, and
+//! after the loss of the leader's host; waiting requests must be answered by then. It also checks that logical time
+//! advances while all hosts sleep.
 
 use keva::limits::IDEMPOTENCY_MS_MIN;
 use keva::raft::types::Term;
@@ -12,15 +13,15 @@ use crate::plan::{Class, stream};
 use crate::users::User;
 use crate::world::World;
 
-/// What the nodes need to find each other again, beside an election.
+/// The time that nodes may need to reconnect, in addition to an election.
 const RETURN_US: u64 = 1_000_000;
 /// No longer pause is measured.
 const PAUSE_US_MAX: u64 = 60_000_000;
-/// How long all hosts sleep. Users still repeat what they have asked before.
+/// How long all hosts sleep. It is short enough that retries still find their idempotency keys.
 const SLEEP_MS: u64 = IDEMPOTENCY_MS_MIN / 4;
 
 impl World {
-    /// See the module's text. All nodes work, and have the same.
+    /// See the module documentation. All nodes are healthy and up to date.
     pub(crate) fn measure_outages(&mut self, core: &[usize]) {
         if !self.env.plan.classes.has(Class::LongCut)
             || core.len() < self.nodes.len()
@@ -36,7 +37,7 @@ impl World {
         self.await_recovery(core);
     }
 
-    /// After an outage, the nodes may be about to elect another one.
+    /// Waits for a leader, because an election may be in progress after an outage.
     fn leader(&mut self) -> usize {
         let leads = |node: &Node| {
             node.process.as_ref().is_some_and(|process| process.node.replica.raft().is_leader())
@@ -54,7 +55,7 @@ impl World {
         self.nodes[leader].process.as_ref().expect("it leads").node.replica.raft().term()
     }
 
-    /// What time it is for keys.
+    /// The leader's logical time.
     fn time(&mut self) -> LogicalTime {
         let leader = self.leader();
         let leader = &self.nodes[leader];
@@ -62,9 +63,9 @@ impl World {
         replica.logical_now(leader.clock.read(self.env.now))
     }
 
-    /// The first time that a node hears from a new leader sets its clock, however long that was on its way, and a node that
-    /// is started again knows only the time in its log. So the hosts fall asleep when one leader has led for a while, and no
-    /// node is about to stop.
+    /// A node sets its logical clock from the first message of a new leader, however long that was in transit. A
+    /// restarted node knows only the time in its log. So the hosts go to sleep only when one leader has led for a
+    /// while, and no node is stopping.
     fn sleep(&mut self) {
         let mut seen = None;
         let stays = |node: &Node| node.process.as_ref().is_some_and(|process| !process.node.is_stopping());
@@ -109,7 +110,7 @@ impl World {
     fn lose_leader(&mut self, core: &[usize]) {
         let (leader, unit) = (self.leader(), self.env.plan.unit());
         self.load.targets.retain(|node| *node != leader);
-        // Their connections stand before.
+        // Let the users connect first.
         self.ask_once();
         self.await_writes("the first outage", unit * 100);
         self.env.trace(|| format!("the host of the leader, node{}, is gone", leader + 1));
@@ -122,7 +123,7 @@ impl World {
         self.load.targets = core.to_vec();
     }
 
-    /// Every user wants one more answer.
+    /// Every user needs one more successful request.
     fn ask_once(&mut self) {
         self.begin_final_requests();
         self.users.iter_mut().for_each(|user| user.owed = 1);

@@ -1,7 +1,7 @@
 //! What one seed decides: the cluster's shape, the load, which kinds of faults happen and how often.
 //!
-//! Every draw that belongs to a kind of fault comes from a stream of its own, so switching one kind off leaves the
-//! others as they were. That is what makes shrinking work.
+//! Each kind of fault has its own random stream, so switching one kind off leaves the others unchanged. Shrinking
+//! depends on that.
 
 use std::fmt;
 
@@ -13,15 +13,15 @@ use keva::limits::{
 
 use crate::faults::{LONG, LONG_RUN_US};
 
-/// A kind of fault that a seed may have.
+/// A kind of fault or load that a seed may have. `--with` and `--without` take these names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub(crate) enum Class {
-    /// Messages take long, by an exponential law.
+    /// Messages have long, exponentially distributed delays.
     Delay,
     /// Packets are lost: a stream stalls until it is sent again.
     Loss,
-    /// Connections are reset, also in the middle of a frame.
+    /// Connections are reset, even in the middle of a frame.
     Reset,
     /// Streams are cut into pieces at any byte.
     Cut,
@@ -35,17 +35,17 @@ pub(crate) enum Class {
     Drift,
     /// Clocks leap forward.
     Leap,
-    /// A process stands still between any two steps of a turn.
+    /// A process pauses between any two steps of a turn.
     Pause,
     /// A process is killed; what it wrote stays in the kernel's cache.
     Kill,
     /// A host loses its power: what was not synced survives block by block, or does not.
     PowerCut,
-    /// Death at the k-th operation on the disk or the k-th message.
+    /// A process dies at the k-th disk operation or the k-th message.
     CrashPoint,
-    /// All nodes at once.
+    /// All nodes crash at once.
     CrashAll,
-    /// Death again during recovery.
+    /// A process dies again during recovery.
     RecoveryCrash,
     /// Unsynced blocks may also survive in part.
     Torn,
@@ -57,71 +57,71 @@ pub(crate) enum Class {
     Rot,
     /// Syncs take long.
     SlowDisk,
-    /// A node is asked to stop, and hands leadership over.
+    /// A node is asked to stop, and transfers leadership.
     Stop,
-    /// Users hang up, and give up.
+    /// Users disconnect without waiting for the response.
     HangUp,
     /// Some values are large.
     Large,
-    /// Leaders are cut off, or nearly so, as soon as they are elected, while the others' clocks leap: several leaders
-    /// at a time, and logs that differ over several terms.
+    /// New leaders are cut off, fully or partly, while the other clocks leap. This produces several leaders at a time,
+    /// and logs that differ over several terms.
     Storm,
-    /// Disks are emptied, never so many at a time that something could be lost.
+    /// Disks are emptied, but never so many that committed data could be lost.
     Wipe,
-    /// A leader's answers are held back while the others elect another one, and then they come.
+    /// Responses to a leader are held back, and arrive after another leader is elected.
     Echo,
-    /// A process stands still when it has just begun to campaign, and others campaign meanwhile.
+    /// A process pauses just after it starts to campaign, and other nodes campaign meanwhile.
     Falter,
-    /// A clock stands still for a while: with the whole host, as when it is suspended, or on its own.
+    /// A clock stops for a while: with the whole host, as in a suspend, or alone.
     Freeze,
-    /// A block was written to a wrong place of a file at rest, on a minority of the nodes.
+    /// A block is written to a wrong offset while the node is down, on a minority of the nodes.
     Misdirect,
-    /// An older copy of a disk takes its place, while all others have reason to notice.
+    /// A disk is replaced by an older copy, when its peers are able to notice.
     RollBack,
     /// So much data that a snapshot is sent in several parts.
     Bulk,
     /// A node is cut off until the others have committed so much that it may need a snapshot.
     Lag,
-    /// Load, from here on: counters, appends, transactions, prefixes that are deleted.
+    /// Load: counters, appends, transactions, deletions of prefixes.
     Rich,
-    /// Keys with a life.
-    Ttls,
-    /// Requests with an idempotency key, that are repeated.
+    /// Load: keys with a TTL.
+    Lives,
+    /// Load: requests that are retried with an idempotency key.
     Repeats,
-    /// Listings.
+    /// Load: listings.
     Lists,
-    /// Users that follow changes.
+    /// Load: watches and long polls.
     Follow,
-    /// Operators that take backups, and values with content types.
+    /// Load: operators take backups, and values have content types.
     Backups,
-    /// Operators that hand leadership over.
-    Transfers,
+    /// Load: operators transfer leadership.
+    HandOvers,
     /// A node is started with the directory of another cluster, which was made from the same configuration.
     Foreign,
-    /// Some hosts come only when there is a cluster.
+    /// Some hosts start only after the cluster is founded.
     Growth,
-    /// Operators that remove nodes. Those come back with empty disks.
+    /// Operators remove nodes, which come back with empty disks.
     Removals,
-    /// A node has all data and no vote.
+    /// One node is read-only.
     Copy,
-    /// As soon as there is a cluster, nodes are started with addresses instead of a file.
+    /// Once the cluster exists, nodes start with contact addresses instead of a file.
     Contacts,
-    /// A host with an empty disk is started with the name of another one, until its operator sees that.
+    /// A host with an empty disk starts with another node's name, until its operator notices.
     Namesake,
-    /// At last all nodes but one are gone for good.
+    /// At the end, all nodes but one are lost permanently.
     Survivor,
-    /// One of the hosts may have another address after each start. The others' files say so only when they start.
+    /// One host may get a new address at each start. The files of the other nodes show it only after their next start.
     Movement,
-    /// A host sleeps for seconds. Its clocks go on.
+    /// A host sleeps for seconds. Its clocks keep running.
     Suspend,
-    /// A process stands still for seconds, as with `docker pause`.
+    /// A process pauses for seconds, as with `docker pause`.
     LongPause,
-    /// Links are cut for seconds. TCP sends again with growing pauses, and so goes on late.
+    /// Links are cut for seconds. TCP retransmits with backoff, and so resumes late.
     LongCut,
 }
 
 /// What operators do.
-pub(crate) const DUTIES: [Class; 3] = [Class::Backups, Class::Transfers, Class::Removals];
+pub(crate) const DUTIES: [Class; 3] = [Class::Backups, Class::HandOvers, Class::Removals];
 
 /// All kinds, in the order of their bits.
 pub(crate) const CLASSES: [Class; 50] = [
@@ -158,12 +158,12 @@ pub(crate) const CLASSES: [Class; 50] = [
     Class::Bulk,
     Class::Lag,
     Class::Rich,
-    Class::Ttls,
+    Class::Lives,
     Class::Repeats,
     Class::Lists,
     Class::Follow,
     Class::Backups,
-    Class::Transfers,
+    Class::HandOvers,
     Class::Foreign,
     Class::Growth,
     Class::Removals,
@@ -183,7 +183,7 @@ impl Class {
         CLASSES.into_iter().find(|class| class.to_string().eq_ignore_ascii_case(name))
     }
 
-    /// How many of a hundred seeds have it.
+    /// The percentage of seeds that have it.
     fn percent(self) -> u32 {
         match self {
             Class::Bulk => 8,
@@ -192,8 +192,8 @@ impl Class {
             class if LONG.contains(&class) => 14,
             Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy => 20,
             Class::Torn => 70,
-            Class::Rich | Class::Ttls | Class::Repeats | Class::Lists | Class::Follow => 50,
-            Class::Backups | Class::Transfers => 50,
+            Class::Rich | Class::Lives | Class::Repeats | Class::Lists | Class::Follow => 50,
+            Class::Backups | Class::HandOvers => 50,
             _ => 35,
         }
     }
@@ -267,10 +267,10 @@ impl fmt::Display for Overrides {
 pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) nodes: usize,
-    /// So many of them are there from the beginning, and found the cluster.
+    /// How many nodes start at the beginning, and found the cluster.
     pub(crate) founders: usize,
-    /// Which of them is to have no vote.
-    pub(crate) copy: Option<usize>,
+    /// The read-only node, if there is one.
+    pub(crate) read_only: Option<usize>,
     pub(crate) users: usize,
     pub(crate) keys: u32,
     /// Operations of all users together, at most.
@@ -278,18 +278,18 @@ pub(crate) struct Plan {
     pub(crate) classes: Classes,
     pub(crate) election_ms: u64,
     pub(crate) heartbeat_ms: u64,
-    /// What users grant a request.
+    /// The timeout of requests.
     pub(crate) timeout_ms: u64,
-    /// Requests of one user that may wait for their answers.
+    /// How many requests of one user may be in flight.
     pub(crate) pipeline: usize,
-    /// Between two requests of a user, on average.
+    /// The mean time between two requests of a user.
     pub(crate) think: u64,
     /// The end of the time with faults.
     pub(crate) duration: u64,
-    /// One way, at least and on average.
+    /// The minimum and mean one-way delay.
     pub(crate) delay_min: u64,
     pub(crate) delay_mean: u64,
-    /// Of 65,536 chunks.
+    /// This and the next two are probabilities per chunk, in units of 1/65,536.
     pub(crate) loss: u32,
     pub(crate) reset: u32,
     pub(crate) cut: u32,
@@ -300,26 +300,26 @@ pub(crate) struct Plan {
     /// How long a sync takes, on average.
     pub(crate) sync_mean: u64,
     pub(crate) segment_bytes: usize,
-    /// Bytes of the log behind which a snapshot is taken at the earliest.
+    /// The log must grow by at least this many bytes before a snapshot is taken.
     pub(crate) snapshot_log_bytes: u64,
     pub(crate) log_margin_bytes: u64,
     /// Bytes of a snapshot that are written in one turn.
     pub(crate) slice_bytes: usize,
-    /// Of 100 operations: reads, then writes without condition; the rest has conditions or deletes.
+    /// Percentages of reads and of unconditional writes. The rest are conditional writes and deletes.
     pub(crate) reads: u32,
     pub(crate) puts: u32,
-    /// Of 100 operations: those on rich keys.
+    /// The percentage of rich requests.
     pub(crate) rich: u32,
     pub(crate) rich_keys: usize,
-    /// Users that follow changes.
-    pub(crate) followers: usize,
+    /// Clients that watch keys.
+    pub(crate) watchers: usize,
     /// Bytes that their sockets hold, at most.
-    pub(crate) follower_capacity: usize,
+    pub(crate) watcher_capacity: usize,
     /// Bytes of past changes that a node keeps for them.
     pub(crate) history_bytes: usize,
     /// Longest value.
     pub(crate) value_bytes_max: usize,
-    /// Users that take backups and hand leadership over.
+    /// Clients that take backups, transfer leadership and remove nodes.
     pub(crate) operators: usize,
     /// Bytes that their sockets hold, at most.
     pub(crate) operator_capacity: usize,
@@ -327,7 +327,7 @@ pub(crate) struct Plan {
     pub(crate) backup_piece_bytes: usize,
 }
 
-/// A stream of draws: another one for every pair of seed and purpose.
+/// An independent random stream for each pair of seed and purpose.
 pub(crate) fn stream(seed: u64, purpose: u64) -> Rng {
     let mut x = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ purpose.wrapping_mul(0xd1b5_4a32_d192_ed03);
     for _ in 0..2 {
@@ -338,7 +338,7 @@ pub(crate) fn stream(seed: u64, purpose: u64) -> Rng {
     Rng::with_seed(x)
 }
 
-/// An exponentially distributed number with this mean, by integers only, so that it is the same everywhere.
+/// An exponentially distributed number with this mean. It uses only integers, so that all machines get the same result.
 pub(crate) fn exponential(rng: &mut Rng, mean: u64) -> u64 {
     // -log2 of a number in (0, 1], in units of 1/65536: exact for powers of two, linear between them.
     let draw = rng.u64(1..=1 << 16);
@@ -391,7 +391,7 @@ impl Plan {
             seed,
             nodes: overrides.nodes.unwrap_or(nodes),
             founders: 0,
-            copy: None,
+            read_only: None,
             users: users_final,
             keys: overrides.keys.unwrap_or(keys),
             operations: operations_final,
@@ -418,8 +418,8 @@ impl Plan {
             puts: rng.u32(10..=100 - reads),
             rich: 0,
             rich_keys: 0,
-            followers: 0,
-            follower_capacity: 0,
+            watchers: 0,
+            watcher_capacity: 0,
             history_bytes: 0,
             value_bytes_max: VALUE_BYTES_DEFAULT,
             operators: 0,
@@ -427,7 +427,7 @@ impl Plan {
             backup_piece_bytes: 0,
         };
         plan.think = duration * plan.users as u64 / u64::from(plan.operations.max(1)) * 3 / 4;
-        // Some users are in a hurry.
+        // Some runs have faster users.
         plan.think /= [1, 1, 3, 10][rng.usize(..4)];
         let capacity = rng.usize(64..4096);
         if classes.has(Class::Narrow) {
@@ -446,22 +446,22 @@ impl Plan {
 
     fn draw_members(&mut self) {
         let mut rng = stream(self.seed, 10);
-        let (founders, copy) = (rng.usize(1..self.nodes.max(2)), rng.usize(..self.nodes));
+        let (founders, read_only) = (rng.usize(1..self.nodes.max(2)), rng.usize(..self.nodes));
         self.founders = if self.classes.has(Class::Growth) { founders } else { self.nodes };
-        // The first one may be alone at the beginning.
-        self.copy = Some(copy).filter(|copy| *copy > 0 && self.classes.has(Class::Copy));
+        // The first node must vote, because it may found the cluster alone.
+        self.read_only = Some(read_only).filter(|read_only| *read_only > 0 && self.classes.has(Class::Copy));
     }
 
     /// More than half of the nodes that are to vote.
     pub(crate) fn majority(&self) -> usize {
-        (self.nodes - usize::from(self.copy.is_some())) / 2 + 1
+        (self.nodes - usize::from(self.read_only.is_some())) / 2 + 1
     }
 
-    /// Whether there may be nobody to hand leadership over to: a cluster that shrank to one voter, or began with it, gets
-    /// no second one without a third.
+    /// Whether there may be no node to transfer leadership to. A cluster that began with one voter, or shrank to one,
+    /// gets a second voter only together with a third.
     pub(crate) fn may_have_one_voter(&self) -> bool {
         let moves = self.classes.has(Class::Growth) || self.classes.has(Class::Removals);
-        let voters = self.nodes - usize::from(self.copy.is_some());
+        let voters = self.nodes - usize::from(self.read_only.is_some());
         voters == 1 || voters == 2 && moves
     }
 
@@ -471,7 +471,7 @@ impl Plan {
         if DUTIES.into_iter().any(|duty| self.classes.has(duty)) {
             self.operators = operators;
         }
-        // Mostly so little that a backup takes many turns, and the state changes meanwhile.
+        // Mostly so small that a backup takes many turns, and the state changes meanwhile.
         self.operator_capacity = [100, 100, 1000, 1 << 20][rng.usize(..4)];
         self.backup_piece_bytes = [1, 1, 200, BACKUP_PIECE_BYTES][rng.usize(..4)];
         if self.classes.has(Class::Bulk) {
@@ -481,19 +481,19 @@ impl Plan {
 
     fn draw_load(&mut self) {
         let mut rng = stream(self.seed, 7);
-        let kinds = [Class::Rich, Class::Ttls, Class::Repeats, Class::Lists];
+        let kinds = [Class::Rich, Class::Lives, Class::Repeats, Class::Lists];
         let rich = rng.u32(15..=70);
         if kinds.into_iter().any(|kind| self.classes.has(kind)) {
             self.rich = rich;
         }
         self.rich_keys = [1, 2, 4, 4, 8][rng.usize(..5)];
-        let followers = rng.usize(1..=4);
+        let watchers = rng.usize(1..=4);
         if self.classes.has(Class::Follow) {
-            self.followers = followers;
+            self.watchers = watchers;
         }
-        self.follower_capacity = [500, 4 << 10, 1 << 20][rng.usize(..3)];
+        self.watcher_capacity = [500, 4 << 10, 1 << 20][rng.usize(..3)];
         self.history_bytes = [200, 1000, 4000, 1 << 20][rng.usize(..4)];
-        // Appending comes to an end, where values are not large for other reasons.
+        // A small limit lets appends reach it, unless the run needs large values.
         self.value_bytes_max = match self.classes.has(Class::Bulk) || self.classes.has(Class::Large) {
             true => 80_000,
             false => 24,
@@ -503,7 +503,7 @@ impl Plan {
     fn draw_snapshots(&mut self) {
         let mut rng = stream(self.seed, 6);
         self.snapshot_log_bytes = match rng.u32(..8) {
-            // None at all.
+            // No snapshots.
             0 => 1 << 40,
             1..=4 => rng.u64(1 << 10..8 << 10),
             _ => rng.u64(8 << 10..64 << 10),
@@ -516,12 +516,12 @@ impl Plan {
         if self.classes.has(Class::Bulk) {
             self.segment_bytes = 32_768;
             self.slice_bytes = self.slice_bytes.max(5000);
-            // Large values through the smallest sockets would leave no room for anything else.
+            // Large values would block the smallest sockets for all other traffic.
             self.capacity = self.capacity.max(256 << 10);
         }
     }
 
-    /// An election timeout.
+    /// One election timeout in microseconds: the unit of most durations in a run.
     pub(crate) fn unit(&self) -> u64 {
         self.election_ms * 1000
     }
@@ -532,7 +532,7 @@ impl fmt::Display for Plan {
         let classes: Vec<String> = self.classes.iter().map(|class| class.to_string()).collect();
         write!(
             f,
-            "{} nodes, {} of them later, {} users, {} keys, {} operations, T {} ms, timeout {} ms, delay {} us, snapshots behind {} bytes, \
+            "{} nodes, {} of them later, {} users, {} keys, {} operations, T {} ms, timeout {} ms, delay {} us, snapshots after {} bytes, \
              {} ms of faults: {}",
             self.nodes,
             self.nodes - self.founders,

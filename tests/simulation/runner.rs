@@ -1,4 +1,4 @@
-//! Runs seeds, counts, and says what failed and how to see it again.
+//! Runs seeds, sums up their counters, and prints how to reproduce a failure.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use crate::shrink::shrink;
 use crate::world::{Report, run};
 use support::parallel::for_each;
 
-/// Seeds that have found something once, with what it was.
+/// Regression seeds, each with the bug that it found.
 const CORPUS: &str = include_str!("corpus");
 /// Seeds of every test run.
 const FIXED_SEEDS: std::ops::Range<u64> = 1..25;
@@ -24,7 +24,7 @@ thread_local! {
     static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// A failing seed is reported once, with its seed, and not where it panics.
+/// Silences panics, so that a failure is reported once, together with its seed.
 pub(crate) fn catch_quietly() {
     set_hook(Box::new(|info| {
         let message = info.payload_as_str().unwrap_or("a panic without a text");
@@ -50,7 +50,7 @@ fn mutant() -> Option<String> {
     std::env::var("KEVA_MUTANT").ok()
 }
 
-/// What runs this seed again, without its last option.
+/// The command that reproduces this run.
 pub(crate) fn command(seed: u64, overrides: &Overrides) -> String {
     match mutant() {
         Some(mutant) => format!("scripts/mutants.sh {mutant} --seed {seed}{overrides}"),
@@ -88,7 +88,7 @@ fn one(seed: u64, arguments: &Arguments) -> bool {
     }
 }
 
-/// Seeds of the corpus, one per line, each with a reason behind it.
+/// The seeds of the corpus, one per line.
 fn corpus() -> Vec<(u64, Overrides)> {
     let lines = CORPUS.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty());
     let parse = |line: &str| {
@@ -99,9 +99,9 @@ fn corpus() -> Vec<(u64, Overrides)> {
     lines.map(parse).collect()
 }
 
-/// As a test: the corpus, a few fixed seeds, some of them twice, and a few new ones, on all processors.
+/// What `cargo test` runs, on all cores: the corpus, fixed seeds, and new seeds. Some run twice, to check determinism.
 fn test() -> bool {
-    let start = Arguments::parse(std::iter::empty()).expect("nothing is nothing wrong").start;
+    let start = Arguments::parse(std::iter::empty()).expect("an empty command line is valid").start;
     println!("simulation: the corpus, seeds {FIXED_SEEDS:?}, and {start} to {}", start + 19);
     let mut runs = corpus();
     let seeds = FIXED_SEEDS.chain(FIXED_SEEDS.step_by(4)).chain(start..start + 20);
@@ -111,7 +111,7 @@ fn test() -> bool {
         let result = run_seed(*seed, overrides, false).and_then(|report| {
             let mut hashes = hashes.lock().expect("no thread panics here");
             let first = *hashes.entry(command(*seed, overrides)).or_insert(report.hash);
-            if first == report.hash { Ok(()) } else { Err(String::from("it did two different things")) }
+            if first == report.hash { Ok(()) } else { Err(String::from("two runs of this seed differ")) }
         });
         if let Err(error) = result {
             tell(*seed, overrides, &error);

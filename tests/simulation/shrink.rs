@@ -3,7 +3,7 @@
 use crate::plan::{CLASSES, Overrides, Plan};
 use crate::runner::{command, run_seed};
 
-/// Prints every step that helped, and the smallest command at the end. Says whether the seed passed to begin with.
+/// Prints every successful reduction, and finally the smallest command. Returns whether the original run passed.
 pub(crate) fn shrink(seed: u64, overrides: &Overrides) -> bool {
     let Err(mut error) = run_seed(seed, overrides, false) else {
         println!("seed {seed} passes");

@@ -10,12 +10,11 @@ use keva::net::source::Source;
 
 use crate::network::{Network, ReadEnd, Socket, Status};
 
-/// All hosts are on one machine, as far as their addresses tell: so a majority of them need not wait long for the others
-/// before it founds a cluster.
+/// All hosts have loopback addresses. That lets a majority found a cluster without a long wait for the other nodes.
 const FIRST_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 1);
 
 impl Network {
-    /// Where a node is now, on any port.
+    /// A node's current IP address.
     pub(crate) fn address_of(&self, node: usize) -> IpAddr {
         IpAddr::V4(Ipv4Addr::from_bits(FIRST_HOST.to_bits() + (self.moves[node] << 8) + node as u32))
     }
@@ -25,7 +24,7 @@ impl Network {
         (0..self.moves.len()).find(|node| self.address_of(*node) == address)
     }
 
-    /// The node gets another address, and nobody else the earlier one.
+    /// Gives the node a new address. The old one is never used again.
     pub(crate) fn change_address(&mut self, node: usize) {
         self.moves[node] += 1;
     }
@@ -71,13 +70,13 @@ impl socket::Socket for Connection {
         let mut network = self.network.borrow_mut();
         network.register(self.socket, source);
         if matches!(source, Source::PeerLink(_)) {
-            network.set_patience(self.socket, silence_ms);
+            network.set_silence_timeout(self.socket, silence_ms);
         }
         Ok(())
     }
 
     fn expect_reader(&self, silence_ms: u64) -> io::Result<()> {
-        self.network.borrow_mut().set_patience(self.socket, silence_ms);
+        self.network.borrow_mut().set_silence_timeout(self.socket, silence_ms);
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! Faults around elections, aimed at whoever leads or campaigns: what chance alone hardly ever brings together.
+//! Faults aimed at leaders and candidates. They create situations that random faults almost never reach.
 
 use crate::env::{Env, Event};
 use crate::faults::{Death, Faults, Order};
@@ -9,16 +9,16 @@ use keva::raft::storage::Storage;
 use keva::raft::types::RoleName;
 use support::sim_disk::SimDisk;
 
-/// What is going on.
+/// The aimed faults that are in progress.
 #[derive(Debug)]
 pub(crate) struct Storms {
-    /// Whose answers are held back, until the others elect another leader.
+    /// The leader to which responses are held back until another leader is elected.
     held_back: Option<usize>,
-    /// Who is cut off since then, until another leader has been there for a while.
+    /// That leader afterwards: it is cut off until the new leader has led for a while.
     cut_off: Option<usize>,
-    /// Who is cut off until so many entries are committed.
+    /// The node that is cut off until the log has this many committed entries.
     lags: Option<(usize, u64)>,
-    /// What each node was when it was looked at last.
+    /// Each node's role at the last observation.
     roles: Vec<Option<RoleName>>,
 }
 
@@ -29,7 +29,7 @@ impl Storms {
 }
 
 impl Faults {
-    /// What brings out several leaders at a time, and logs with many different ends.
+    /// [`Class::Storm`]: produces several leaders at a time, and logs with many different tails.
     pub(crate) fn storm(
         &mut self,
         env: &mut Env,
@@ -61,7 +61,7 @@ impl Faults {
             }
             if kind < 6 && rng.u32(..4) > 0 {
                 nodes[other].clock.leap(env.plan.unit() * 2);
-                env.checks.record.lives.leapt += env.plan.unit() * 2;
+                env.checks.record.ttls.leapt += env.plan.unit() * 2;
                 nodes[other].wake(env, env.now);
             }
         }
@@ -74,8 +74,8 @@ impl Faults {
         self.heal_after(env, after);
     }
 
-    /// The first half of [`Class::Echo`]: what the others send to the leader stays on its way, answers to heartbeats
-    /// too. The leader goes on for as long as it thinks that it is followed.
+    /// The first half of [`Class::Echo`]: all messages to the leader are held back, including responses to heartbeats.
+    /// The leader continues for as long as it believes that it has a majority.
     pub(crate) fn hold_answers(&mut self, env: &mut Env, leader: Option<usize>) {
         let Some(leader) = leader.filter(|_| self.storms.held_back.is_none()) else { return };
         self.storms.held_back = Some(leader);
@@ -87,7 +87,7 @@ impl Faults {
         env.schedule(env.now + after, Event::Depose);
     }
 
-    /// The second half: the others lose the leader and elect another one. Then the old answers come.
+    /// The second half: the followers lose the leader and elect another one. Then the old responses arrive.
     pub(crate) fn depose(&mut self, env: &mut Env, nodes: &mut [Node]) {
         let Some(leader) = self.storms.held_back.take().filter(|_| !env.checks.is_calm) else { return };
         env.trace(|| format!("node{} is cut off, its answers come later", leader + 1));
@@ -95,7 +95,7 @@ impl Faults {
         for other in (0..nodes.len()).filter(|other| *other != leader) {
             env.network.borrow_mut().block(leader, other);
             nodes[other].clock.leap(env.plan.unit() * 2);
-            env.checks.record.lives.leapt += env.plan.unit() * 2;
+            env.checks.record.ttls.leapt += env.plan.unit() * 2;
             nodes[other].wake(env, env.now);
         }
         let unit = env.plan.unit();
@@ -127,7 +127,7 @@ impl Faults {
             return;
         }
         self.storms.lags = None;
-        // What it does with the snapshot that it gets is worth a crash.
+        // Often crash the node while it installs the snapshot.
         let rng = self.rng(Class::Lag);
         let (kind, crash_after) = (rng.u32(..4), rng.bool());
         let (soon, later) = (disks[node].operations() + rng.u64(..60), rng.u64(..10));
@@ -142,7 +142,7 @@ impl Faults {
         self.heal_after(env, 0);
     }
 
-    /// Looks whether the node has just been elected, or has just begun to campaign.
+    /// Injects the faults for a node that has just been elected, or has just begun to campaign.
     pub(crate) fn after_turn(&mut self, env: &mut Env, nodes: &mut [Node], disks: &[SimDisk], node: usize) {
         if !env.checks.is_calm {
             self.maybe_end_lag(env, disks);
@@ -167,7 +167,7 @@ impl Faults {
         }
     }
 
-    /// A snapshot that comes in parts does so in a short time: few faults would hit it by chance.
+    /// A snapshot transfer is so short that few random faults would hit it.
     fn maybe_disturb_installation(&mut self, env: &mut Env, nodes: &mut [Node], node: usize) {
         let classes = env.plan.classes;
         let Some(process) = &nodes[node].process else { return };
@@ -203,7 +203,7 @@ impl Faults {
         if others_campaign {
             for other in (0..nodes.len()).filter(|other| *other != node) {
                 nodes[other].clock.leap(unit * 2);
-                env.checks.record.lives.leapt += unit * 2;
+                env.checks.record.ttls.leapt += unit * 2;
                 nodes[other].wake(env, env.now);
             }
         }

@@ -1,7 +1,7 @@
-//! The last act of some runs: all nodes but one are gone for good, and `keva recover` makes a new cluster of what that one
-//! has. Then the others come back after all, with what they had, and later with empty disks.
+//! A final phase of some runs. All nodes but one are lost, and `keva recover` makes a new cluster from the survivor's
+//! data. Then the other nodes return, first with their old data and later with empty disks.
 //!
-//! What the other acts check is about one cluster. So nothing of that is looked at here.
+//! The usual checks assume a single cluster, so they are off in this phase.
 
 use std::collections::BTreeMap;
 
@@ -23,14 +23,14 @@ use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
 
 impl World {
-    /// See the module's text.
-    pub(crate) fn lose_majority(&mut self) {
-        // One that wants no vote would get one: no other node is there to have it.
-        let may_vote = |node: &usize| self.env.plan.copy != Some(*node) && !self.nodes[*node].is_outside;
+    /// See the module documentation.
+    pub(crate) fn recover_from_survivor(&mut self) {
+        // Skip a read-only node: as the only member it would have to get a vote.
+        let may_vote = |node: &usize| self.env.plan.read_only != Some(*node) && !self.nodes[*node].is_outside;
         let is_there = |node: &usize| may_vote(node) && self.nodes[*node].process.is_some();
         let there: Vec<usize> = (0..self.nodes.len()).filter(is_there).collect();
         let classes = self.env.plan.classes;
-        // What rotted unnoticed would be the operator's business, file by file.
+        // The operator would have to repair unnoticed corruption file by file.
         let can_be_damaged = classes.has(Class::Rot) || classes.has(Class::Misdirect);
         if !classes.has(Class::Survivor) || can_be_damaged || self.nodes.len() == 1 {
             return;
@@ -39,7 +39,7 @@ impl World {
         let survivor = there[rng.usize(..there.len())];
         let (kept, old) = (self.items(survivor), self.replica(survivor).membership().map(|it| it.cluster));
         self.env.trace(|| format!("only node{} is left", survivor + 1));
-        // What it has in the end is on its disk.
+        // A clean stop makes all its data durable.
         let process = self.nodes[survivor].process.take().expect("it is there");
         let closed = process.node.finish().and_then(LogStorage::close);
         closed.unwrap_or_else(|error| panic!("node{} does not stop: {error}", survivor + 1));
@@ -69,21 +69,22 @@ impl World {
         }
 
         others.iter().for_each(|node| self.stop_at_once(*node));
-        // Whoever was just heard may still get a vote.
+        // A node that was heard recently may still get a vote.
         self.run_unchecked(self.env.plan.unit() * 3);
         for node in &others {
             self.disks[*node] = SimDisk::default();
-            // Whoever had another one's name gets his own.
+            // A node that had another node's name gets its own back.
             (self.nodes[*node].was_emptied, self.nodes[*node].named) = (true, *node);
             self.start_unchecked(*node);
         }
         let plan = self.env.plan.clone();
         for node in 0..self.nodes.len() {
-            self.run_until_all(&[node], "everybody joins the new cluster", |replica| {
+            self.run_until_all(&[node], "every node joins the new cluster", |replica| {
                 let has_all = replica.store().applied_index() > Index(RECOVERY_LEAP);
-                has_all && plan.is_in_place(node, replica.status().standing, replica.raft().configuration())
+                has_all
+                    && plan.has_final_role(node, replica.status().standing, replica.raft().configuration())
             });
-            assert_eq!(self.items(node), kept, "node{} has something else", node + 1);
+            assert_eq!(self.items(node), kept, "node{} has different data", node + 1);
         }
     }
 
@@ -105,7 +106,7 @@ impl World {
         self.disks[node].end_process();
     }
 
-    /// What the operator does. The power may fail meanwhile: then the directory is the old cluster's, or the new one's.
+    /// Runs `keva recover`. After a power cut during it, the directory belongs to either the old or the new cluster.
     fn recover_data(&mut self, node: usize, rng: &mut Rng) {
         let disk = &self.disks[node];
         let crash_at = Some(disk.operations() + rng.u64(..40)).filter(|_| rng.bool());
@@ -122,12 +123,12 @@ impl World {
             });
             match done {
                 Ok(()) => return,
-                Err(error) => assert!(disk.is_dead(), "node{} cannot be saved: {error}", node + 1),
+                Err(error) => assert!(disk.is_dead(), "node{} cannot be recovered: {error}", node + 1),
             }
             disk.crash(&mut |outcomes| rng.usize(..outcomes));
             disk.update_faults(|faults| *faults = Default::default());
         }
-        panic!("node{} cannot be saved", node + 1);
+        panic!("node{} cannot be recovered", node + 1);
     }
 
     fn start_unchecked(&mut self, node: usize) {
@@ -149,7 +150,7 @@ impl World {
     fn run_unchecked(&mut self, micros: u64) {
         let until = self.env.now + micros;
         while self.env.now < until {
-            match self.env.next().expect("somebody always waits for something") {
+            match self.env.next().expect("a timer is always pending") {
                 Event::Deliver { pipe } => self.env.network.borrow_mut().deliver(pipe),
                 Event::Silence { pipe, since } => self.env.network.borrow_mut().handle_silence(pipe, since),
                 Event::Turn { node } => self.turn_unchecked(node),
@@ -177,7 +178,7 @@ impl World {
             }
             match host.process.as_mut().expect("it runs").node.do_step(&|| clock.read(now)) {
                 Ok(()) => {}
-                // It was removed, or its disk went back in time, and the others of the old cluster tell it so.
+                // Nodes of the old cluster tell it that it was removed, or that its disk was rolled back.
                 Err(StorageError::StartOver(_) | StorageError::Removed) => return self.stop_at_once(node),
                 Err(error) => panic!("node{}: {error}", node + 1),
             }

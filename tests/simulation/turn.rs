@@ -1,5 +1,5 @@
-//! One turn of a node: the steps of `keva::server::node`, with a look at what each is about to do, and at what
-//! came of it. Between any two steps the process may stand still, or die.
+//! One turn of a node: runs the steps of `keva::server::node`, with checks before and after each. The process may pause
+//! or die between any two steps.
 
 use keva::api::Render;
 use keva::net::source::Source;
@@ -14,7 +14,7 @@ use keva::util::time::Millis;
 use crate::env::{Env, Event};
 use crate::full_disk::{BACKUPS_BROKEN_OFF, STREAMS_BROKEN_OFF};
 use crate::marks::Mark;
-use crate::node::{Halt, Node, Process, place};
+use crate::node::{Halt, Node, Process, host_index};
 use crate::plan::{Class, exponential};
 use crate::sockets::HostNetwork;
 use support::level_1;
@@ -22,7 +22,7 @@ use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
 
 impl Node {
-    /// Goes on with the turn until it is over or the process stands still.
+    /// Continues the turn until it ends or the process pauses.
     pub(crate) fn turn(&mut self, env: &mut Env, disks: &[SimDisk]) -> Result<(), Halt> {
         loop {
             let step = self.process().node.step();
@@ -74,7 +74,7 @@ impl Node {
         self.process.as_mut().expect("only living processes have turns")
     }
 
-    /// Looks at what the node is about to do. Says whether it dies of it.
+    /// The checks before a step. Returns whether the process dies during it.
     fn look_ahead(&mut self, env: &mut Env, disks: &[SimDisk], step: Step) -> bool {
         match step {
             Step::Read => self.receive(env),
@@ -87,7 +87,7 @@ impl Node {
         false
     }
 
-    /// Looks at what came of a step.
+    /// The checks after a step.
     fn look_back(&mut self, env: &mut Env, disks: &[SimDisk], step: Step) {
         match step {
             Step::Input => self.note_requests(env),
@@ -140,7 +140,7 @@ impl Node {
                 env.trace(|| format!("node{} takes {}", index + 1, describe(envelope)));
                 note_message(env, envelope, raft);
                 if matches!(envelope.message, Message::TransferLeader { .. })
-                    && !env.checks.offices.on_asked(index, envelope.term, raft)
+                    && !env.checks.leadership.on_asked(index, envelope.term, raft)
                 {
                     env.mark(Mark::LateTransferIgnored);
                 }
@@ -154,21 +154,23 @@ impl Node {
             Some(PeerEvent::Connected { peer, process_id }) => {
                 env.trace(|| {
                     let start = process_id.incarnation;
-                    format!("node{} meets node{}, start {start} of {peer}", index + 1, place(*peer) + 1)
+                    format!("node{} meets node{}, start {start} of {peer}", index + 1, host_index(*peer) + 1)
                 });
-                env.checks.atlas.on_met(index, *peer, *process_id);
+                env.checks.harms.on_met(index, *peer, *process_id);
             }
             Some(PeerEvent::Met(other)) => env.trace(|| format!("node{} is greeted: {other:?}", index + 1)),
-            Some(PeerEvent::OtherVersion { name }) => panic!("{name} is no older program"),
-            Some(PeerEvent::Separated { peer }) => panic!("no new cluster was made of the data of {peer}"),
+            Some(PeerEvent::OtherVersion { name }) => panic!("{name} is reported to run another version"),
+            Some(PeerEvent::Separated { peer }) => {
+                panic!("{peer} is reported to belong to a recovered cluster")
+            }
             Some(PeerEvent::Lost { peer }) => {
-                env.trace(|| format!("node{} has lost node{}", index + 1, place(*peer) + 1));
+                env.trace(|| format!("node{} has lost node{}", index + 1, host_index(*peer) + 1));
                 env.mark(Mark::PeerLost);
             }
         }
     }
 
-    /// Remembers when the newest requests have to be answered. Those that follow keys may wait.
+    /// Records the deadlines of new requests. Watches, long polls and backups have none.
     fn note_requests(&mut self, env: &mut Env) {
         let (index, now) = (self.index, self.clock.read(env.now));
         let timeout_ms = env.plan.timeout_ms;
@@ -183,24 +185,23 @@ impl Node {
         }
     }
 
-    /// Nobody gives leadership away for no reason.
+    /// A leader transfers leadership only for a reason.
     fn check_transfer(&mut self, env: &mut Env) {
         let index = self.index;
         let node = &self.process().node;
         let raft = node.replica.raft();
-        // A leader may have refused a write for want of space that is there again.
+        // A leader may have refused a write for lack of space, even if there is space now.
         let has_reason = node.is_stopping()
             || env.plan.classes.has(Class::DiskFull)
-            // One that is to go hands over first.
+            // A leader that is to be removed transfers leadership first.
             || env.plan.classes.has(Class::Removals)
-            // A copy that leads makes way when the voter of its name is there after all.
+            // A learner that leads steps aside when the voter of the same name returns.
             || !raft.is_voter()
             || node.clients.waiting().any(|(_, render)| *render == Render::TransferLeader);
-        env.checks.offices.on_look(index, raft.term(), raft.successor(), has_reason);
+        env.checks.leadership.on_look(index, raft.term(), raft.successor(), has_reason);
     }
 
-    /// Looks at the messages that are about to leave. The process may die between any two of them: then the rest does
-    /// not.
+    /// Checks the messages that are about to be sent. The process may die between any two; the rest are then dropped.
     fn look_at_messages(&mut self, env: &mut Env, disks: &[SimDisk]) -> bool {
         let index = self.index;
         let mut dies = false;
@@ -213,7 +214,7 @@ impl Node {
         for envelope in &node.messages {
             let raft = node.replica.raft();
             env.checks.on_send(index, envelope, raft.is_member(), &disks[index]);
-            if envelope.message == Message::RolledBack && env.checks.atlas.on_accused(envelope.to) {
+            if envelope.message == Message::RolledBack && env.checks.harms.on_told_of_rollback(envelope.to) {
                 env.mark(Mark::SetBackNoticed);
             }
             level_1::check_message(envelope);
@@ -232,7 +233,7 @@ impl Node {
         }
     }
 
-    /// What the process has given to its helper takes as long, and the process goes on meanwhile.
+    /// Schedules the helper thread's work. It has the same latency, but the process keeps running.
     pub(crate) fn schedule_disk(&mut self, env: &mut Env, disk: &SimDisk) {
         let scheduled = self.disk_batch;
         for (batch, syncs) in disk.waiting_work().into_iter().filter(|(batch, _)| *batch > scheduled) {
@@ -242,7 +243,7 @@ impl Node {
         }
     }
 
-    /// The disk takes its time, and sometimes very long: for the log and for a snapshot.
+    /// The time for some syncs. Occasionally the disk stalls for long, which affects both the log and snapshots.
     fn disk_latency(&mut self, env: &Env, syncs: u64) -> u64 {
         let latency = exponential(&mut self.rng, env.plan.sync_mean * syncs);
         if env.checks.is_calm {
@@ -268,7 +269,7 @@ impl Node {
         }
     }
 
-    /// Everybody was answered in time.
+    /// Every request is answered by its deadline.
     fn check_answers(&mut self, env: &mut Env) {
         let index = self.index;
         let process = self.process();
@@ -307,7 +308,7 @@ impl Node {
         env.note(disks[index].operations());
     }
 
-    /// The clean stop is over, or its time.
+    /// Whether a clean stop has finished or timed out.
     pub(crate) fn is_done(&self, now: u64) -> bool {
         let node = self.process.as_ref().map(|process| &process.node);
         node.is_some_and(|node| node.step() == Step::Read && node.is_done(self.clock.read(now)))
@@ -397,5 +398,5 @@ pub(crate) fn describe(envelope: &Envelope) -> String {
         }
         other => format!("{other:?}"),
     };
-    format!("node{} to node{} in term {term}: {what}", place(*from) + 1, place(*to) + 1)
+    format!("node{} to node{} in term {term}: {what}", host_index(*from) + 1, host_index(*to) + 1)
 }

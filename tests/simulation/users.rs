@@ -1,22 +1,22 @@
-//! Users with HTTP clients: they read and write a few shared keys through changing nodes, keep connections alive,
-//! send requests without waiting for answers, hang up, and write down what they were told.
+//! Users: HTTP clients that read and write a few shared keys through changing nodes. They reuse connections, pipeline
+//! requests, disconnect, and record the responses in the history.
 
 use std::collections::VecDeque;
 
 use fastrand::Rng;
 
 use crate::answer::Answer;
-use crate::asks::check_read;
 use crate::checks::order::Span;
 use crate::checks::record::value_number;
-use crate::deeds::{Deed, Rich};
 use crate::env::{Env, Event};
 use crate::marks::Mark;
 use crate::network::{ReadEnd, Socket, Status};
 use crate::plan::{Class, Plan, exponential, stream};
+use crate::requests::check_read;
+use crate::retries::{Rich, TrackedRequest};
 use support::history::{Action, History, Operation, Outcome, Version};
 
-/// Operations at a time on one key. With more, the search for a linearization gets hard.
+/// Most concurrent operations on one key. More would make the search for a linearization too slow.
 const OPERATIONS_PER_KEY_MAX: u32 = 5;
 
 /// What all users share.
@@ -28,23 +28,23 @@ pub(crate) struct Load {
     in_flight: Vec<u32>,
     pub(crate) history: History,
     /// Requests on rich keys.
-    pub(crate) deeds: Vec<Deed>,
-    /// Everything that has a place in the order of the log.
+    pub(crate) rich_requests: Vec<TrackedRequest>,
+    /// All requests that have a position in the log.
     pub(crate) spans: Vec<Span>,
     /// Nodes that users talk to.
     pub(crate) targets: Vec<usize>,
-    /// At the end every user wants some more operations to succeed.
+    /// In the final phase, every user needs a few more successful operations.
     pub(crate) is_final: bool,
-    /// Every answer comes within this time.
+    /// Every response must arrive within this time.
     prompt_us: u64,
 }
 
-/// What was asked.
+/// The kind of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum What {
-    /// Of a plain key.
+    /// An operation on a plain key.
     Plain(u32, Action),
-    /// The deed with this number.
+    /// An index into [`Load::rich_requests`].
     Rich(usize),
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct User {
     pub(crate) output: Vec<u8>,
     input: Vec<u8>,
     pub(crate) pending: VecDeque<Pending>,
-    /// The latest revisions that answers on this connection were about: of a read, and of a write.
+    /// The latest revisions of a read and of a write on this connection.
     seen: (u64, u64),
     versions: Vec<Option<Version>>,
     next_at: u64,
@@ -83,7 +83,7 @@ impl Load {
             next_value: 0,
             in_flight: vec![0; plan.keys as usize],
             history: History::default(),
-            deeds: Vec::new(),
+            rich_requests: Vec::new(),
             spans: Vec::new(),
             targets: (0..plan.nodes).collect(),
             is_final: false,
@@ -95,7 +95,7 @@ impl Load {
         self.left == 0
     }
 
-    /// So many more operations, which need not succeed, but every answer comes within this time.
+    /// Allows this many more operations. They may fail, but each must be answered within `micros`.
     pub(crate) fn ask_promptly(&mut self, micros: u64, operations: u32) {
         (self.is_final, self.left, self.prompt_us) = (false, operations, micros);
     }
@@ -128,7 +128,7 @@ impl User {
         }
     }
 
-    /// No more faults: a few more operations have to succeed.
+    /// The faults are over: a few more operations must succeed.
     pub(crate) fn start_final(&mut self, env: &mut Env, load: &mut Load) {
         load.is_final = true;
         load.left = 0;
@@ -143,8 +143,8 @@ impl User {
         self.wake(env, env.now);
     }
 
-    /// Something is wrong with the cluster, and users want to know.
-    pub(crate) fn hurry(&mut self, env: &mut Env) {
+    /// Sends the next request sooner while an aimed fault is in progress.
+    pub(crate) fn speed_up(&mut self, env: &mut Env) {
         if env.now < env.rush_until {
             let soon = env.now + 1 + exponential(&mut self.rng, env.plan.unit() / 10);
             self.next_at = self.next_at.min(soon);
@@ -156,7 +156,7 @@ impl User {
         self.owed == 0 && self.pending.is_empty()
     }
 
-    /// Does whatever is to be done at the moment.
+    /// Does everything that is due now.
     pub(crate) fn act(&mut self, env: &mut Env, load: &mut Load) {
         drop(env.network.borrow_mut().take_ready(self.host));
         self.receive(env, load);
@@ -181,7 +181,7 @@ impl User {
             let target = load.targets[self.rng.usize(..load.targets.len())];
             self.socket = Some(env.network.borrow_mut().dial(self.host, target));
             self.next_at = env.now;
-            // A dial that nobody answers is given up too.
+            // An unanswered connection attempt times out too.
             self.next_at += env.plan.unit();
             return;
         };
@@ -215,17 +215,17 @@ impl User {
         self.maybe_hang_up(env, load);
     }
 
-    /// A request is sent.
+    /// Records that a request is sent.
     pub(crate) fn expect(&mut self, env: &mut Env, load: &Load, what: What) {
         let call = env.checks.next_tick();
-        let patience = env.plan.timeout_ms * 1500 + env.plan.unit() * 2;
+        let timeout_us = env.plan.timeout_ms * 1500 + env.plan.unit() * 2;
         await_write(env, load, what);
-        self.pending.push_back(Pending { what, call, asked_at: env.now, give_up_at: env.now + patience });
+        self.pending.push_back(Pending { what, call, asked_at: env.now, give_up_at: env.now + timeout_us });
     }
 
     pub(crate) fn maybe_hang_up(&mut self, env: &mut Env, load: &mut Load) {
         if env.plan.classes.has(Class::HangUp) && !load.is_final && self.rng.u32(..40) == 0 {
-            // Half of the request, or all of it and no wait.
+            // Send part or all of the request, and disconnect.
             let half = self.rng.usize(..=self.output.len());
             self.output.truncate(half);
             self.flush(env);
@@ -327,7 +327,7 @@ impl User {
     fn finish(&mut self, env: &mut Env, load: &mut Load, pending: &Pending, answer: &Answer) {
         let (key, action) = match pending.what {
             What::Plain(key, action) => (key, action),
-            What::Rich(deed) => return self.finish_rich(env, load, pending.call, deed, answer),
+            What::Rich(tracked) => return self.finish_rich(env, load, pending.call, tracked, answer),
         };
         let head = &answer.head;
         if action == Action::Get && matches!(head.status, 200 | 204) {
@@ -370,8 +370,7 @@ impl User {
         self.record(env, load, pending.call, (key, action), outcome, head.revision);
     }
 
-    /// Requests that were sent one behind the other have the effects that they would have one after the other (RFC
-    /// 9112, section 9.3.2).
+    /// Pipelined requests must take effect in the order in which they were sent (RFC 9112, section 9.3.2).
     fn check_order(&mut self, action: Action, revision: u64) {
         let (read, written) = &mut self.seen;
         if action == Action::Get {
@@ -412,7 +411,7 @@ impl User {
         load.history.operations.push(Operation { client, key, call, end, action, outcome, revision });
     }
 
-    /// Leaves the node. What was asked may have happened, or may still happen.
+    /// Disconnects. The outcome of pending requests is unknown: they may still take effect.
     pub(crate) fn give_up(&mut self, env: &mut Env, load: &mut Load) {
         if let Some(socket) = self.socket.take() {
             env.network.borrow_mut().close(socket);
@@ -423,7 +422,7 @@ impl User {
                 What::Plain(key, action) => {
                     self.record(env, load, pending.call, (key, action), Outcome::Unknown, None);
                 }
-                What::Rich(deed) => self.despair(env, load, deed),
+                What::Rich(tracked) => self.on_unknown_outcome(env, load, tracked),
             }
         }
         self.output.clear();
@@ -433,11 +432,11 @@ impl User {
     }
 }
 
-/// A user waits for its answer at the moment, if it is a write.
+/// Records that a user is still waiting for this request, if it is a write.
 fn await_write(env: &mut Env, load: &Load, what: What) {
     let tag = match what {
         What::Plain(_, action) => action.value(),
-        What::Rich(deed) => load.deeds[deed].write_number(),
+        What::Rich(tracked) => load.rich_requests[tracked].write_number(),
     };
     if let Some(tag) = tag {
         env.checks.record.late.on_awaited(tag, env.now);

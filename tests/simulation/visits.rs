@@ -1,8 +1,7 @@
-//! A host starts, for a while, with the working directory of another cluster that was made from the same configuration.
+//! For a while, a host runs on the working directory of another cluster that has the same keva.toml: a visit.
 //!
-//! The other cluster is a small world of its own that was run before. What happens on that host meanwhile happens to
-//! that world's disk and is judged by its checks. Neither cluster may take anything from the other, and both must work
-//! when the directory is back where it belongs.
+//! The other cluster is a small `World` of its own, which has run before. During the visit, the host uses that world's
+//! disk and checks. Neither cluster may take data from the other, and both must work when the directory is back.
 
 use std::mem::swap;
 
@@ -13,7 +12,7 @@ use crate::node::Node;
 use crate::plan::{Class, Classes};
 use crate::world::World;
 
-/// A directory in the wrong place.
+/// A node that runs on another cluster's directory.
 pub(crate) struct Visit {
     node: usize,
     home: Box<World>,
@@ -25,7 +24,7 @@ impl World {
         self.visit.as_ref().is_some_and(|visit| visit.node == node)
     }
 
-    /// Takes an event of a node, for whichever cluster it belongs to.
+    /// Handles a node's event, with the disks and checks of the cluster that its directory belongs to.
     pub(crate) fn take_event(&mut self, node: usize, act: impl FnOnce(&mut World, usize)) {
         let Some(mut visit) = self.visit.take_if(|visit| visit.node == node) else {
             return act(self, node);
@@ -45,7 +44,7 @@ impl World {
         swap(&mut self.missing, &mut home.missing);
     }
 
-    /// Everybody knows the own cluster by then: before that, a stranger among its founders is not noticed.
+    /// Starts a visit only when all nodes know their cluster ID. Before that, they cannot recognize a foreign founder.
     pub(crate) fn begin_visit(&mut self, node: usize) {
         let knows = |node: &Node| {
             node.process.as_ref().is_some_and(|process| process.node.replica.membership().is_some())
@@ -56,7 +55,7 @@ impl World {
         let mut plan = self.env.plan.clone();
         let rng = self.faults.rng(Class::Foreign);
         (plan.seed, plan.classes) = (rng.u64(..), Classes::default());
-        (plan.rich, plan.followers, plan.operators) = (0, 0, 0);
+        (plan.rich, plan.watchers, plan.operators) = (0, 0, 0);
         plan.founders = plan.nodes;
         let events = rng.u64(100..8_000);
         let mut home = Box::new(World::new(plan, self.env.is_tracing));
@@ -67,7 +66,7 @@ impl World {
             return;
         }
         home.die(node, Death::Kill);
-        // It is away for as long as its own cluster stands still.
+        // The other cluster is suspended during the visit.
         home.nodes[node].is_outside = true;
         if self.nodes[node].process.is_some() {
             self.die(node, Death::Kill);

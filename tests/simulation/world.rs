@@ -1,4 +1,4 @@
-//! One run: the nodes, the users, the faults, and how it ends.
+//! One run: the event loop over nodes, clients and faults, and the final checks.
 
 use keva::limits::ADDRESS_SILENCE_MS;
 use keva::raft::storage::StorageError;
@@ -6,31 +6,31 @@ use keva::raft::types::{Incarnation, NodeId};
 use keva::server::node::Step;
 use keva::storage::LogStorage;
 
-use crate::asks::ttl_ms_max;
 use crate::checks::{Harm, order};
 use crate::env::{Env, Event};
 use crate::faults::{Death, Faults, Order};
-use crate::followers::Follower;
 use crate::marks::{Mark, Marks};
 use crate::node::{Halt, Node, name_of};
 use crate::operators::Operator;
 use crate::plan::{CLASSES, Class, Plan, stream};
+use crate::requests::ttl_ms_max;
 use crate::users::{Load, User};
 use crate::visits::Visit;
+use crate::watchers::Watcher;
 use support::sim_disk::SimDisk;
 use support::{linearizability, witness};
 
-/// Events after which the faults end in any case.
+/// The faults end after this many events at the latest.
 const EVENTS_MAX: u64 = 150_000;
-/// How long after the last fault everything must be well, besides many election timeouts: links that broke without a
-/// sign are only given up after a while.
+/// The time allowed for recovery after the last fault, in addition to many election timeouts. Links that broke silently
+/// take a while to time out.
 const RECOVERY_US: u64 = 25_000_000;
-/// How long a place may stay taken by a host that had its name by mistake, or by the host itself where it was before.
+/// How long a name may stay taken by a host that had it by mistake, or by the same host at its old address.
 const NAMESAKE_US: u64 = 2 * ADDRESS_SILENCE_MS * 1000;
-/// Events after which everything must be well in any case: nodes that work without end get nowhere.
+/// Recovery must take fewer events than this. It catches nodes that are busy without progress.
 const RECOVERY_EVENTS_MAX: u64 = 1_500_000;
 
-/// What a run was like.
+/// The result of a successful run.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
     pub(crate) events: u64,
@@ -40,21 +40,21 @@ pub(crate) struct Report {
     pub(crate) marks: Marks,
 }
 
-/// See the module's text.
+/// See the module documentation.
 pub(crate) struct World {
     pub(crate) env: Env,
     pub(crate) nodes: Vec<Node>,
     pub(crate) disks: Vec<SimDisk>,
-    /// Of each disk: as it was before some start, and with which number and incarnation the process began.
+    /// For each disk: copies from before earlier starts, with the ID and incarnation of the process that started.
     pub(crate) copies: Vec<Vec<(NodeId, Incarnation, SimDisk)>>,
-    /// Of each disk: as it was at some time since the last start.
+    /// For each disk: a copy made since the last start.
     pub(crate) recent: Vec<Option<SimDisk>>,
-    /// Whose disk goes back to that as soon as nothing can be lost with it.
+    /// The node whose disk is replaced by its recent copy as soon as that loses no committed data.
     pub(crate) set_back_due: Option<usize>,
-    /// Of each disk: what will be there again after a start on an empty one.
+    /// For each host: an unmounted disk, which returns after a start on an empty one.
     pub(crate) missing: Vec<Option<SimDisk>>,
     pub(crate) users: Vec<User>,
-    pub(crate) followers: Vec<Follower>,
+    pub(crate) watchers: Vec<Watcher>,
     pub(crate) operators: Vec<Operator>,
     pub(crate) load: Load,
     pub(crate) faults: Faults,
@@ -65,7 +65,7 @@ pub(crate) struct World {
 /// Runs a plan to its end.
 ///
 /// # Panics
-/// When something is wrong that must never be.
+/// When a check fails.
 pub(crate) fn run(plan: Plan, is_tracing: bool) -> Report {
     let mut world = World::new(plan, is_tracing);
     while world.env.now < world.env.plan.duration && !world.load.is_done() && world.env.events < EVENTS_MAX {
@@ -73,11 +73,11 @@ pub(crate) fn run(plan: Plan, is_tracing: bool) -> Report {
     }
     world.end_visit();
     world.end();
-    world.lose_majority();
+    world.recover_from_survivor();
     let marks = world.env.marks.clone();
     Report {
         events: world.env.events,
-        operations: world.load.history.operations.len() + world.load.deeds.len(),
+        operations: world.load.history.operations.len() + world.load.rich_requests.len(),
         commits: world.env.checks.record.len(),
         hash: world.env.trace_hash(),
         marks,
@@ -85,7 +85,7 @@ pub(crate) fn run(plan: Plan, is_tracing: bool) -> Report {
 }
 
 impl World {
-    /// The faults are over: everything must be well in time, and must have been.
+    /// Ends the faults. The cluster must recover in time, and the history must be correct.
     pub(crate) fn end(&mut self) {
         let core = self.calm_down();
         self.await_recovery(&core);
@@ -107,10 +107,10 @@ impl World {
         for user in &mut users {
             user.wake(&mut env, 1);
         }
-        let mut followers: Vec<Follower> =
-            (0..plan.followers).map(|number| Follower::new(number, &plan)).collect();
-        for follower in &mut followers {
-            follower.wake(&mut env, 1);
+        let mut watchers: Vec<Watcher> =
+            (0..plan.watchers).map(|number| Watcher::new(number, &plan)).collect();
+        for watcher in &mut watchers {
+            watcher.wake(&mut env, 1);
         }
         let mut operators: Vec<Operator> =
             (0..plan.operators).map(|number| Operator::new(number, &plan)).collect();
@@ -125,7 +125,7 @@ impl World {
             set_back_due: None,
             missing: vec![None; plan.nodes],
             users,
-            followers,
+            watchers,
             operators,
             load: Load::new(&plan),
             faults: Faults::new(&mut env),
@@ -137,24 +137,24 @@ impl World {
 
     pub(crate) fn do_next(&mut self) {
         let env = &mut self.env;
-        let Some(event) = env.next() else { panic!("nothing will ever happen again") };
+        let Some(event) = env.next() else { panic!("the event queue is empty") };
         match event {
             Event::Deliver { pipe } => env.network.borrow_mut().deliver(pipe),
             Event::Silence { pipe, since } => env.network.borrow_mut().handle_silence(pipe, since),
             Event::Turn { node } => self.take_event(node, World::take_turn),
             Event::Disk { node, batch } => self.take_event(node, |world, node| world.work_disk(node, batch)),
-            Event::User { user } if user >= self.users.len() + self.followers.len() => {
-                let operator = &mut self.operators[user - self.users.len() - self.followers.len()];
+            Event::User { user } if user >= self.users.len() + self.watchers.len() => {
+                let operator = &mut self.operators[user - self.users.len() - self.watchers.len()];
                 if operator.wake_at == Some(env.now) {
                     operator.wake_at = None;
                     operator.act(env, &mut self.load);
                 }
             }
             Event::User { user } if user >= self.users.len() => {
-                let follower = &mut self.followers[user - self.users.len()];
-                if follower.wake_at == Some(env.now) {
-                    follower.wake_at = None;
-                    follower.act(env, &mut self.load);
+                let watcher = &mut self.watchers[user - self.users.len()];
+                if watcher.wake_at == Some(env.now) {
+                    watcher.wake_at = None;
+                    watcher.act(env, &mut self.load);
                 }
             }
             Event::User { user } => {
@@ -168,13 +168,13 @@ impl World {
                 let class = CLASSES[usize::from(class)];
                 self.faults.strike(env, class, &mut self.nodes, &self.disks, &mut self.orders);
                 for user in &mut self.users {
-                    user.hurry(env);
+                    user.speed_up(env);
                 }
             }
             Event::Depose => {
                 self.faults.depose(env, &mut self.nodes);
                 for user in &mut self.users {
-                    user.hurry(env);
+                    user.speed_up(env);
                 }
             }
             Event::Heal { number } => self.faults.heal(env, number),
@@ -186,7 +186,7 @@ impl World {
         self.settle_network();
     }
 
-    /// Wakes everybody whom the network has something for.
+    /// Wakes all hosts that have new network events.
     pub(crate) fn settle_network(&mut self) {
         let env = &mut self.env;
         env.schedule_network();
@@ -195,11 +195,11 @@ impl World {
             let now = env.now;
             match host.checked_sub(env.plan.nodes) {
                 None => self.nodes[host].wake(env, now),
-                Some(user) if user >= self.users.len() + self.followers.len() => {
-                    self.operators[user - self.users.len() - self.followers.len()].wake(env, now);
+                Some(user) if user >= self.users.len() + self.watchers.len() => {
+                    self.operators[user - self.users.len() - self.watchers.len()].wake(env, now);
                 }
                 Some(user) if user >= self.users.len() => {
-                    self.followers[user - self.users.len()].wake(env, now);
+                    self.watchers[user - self.users.len()].wake(env, now);
                 }
                 Some(user) => self.users[user].wake(env, now),
             }
@@ -229,14 +229,14 @@ impl World {
         }
         self.check_space(node);
         if self.env.network.borrow_mut().closed_to_users != Some(node) {
-            // Elsewhere, these faults would be noted in the wrong cluster's books.
+            // During a visit, these faults would be recorded in the wrong cluster's checks.
             self.faults.after_turn(&mut self.env, &mut self.nodes, &self.disks, node);
         }
         self.keep_recent_copy(node);
         self.maybe_set_back();
     }
 
-    /// The disk does what the process has given to its helper, if it has not waited for that itself.
+    /// The disk completes a batch of the helper thread, unless the process has already waited for it.
     fn work_disk(&mut self, node: usize, batch: u64) {
         let disk = &self.disks[node];
         if self.nodes[node].process.is_none() {
@@ -294,7 +294,7 @@ impl World {
             return Some(Death::Kill);
         }
         if matches!(error, StorageError::Damaged { .. })
-            && env.checks.atlas.harm(node) == Some(Harm::Rotten)
+            && env.checks.harms.harm(node) == Some(Harm::Rotten)
             && self.nodes[node].process.is_some()
         {
             env.mark(Mark::RotFoundInUse);
@@ -302,7 +302,7 @@ impl World {
         }
         if let (StorageError::Removed, Some(process)) = (error, &self.nodes[node].process) {
             let id = process.node.replica.raft().id();
-            // It may have been taken in again, by a leader that did not know of that.
+            // A leader that did not know of the removal may have admitted the node again.
             let members = &env.checks.members;
             let is_so = members.is_gone(id) || members.unwanted.contains(&name_of(node));
             assert!(is_so, "node{} is told that it was removed", node + 1);
@@ -312,11 +312,11 @@ impl World {
         }
         let StorageError::Io { source, .. } = error else { return None };
         if error.is_disk_full() && self.nodes[node].is_disk_full {
-            // Only what makes a disk ready for use cannot do without space.
+            // Only the initialization of a directory may fail for lack of space.
             let is_ready = self.disks[node].names().iter().any(|name| name == "hard-state");
             let is_starting = self.nodes[node].process.is_none();
             assert!(
-                is_starting && !(is_ready && env.checks.atlas.is_sound(node)),
+                is_starting && !(is_ready && env.checks.harms.is_sound(node)),
                 "node{}: {error}",
                 node + 1
             );
@@ -334,7 +334,7 @@ impl World {
     fn obey(&mut self, order: Order) {
         match order {
             Order::Die(node, _) | Order::Stop(node) if self.is_visited(node) => {}
-            // One mishap with directories at a time: a lost one is filled with what all others know.
+            // Only one directory fault at a time: a lost directory is refilled from what all other nodes know.
             Order::Wipe(_) | Order::RollBack(_) if self.visit.is_some() => {}
             Order::Visit(node) => match &self.visit {
                 Some(_) => self.end_visit(),
@@ -358,8 +358,8 @@ impl World {
                     self.die(node, Death::PowerCut);
                 }
                 let disk = self.disks[node].fork();
-                // Who has no vote may have been a member for so short that its disk does not know it.
-                let is_good = self.env.checks.atlas.is_whole(node) && self.nodes[node].named == node;
+                // A learner may have been a member so briefly that its disk does not record it.
+                let is_good = self.env.checks.harms.is_whole(node) && self.nodes[node].named == node;
                 self.wipe(node);
                 if is_good && self.faults.rng(Class::Wipe).bool() {
                     self.faults.crash_disk(&self.env.plan, &disk);
@@ -372,15 +372,15 @@ impl World {
 
     // ---- the end --------------------------------------------------------------------------------
 
-    /// No more faults inside a majority; those outside of it last. Returns the majority.
+    /// Ends the faults within a majority, and returns that majority. The nodes outside it stay down or cut off.
     fn calm_down(&mut self) -> Vec<usize> {
         let mut rng = stream(self.env.plan.seed, 4);
         let mut core: Vec<usize> = (0..self.nodes.len()).collect();
-        // A node that may not vote yet may need all others.
+        // A node that cannot vote yet may need all other nodes.
         let (least, checks) = (self.env.plan.majority(), &self.env.checks);
-        let is_whole = |node: &usize| checks.atlas.is_whole(*node);
+        let is_whole = |node: &usize| checks.harms.is_whole(*node);
         let mut whole: Vec<usize> = core.iter().copied().filter(is_whole).collect();
-        let is_partial = rng.bool() && whole.len() >= least && !checks.is_moving();
+        let is_partial = rng.bool() && whole.len() >= least && !checks.is_removing();
         if is_partial {
             rng.shuffle(&mut whole);
             whole.truncate(rng.usize(least..=whole.len()));
@@ -418,8 +418,8 @@ impl World {
         for user in &mut self.users {
             user.start_final(&mut self.env, &mut self.load);
         }
-        for follower in &mut self.followers {
-            follower.start_final(&mut self.env, &self.load);
+        for watcher in &mut self.watchers {
+            watcher.start_final(&mut self.env, &self.load);
         }
         for operator in &mut self.operators {
             operator.start_final(&mut self.env, &self.load);
@@ -428,7 +428,7 @@ impl World {
         core
     }
 
-    /// A node outside of the majority is down, or cut off, for good.
+    /// A node outside the majority stays down or cut off permanently.
     fn leave_outside(&mut self, node: usize, stays_up: bool) {
         self.nodes[node].is_outside = true;
         if stays_up {
@@ -467,15 +467,15 @@ impl World {
             return Some(format!("user{} waits in vain", user + 1));
         }
         let env = &self.env;
-        if let Some(follower) =
-            self.followers.iter_mut().find_map(|follower| (!follower.is_satisfied(env)).then_some(follower))
+        if let Some(watcher) =
+            self.watchers.iter_mut().find_map(|watcher| (!watcher.is_satisfied(env)).then_some(watcher))
         {
-            return Some(format!("a follower waits in vain: {follower:?}"));
+            return Some(format!("a watcher waits in vain: {watcher:?}"));
         }
         if let Some(operator) = self.operators.iter().find(|operator| !operator.is_satisfied()) {
             return Some(format!("an operator waits in vain: {operator:?}"));
         }
-        if let Some((key, ttl_ms)) = env.checks.record.model.mortal(ttl_ms_max(&env.plan)) {
+        if let Some((key, ttl_ms)) = env.checks.record.model.expiring(ttl_ms_max(&env.plan)) {
             return Some(format!("{key} outlives its {ttl_ms} ms"));
         }
         let mut leaders = 0;
@@ -486,7 +486,7 @@ impl World {
             };
             let status = process.node.replica.status();
             let members = process.node.replica.raft().configuration();
-            if !env.plan.is_in_place(*node, status.standing, members) {
+            if !env.plan.has_final_role(*node, status.standing, members) {
                 return Some(format!("node{} is {:?} of {members:?}", node + 1, status.standing));
             }
             leaders += usize::from(process.node.replica.raft().is_leader());
@@ -513,8 +513,8 @@ impl World {
         if self.env.is_tracing {
             println!("{}", history.summary());
         }
-        for deed in &self.load.deeds {
-            deed.settle(&self.env.checks.record);
+        for tracked in &self.load.rich_requests {
+            tracked.settle(&self.env.checks.record);
         }
         order::check(&self.load.spans);
         if let Err(error) = witness::check(history) {

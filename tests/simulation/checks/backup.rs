@@ -1,4 +1,4 @@
-//! Backups: a file that looks whole is the state after the entry of its revision, key by key.
+//! A backup that looks complete must equal the state at its revision, key by key.
 
 use std::rc::Rc;
 
@@ -15,7 +15,7 @@ pub(crate) fn looks_whole(file: &[u8]) -> bool {
     last["crc32c"] == format!("{:08x}", crc32c::crc32c(&file[..start]))
 }
 
-/// Compares a whole file with the log of record. Its head came at the time `begun_at`.
+/// Compares a complete backup with the reference log. The response's head arrived at `begun_at`.
 ///
 /// # Panics
 /// When it is not the state at its revision.
@@ -41,5 +41,5 @@ pub(crate) fn check(record: &Record, file: &[u8], revision: u64, begun_at: u64) 
         }
     }
     let rest = lines.count();
-    assert_eq!(rest, 1, "a backup of revision {revision} has {rest} lines behind the last key");
+    assert_eq!(rest, 1, "a backup of revision {revision} has {rest} lines after the last key");
 }

@@ -1,5 +1,5 @@
-//! What a power cut would leave on a node's disk, read from the durable bytes by code of its own: the production code
-//! is not asked what it believes to be durable.
+//! What a power cut would leave on a node's disk. This file parses the durable bytes itself, so that the checks do not
+//! depend on what the production code believes to be durable.
 
 use std::collections::BTreeMap;
 
@@ -27,11 +27,11 @@ struct Segment {
 #[derive(Clone, Debug)]
 struct SnapshotFile {
     changes: u64,
-    /// What it covers, if it is whole.
+    /// The last entry that it covers, if the file is complete.
     last: Option<EntryId>,
 }
 
-/// See the module's text. Records are read once.
+/// See the module documentation. Records are read once.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DurableView {
     /// By the file's number.
@@ -40,15 +40,15 @@ pub(crate) struct DurableView {
     live: Vec<(u64, u64)>,
     /// By the file's number.
     snapshots: BTreeMap<u64, SnapshotFile>,
-    /// What the newest whole snapshot covers, `0@0` without one.
+    /// The last entry of the newest complete snapshot; `0@0` if there is none.
     pub(crate) snapshot: EntryId,
     pub(crate) term: Term,
     pub(crate) vote: Option<NodeId>,
-    /// The directory's number.
+    /// The node ID that is stored in the directory.
     pub(crate) owner: Option<NodeId>,
 }
 
-/// What a copy of the hard state says.
+/// One of the two copies of the hard state.
 struct Slot {
     seq: u64,
     term: Term,
@@ -84,7 +84,7 @@ impl DurableView {
             if !name.starts_with("seg-") {
                 return;
             }
-            // What damage did to a file is not what its node knows.
+            // A corrupted header does not count as reuse: the node does not know of the damage.
             let is_reused = |segment: &Segment| segment.seq != u64_at(bytes, 48) && is_stamped(bytes);
             if segments.get(&id).is_some_and(is_reused) {
                 segments.remove(&id);
@@ -111,7 +111,7 @@ impl DurableView {
         if let Some(slot) = slot {
             (self.term, self.vote, self.owner) = (slot.term, slot.vote, Some(slot.owner));
         }
-        // A log that has not got the snapshot's last entry is void: the snapshot came from a leader.
+        // A log without the snapshot's last entry is obsolete: the snapshot came from a leader.
         let has_last = self.entry(newest.index).is_some_and(|(term, _)| term == newest.term);
         let goes_on = self.live.iter().any(|(_, id)| self.segments[id].base == newest.index.0 + 1);
         if newest.index > Index(0) && !has_last && !goes_on {
@@ -179,8 +179,8 @@ impl Segment {
     }
 }
 
-/// Whether what is in front of the entry at `at` of a segment is whole, too, and from this life of the file: the entry
-/// may have reached the disk without it, or be left over.
+/// Whether the prefix of the record at `at` is complete, and belongs to the current use of the file. The entry may have
+/// reached the disk without its prefix, or be left over from an earlier use.
 pub(crate) fn has_prefix(bytes: &[u8], at: usize) -> bool {
     let mut covered = Vec::with_capacity(60);
     covered.extend_from_slice(&bytes[88..96]);
@@ -189,7 +189,7 @@ pub(crate) fn has_prefix(bytes: &[u8], at: usize) -> bool {
     crc32c::crc32c(&covered) == u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
 }
 
-/// The newer whole copy.
+/// The newer of the valid copies.
 fn newest_slot(bytes: &[u8]) -> Option<Slot> {
     let slot = |at: usize| {
         let block = &bytes[at..at + 512];
@@ -213,7 +213,7 @@ fn covered(bytes: &[u8]) -> Option<EntryId> {
     (is_stamped(bytes) && len > 0 && crc32c::crc32c(content) == crc).then_some(last)
 }
 
-/// Whether a file's header is what was written.
+/// Whether a file's header has a valid checksum.
 fn is_stamped(bytes: &[u8]) -> bool {
     let stamp = u32::from_le_bytes(bytes[8..12].try_into().expect("four bytes"));
     crc32c::crc32c(&bytes[12..HEADER_BYTES]) == stamp

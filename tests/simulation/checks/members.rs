@@ -1,4 +1,4 @@
-//! Who belonged to the cluster when, as far as that is committed.
+//! The history of committed configurations, and the rules for changing them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,32 +8,32 @@ use keva::raft::raft::Raft;
 use keva::raft::types::{Index, NodeId, Term};
 
 use super::safety::Checks;
-use crate::node::place;
+use crate::node::host_index;
 use support::storage_fixture::SimStorage;
 
-/// A committed list of members.
+/// A committed configuration.
 #[derive(Debug)]
-struct Settled {
-    /// When it was committed, in the time of histories.
+struct CommittedConfiguration {
+    /// When it was committed, in ticks.
     tick: u64,
     index: Index,
     term: Term,
     members: Configuration,
 }
 
-/// See the module's text.
+/// See the module documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    lists: Vec<Settled>,
-    /// Those who were members and are none any more, each with the first list without it.
+    configurations: Vec<CommittedConfiguration>,
+    /// Former members, each with the position of the first configuration without it.
     gone: BTreeMap<NodeId, (Member, usize)>,
-    /// Until then a member may go.
-    pub(crate) moving_until: u64,
-    /// Those who know that they were members.
+    /// Until this time a removal may be in progress.
+    pub(crate) removing_until: u64,
+    /// Nodes that know that they have been members.
     pub(super) arrived: BTreeSet<NodeId>,
-    /// Names that an operator wants to be gone.
+    /// Names that an operator has asked to remove.
     pub(crate) unwanted: BTreeSet<String>,
-    /// Where lists of members were written, committed or not.
+    /// All configuration entries, committed or not.
     written: BTreeSet<(Index, Term)>,
 }
 
@@ -45,8 +45,8 @@ impl Members {
         }
     }
 
-    /// An entry was committed. `may_be_silent`: a leader may have waited for this member for as long as it
-    /// must.
+    /// An entry was committed. `may_be_silent`: the member may have been silent for long enough that a leader may
+    /// replace it.
     pub(super) fn on_committed(
         &mut self,
         entry: &Entry<'_>,
@@ -56,12 +56,13 @@ impl Members {
         if entry.kind() != EntryKind::Configuration {
             return;
         }
-        let members = Configuration::decode(entry.payload()).expect("only sound lists are committed");
+        let members =
+            Configuration::decode(entry.payload()).expect("only valid configurations are committed");
         for member in members.members() {
-            // One that never heard that it was a member may ask again, and the next leader does not know it. Nor is it kept
-            // out when it only gave way to another one of its name.
+            // A node that never learned that it was a member may ask to join again, and the next leader does not know
+            // it. It may also return if it was only replaced by another node of the same name.
             let may_return = |(gone, list): &(Member, usize)| {
-                let Settled { term, members, .. } = &self.lists[*list];
+                let CommittedConfiguration { term, members, .. } = &self.configurations[*list];
                 let gave_way = members.members().iter().any(|it| it.name == gone.name);
                 !self.arrived.contains(&member.id) && (gave_way || *term < entry.term())
             };
@@ -69,38 +70,43 @@ impl Members {
             assert!(is_new, "{} is a member again: {members:?}", member.id);
             self.gone.remove(&member.id);
         }
-        if let Some(last) = self.lists.last() {
+        if let Some(last) = self.configurations.last() {
             assert!(last.members.voters_apart(&members) <= 1, "from {:?} to {members:?}", last.members);
             for gone in last.members.members().iter().filter(|member| members.get(member.id).is_none()) {
-                // A voter that may be alive gives way to nobody who is elsewhere.
+                // A voter that may be alive is never replaced by a node at another address.
                 let is_free = !gone.votes || !gone.is_met() || may_be_silent(gone.id);
-                // The same entry may say that the successor is somewhere else by now.
+                // The same entry may also give the successor a new address.
                 let before = |it: &Member| last.members.get(it.id).is_some_and(|it| it.has_address_of(gone));
                 let mut namesakes = members.members().iter().filter(|member| member.name == gone.name);
                 let has_successor = namesakes.any(|it| is_free || it.has_address_of(gone) || before(it));
                 let is_wanted = has_successor || self.unwanted.contains(&gone.name);
-                assert!(is_wanted, "nobody wants {gone:?} to go: {members:?}");
-                self.gone.insert(gone.id, (gone.clone(), self.lists.len()));
+                assert!(is_wanted, "{gone:?} was removed without a request: {members:?}");
+                self.gone.insert(gone.id, (gone.clone(), self.configurations.len()));
             }
         }
-        self.lists.push(Settled { tick, index: entry.index(), term: entry.term(), members });
+        self.configurations.push(CommittedConfiguration {
+            tick,
+            index: entry.index(),
+            term: entry.term(),
+            members,
+        });
     }
 
     pub(super) fn is_voter(&self, id: NodeId) -> bool {
-        self.lists.last().is_some_and(|list| list.members.is_voter(id))
+        self.configurations.last().is_some_and(|list| list.members.is_voter(id))
     }
 
-    /// Whether this number was a member once.
+    /// Whether this ID belongs to a former member.
     pub(crate) fn is_gone(&self, id: NodeId) -> bool {
         self.gone.contains_key(&id)
     }
 
-    /// Whether another one of its name was a member when this one was none any more. It may be one again since.
+    /// Whether this node was ever replaced by another one of the same name. It may have rejoined since.
     pub(crate) fn was_replaced(&self, id: NodeId) -> bool {
-        let lists = self.lists.iter().map(|list| &list.members);
-        let mut lists = lists.skip_while(|members| members.get(id).is_none());
-        let Some(gone) = lists.next().and_then(|members| members.get(id)) else { return false };
-        lists.any(|members| {
+        let configurations = self.configurations.iter().map(|list| &list.members);
+        let mut configurations = configurations.skip_while(|members| members.get(id).is_none());
+        let Some(gone) = configurations.next().and_then(|members| members.get(id)) else { return false };
+        configurations.any(|members| {
             members.get(id).is_none() && members.members().iter().any(|member| member.name == gone.name)
         })
     }
@@ -110,34 +116,37 @@ impl Members {
         self.unwanted.contains(name) || self.was_without(name, (0, u64::MAX))
     }
 
-    /// Whether there was a time between these two when nobody of this name was a member, and that was committed.
+    /// Whether a committed configuration without this name was in effect at some point between these two ticks.
     pub(crate) fn was_without(&self, name: &str, (call, end): (u64, u64)) -> bool {
-        let ends = self.lists.iter().skip(1).map(|next| next.tick).chain([u64::MAX]);
-        let mut lists = self.lists.iter().zip(ends).filter(|(list, over)| list.tick <= end && *over >= call);
-        let is_without = |list: &Settled| list.members.members().iter().all(|member| member.name != name);
-        self.lists.is_empty() || lists.any(|(list, _)| is_without(list))
+        let ends = self.configurations.iter().skip(1).map(|next| next.tick).chain([u64::MAX]);
+        let mut configurations =
+            self.configurations.iter().zip(ends).filter(|(list, over)| list.tick <= end && *over >= call);
+        let is_without =
+            |list: &CommittedConfiguration| list.members.members().iter().all(|member| member.name != name);
+        self.configurations.is_empty() || configurations.any(|(list, _)| is_without(list))
     }
 }
 
 impl Checks {
-    /// Whether a member may be about to go. Nothing is lost meanwhile: the others may be no majority without it any more.
-    pub(crate) fn is_moving(&self) -> bool {
-        self.record.lives.now < self.members.moving_until
+    /// Whether a removal may be in progress. No disk is harmed meanwhile: the remaining nodes might not be a majority.
+    pub(crate) fn is_removing(&self) -> bool {
+        self.record.ttls.now < self.members.removing_until
     }
 
-    /// Whether these nodes can go on alone, whichever list of members the next leader goes by: one that was written a
-    /// moment ago may be in force already.
+    /// Whether these nodes are a majority in every configuration that the next leader might use. One that was just
+    /// appended may already be in effect.
     pub(crate) fn are_enough(&self, is_there: impl Fn(usize) -> bool) -> bool {
-        let settled = self.members.lists.last().map_or(Index(0), |list| list.index);
+        let settled = self.members.configurations.last().map_or(Index(0), |list| list.index);
         let mut in_force = self.seen.iter().filter(|seen| seen.members_index >= settled);
         in_force.all(|seen| {
-            let has_it = |id: &NodeId| self.atlas.number(place(*id)) == Some(*id) && is_there(place(*id));
+            let has_it =
+                |id: &NodeId| self.harms.number(host_index(*id)) == Some(*id) && is_there(host_index(*id));
             2 * seen.members.voters().filter(has_it).count() > seen.members.voters().count()
         })
     }
 
-    /// What the node goes by is the newest list that it has. Neighbouring lists differ by one voter, and a leader
-    /// belongs to its own.
+    /// A node uses the newest configuration in its log. Consecutive configurations differ by at most one voter, and a
+    /// leader is a member of its own.
     pub(super) fn check_members(&mut self, node: usize, raft: &Raft<SimStorage>) {
         let (members, index, before) =
             (raft.configuration(), raft.configuration_index(), &mut self.seen[node]);
@@ -146,15 +155,15 @@ impl Checks {
             before.log.get(position).is_some_and(|entry| entry.0 == *term)
         };
         let newest = self.members.written.iter().rev().find(is_there).map_or(Index(0), |(index, _)| *index);
-        assert_eq!(index, newest, "node {node} goes by another list of members than its newest");
+        assert_eq!(index, newest, "node {node} does not use its newest configuration");
         let written = std::mem::replace(&mut before.members_index, index);
         if before.members == *members {
             return;
         }
-        // The list of those who found a cluster may change until it is written.
+        // The configuration of the founders may change until it is written.
         let leads_on = raft.is_leader() && written > Index(0);
         let apart = before.members.voters_apart(members);
-        // What members say of themselves waits for nothing.
+        // Changes to the details of members need not wait for a commit.
         let is_step = apart == 0 || apart == 1 && written <= raft.commit_index();
         assert!(
             !leads_on || is_step && members.get(raft.id()).is_some(),

@@ -1,21 +1,21 @@
-//! What must be true at any time, whatever breaks: looked at after every step that can change it.
+//! Invariants that must hold despite all faults. They are checked after every step that can affect them.
 
-mod atlas;
 pub(crate) mod backup;
 pub(crate) mod durable;
-mod late;
-mod lives;
+mod harm;
+mod late_writes;
+mod leadership;
 mod members;
 pub(crate) mod model;
-mod notes;
-mod offices;
 pub(crate) mod order;
+mod outcomes;
 mod promises;
 pub(crate) mod record;
 mod safety;
 mod snapshots;
 pub(crate) mod stream;
+mod ttl;
 
-pub(crate) use atlas::Harm;
+pub(crate) use harm::Harm;
 pub(crate) use record::Record;
 pub(crate) use safety::Checks;

@@ -1,7 +1,7 @@
-//! A second, much simpler state machine: what every committed entry means, and the whole state at every revision.
+//! A second, much simpler state machine. It computes the result of every committed entry, and the state at every revision.
 //!
-//! It shares the types of commands with the product and none of its code. Nothing is ever forgotten, so that every
-//! answer, listing and stream of changes can be compared with what it must be at its revision.
+//! It shares only the command types with the product. It keeps all history, so that every response, listing and watch
+//! can be compared with the state at its revision.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -18,20 +18,20 @@ pub(crate) enum Decision {
     NoOp,
     /// A leader's own command.
     Internal,
-    /// A repetition, or overtaken.
+    /// A duplicate, or a command that a newer one has overtaken.
     Skipped,
     Written,
     Counted(i64),
     Deleted(u64),
     /// Whether the conditions held, and the results as the API writes them.
     Transaction(bool, Vec<Value>),
-    /// The key's revision at that moment.
+    /// The condition failed; the key had this revision.
     Failed(Option<u64>),
     /// The first condition that did not hold.
     RequirementFailed(usize),
-    /// With the code that the API gives it.
+    /// Refused with this error code of the API.
     Refused(&'static str),
-    /// The entry that did the same under the same idempotency key.
+    /// The index of the entry that ran the same command with the same idempotency key.
     Repeated(u64),
     KeyReused,
 }
@@ -40,7 +40,7 @@ pub(crate) enum Decision {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Content {
     pub(crate) value: Rc<[u8]>,
-    /// What its writer said.
+    /// As the writer gave it.
     pub(crate) content_type: Option<Rc<str>>,
     pub(crate) revision: u64,
     pub(crate) ttl_ms: Option<u64>,
@@ -74,22 +74,22 @@ impl fmt::Debug for Change {
 
 type Staged = BTreeMap<String, (Option<Content>, Kind)>;
 
-/// See the module's text.
+/// See the module documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Model {
-    /// Of every key all that ever was in it, and since when.
+    /// All versions of every key, each with its revision.
     keys: BTreeMap<Rc<str>, Vec<(u64, Option<Content>)>>,
     /// All changes, in order.
     pub(crate) changes: Vec<Change>,
     /// The newest logical time of an entry.
     pub(crate) time: u64,
-    /// How many keys have a life.
-    mortal: BTreeMap<Rc<str>, u64>,
+    /// The keys that have a TTL, with that TTL in milliseconds.
+    expiring: BTreeMap<Rc<str>, u64>,
     remembered: BTreeMap<String, (Command, u64)>,
     in_order: VecDeque<(String, u64)>,
-    /// What the last entry expired.
+    /// The contents that the last entry has expired.
     pub(crate) expired: Vec<Content>,
-    /// Keys that were to expire, and were written or removed meanwhile.
+    /// How many keys were due to expire, but were written or deleted first.
     pub(crate) overtaken: u64,
 }
 
@@ -117,9 +117,9 @@ impl Model {
         self.changes.partition_point(|change| change.revision <= revision)
     }
 
-    /// A key that should not live for ever, with its life, unless it is longer than `ttl_ms_max`.
-    pub(crate) fn mortal(&self, ttl_ms_max: u64) -> Option<(&Rc<str>, u64)> {
-        self.mortal.iter().map(|(key, ttl_ms)| (key, *ttl_ms)).find(|(_, ttl_ms)| *ttl_ms <= ttl_ms_max)
+    /// Any key that has a TTL of at most `ttl_ms_max`, with that TTL.
+    pub(crate) fn expiring(&self, ttl_ms_max: u64) -> Option<(&Rc<str>, u64)> {
+        self.expiring.iter().map(|(key, ttl_ms)| (key, *ttl_ms)).find(|(_, ttl_ms)| *ttl_ms <= ttl_ms_max)
     }
 
     fn current(&self, staged: &Staged, key: &str) -> Option<Content> {
@@ -129,7 +129,7 @@ impl Model {
         }
     }
 
-    /// Carries out a write that is not skipped.
+    /// Applies a write that is not skipped.
     pub(crate) fn apply(&mut self, revision: u64, write: &Write) -> Decision {
         while let Some((key, time)) = self.in_order.front()
             && self.time - time > IDEMPOTENCY_MS_MIN
@@ -304,7 +304,7 @@ impl Model {
         })
     }
 
-    /// What was staged happens.
+    /// Applies the staged changes.
     fn commit(&mut self, revision: u64, staged: Staged) {
         for (key, (content, kind)) in staged {
             let key: Rc<str> = key.into();
@@ -314,8 +314,8 @@ impl Model {
                 continue;
             }
             match content.as_ref().and_then(|content| content.ttl_ms) {
-                Some(ttl_ms) => drop(self.mortal.insert(Rc::clone(&key), ttl_ms)),
-                None => drop(self.mortal.remove(&key)),
+                Some(ttl_ms) => drop(self.expiring.insert(Rc::clone(&key), ttl_ms)),
+                None => drop(self.expiring.remove(&key)),
             }
             if kind == Kind::Expire {
                 self.expired.extend(before);

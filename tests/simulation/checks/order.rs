@@ -1,21 +1,21 @@
-//! Does the order of the log agree with real time, over all keys and kinds of requests? Together with every answer
-//! being what the model says at its revision, that is linearizability.
+//! Checks that the order of the log agrees with real time, for all keys and kinds of requests. Together with the check
+//! of every response against the model, this proves linearizability.
 
-/// A request with a place in the order of the log.
+/// A request with a position in the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span {
-    /// When it began, in the time of the history.
+    /// When it began, in ticks.
     pub(crate) call: u64,
     pub(crate) end: u64,
     pub(crate) revision: u64,
-    /// Whether the entry `revision` is its own.
+    /// Whether the entry at `revision` is this request.
     pub(crate) is_logged: bool,
 }
 
-/// What began after something else was over has a later place; what is no entry may have the same.
+/// A request that began after another one ended must have a later revision. Without a log entry, it may have the same.
 ///
 /// # Panics
-/// When it is not so.
+/// When that does not hold.
 pub(crate) fn check(spans: &[Span]) {
     let mut by_call = spans.to_vec();
     by_call.sort_by_key(|span| span.call);

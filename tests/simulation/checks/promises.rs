@@ -1,14 +1,14 @@
-//! Nothing is promised that a crash could take back: what a message says is on the sender's disk before it leaves.
+//! A crash must not take back a promise: what a vote or an acknowledgement says is durable before it is sent.
 
 use keva::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
 use keva::raft::types::{Index, NodeId, Term};
 
-use super::atlas::Harm;
+use super::harm::Harm;
 use super::safety::Checks;
 use support::sim_disk::SimDisk;
 
 impl Checks {
-    /// A message is handed to the network.
+    /// A node sends a message.
     pub(crate) fn on_send(&mut self, node: usize, envelope: &Envelope, is_member: bool, disk: &SimDisk) {
         let Envelope { from, to, term, message } = envelope;
         let campaigns = matches!(message, Message::PreVote { .. } | Message::RequestVote { .. });
@@ -44,23 +44,23 @@ impl Checks {
         }
         let view = &mut self.durable[node];
         view.refresh(disk);
-        assert!(view.term >= *term, "{from} speaks in term {term} and may forget it");
+        assert!(view.term >= *term, "{from} sends a message in term {term}, which is not durable");
         match message {
             Message::RequestVote { last, .. } => {
                 let has = last.index == Index(0) || view.has(*last);
-                assert!(has, "{from} campaigns with {last} and may forget it");
+                assert!(has, "{from} campaigns with {last}, which is not durable");
                 self.check_vote(node, *term, *from);
             }
             Message::RequestVoteResponse { granted: true } => self.check_vote(node, *term, *to),
             Message::AppendEntriesResponse { outcome: AppendOutcome::Accepted { match_index } } => {
                 self.check_acknowledgement(node, *term, *match_index);
-                self.atlas.on_acknowledged(node, &self.durable[node]);
+                self.harms.on_acknowledged(node, &self.durable[node]);
             }
             Message::InstallSnapshotResponse {
                 outcome: SnapshotOutcome::Installed { match_index }, ..
             } => {
                 self.check_acknowledgement(node, *term, *match_index);
-                self.atlas.on_acknowledged(node, &self.durable[node]);
+                self.harms.on_acknowledged(node, &self.durable[node]);
             }
             _ => {}
         }
@@ -68,11 +68,11 @@ impl Checks {
 
     fn check_vote(&mut self, node: usize, term: Term, candidate: NodeId) {
         let view = &self.durable[node];
-        let voter = view.owner.expect("a directory with a vote has a number");
+        let voter = view.owner.expect("a directory with a vote has a node ID");
         let is_kept = view.term == term && view.vote == Some(candidate);
-        assert!(is_kept, "node {node} votes for {candidate} in term {term} and may forget it");
-        // Nobody counts the votes of a disk that was rolled back.
-        if !matches!(self.atlas.harm(node), Some(Harm::RolledBack)) {
+        assert!(is_kept, "node {node} votes for {candidate} in term {term}, and that is not durable");
+        // Votes from a rolled-back disk are never counted.
+        if !matches!(self.harms.harm(node), Some(Harm::RolledBack)) {
             let first = *self.votes.entry((voter, term)).or_insert(candidate);
             assert_eq!(first, candidate, "node {node} voted twice in term {term}");
         }
@@ -91,14 +91,14 @@ impl Checks {
         });
         assert!(
             mine.is_some() && view.last_index() >= index,
-            "node {node} acknowledges entry {index} and may lose it"
+            "node {node} acknowledges entry {index}, which is not durable"
         );
         let leader = self.leaders.get(&term).map(|leader| &self.seen[*leader]);
         if let Some(leader) = leader.filter(|leader| leader.is_leader && leader.term == term) {
             let theirs = leader.log.get(usize::try_from(index.0 - 1).expect("short logs")).copied();
             assert_eq!(
                 mine, theirs,
-                "node {node} acknowledges entry {index}, but has another one than the leader"
+                "node {node} acknowledges entry {index}, but the leader has a different one"
             );
         }
     }

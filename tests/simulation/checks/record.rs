@@ -1,4 +1,4 @@
-//! The log of record: what the cluster has committed, and what that means. Answers are compared with it.
+//! The reference log: what the cluster has committed, and the result of each entry. Responses are compared with it.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use keva::kv::payload::Payload;
 use keva::raft::entry::{Entry, EntryKind};
 use keva::raft::types::{NodeId, Term};
 
-use super::late::Late;
-use super::lives::Ttls;
+use super::late_writes::LateWrites;
 pub(crate) use super::model::Decision;
 use super::model::Model;
+use super::ttl::Ttls;
 use crate::plan::Plan;
 use support::history::{Action, History, Outcome};
 
@@ -19,23 +19,23 @@ use support::history::{Action, History, Outcome};
 pub(crate) struct Committed {
     pub(crate) term: Term,
     pub(crate) crc: u32,
-    /// The term of the node that first knew.
+    /// The term of the first node that knew of the commit.
     pub(crate) seen_in: Term,
-    /// When that was, in the time of the history.
+    /// When that was, in ticks.
     pub(crate) tick: u64,
-    /// The same in virtual time.
+    /// The same in virtual microseconds.
     pub(crate) at: u64,
     pub(crate) decision: Decision,
     pub(crate) write: Option<Write>,
 }
 
-/// See the module's text.
+/// See the module documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Record {
     pub(crate) log: Vec<Committed>,
     pub(crate) model: Model,
-    pub(crate) lives: Ttls,
-    pub(crate) late: Late,
+    pub(crate) ttls: Ttls,
+    pub(crate) late: LateWrites,
     newest: BTreeMap<NodeId, (u64, u64)>,
     executed: BTreeMap<u64, u64>,
 }
@@ -46,7 +46,7 @@ pub(crate) fn value_number(value: &[u8]) -> Option<u64> {
     std::str::from_utf8(&value[..digits]).ok()?.parse().ok()
 }
 
-/// The number by which a write is known: every request of a user that writes something has its own.
+/// The tag that identifies a write. Every request that writes a value has a unique one.
 fn tag_of(command: &Command) -> Option<u64> {
     let of_sum = |by: i64| Some(if by > i64::MAX / 2 { i64::MAX.abs_diff(by) } else { by.unsigned_abs() });
     match command {
@@ -65,7 +65,7 @@ fn tag_of(command: &Command) -> Option<u64> {
 
 impl Record {
     pub(crate) fn new(plan: &Plan) -> Record {
-        Record { lives: Ttls::new(plan), late: Late::new(plan), ..Record::default() }
+        Record { ttls: Ttls::new(plan), late: LateWrites::new(plan), ..Record::default() }
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -76,7 +76,7 @@ impl Record {
         &self.log[usize::try_from(index - 1).expect("short logs")]
     }
 
-    /// The entry that carried out the request with this number.
+    /// The index of the entry that applied the request with this tag.
     pub(crate) fn executed(&self, tag: u64) -> Option<u64> {
         self.executed.get(&tag).copied()
     }
@@ -87,12 +87,12 @@ impl Record {
         let (mut decision, mut write) = (Decision::NoOp, None);
         self.model.expired.clear();
         if entry.kind() == EntryKind::Command {
-            let payload = Payload::decode(entry.payload()).expect("only sound commands are committed");
+            let payload = Payload::decode(entry.payload()).expect("only valid commands are committed");
             decision = self.carry_out(entry.index().0, &payload);
             write = Some(payload.write);
         }
         let (term, crc) = (entry.term(), entry.crc());
-        let at = self.lives.now;
+        let at = self.ttls.now;
         self.log.push(Committed { term, crc, seen_in, tick, at, decision, write });
     }
 
@@ -101,7 +101,11 @@ impl Record {
         assert!(payload.time.0 > 0, "entry {index} has no time");
         self.model.time = self.model.time.max(payload.time.0);
         let is_internal = matches!(payload.write.command, Command::Expire { .. } | Command::Tick);
-        assert_eq!(id.seq == 0, is_internal, "entry {index} is not who it says: {payload:?}");
+        assert_eq!(
+            id.seq == 0,
+            is_internal,
+            "entry {index} has the wrong kind of sequence number: {payload:?}"
+        );
         let number = (id.incarnation.0, id.seq);
         if !is_internal {
             if self.newest.get(&id.origin).is_some_and(|newest| *newest >= number) {
@@ -115,31 +119,28 @@ impl Record {
         {
             let earlier = self.executed.insert(tag, index);
             assert_eq!(earlier, None, "the write of {tag} took effect twice, the second time at {index}");
-            self.late.on_executed(tag, self.lives.leapt);
+            self.late.on_executed(tag, self.ttls.leapt);
         }
         for gone in &self.model.expired {
-            let ttl_ms = gone.ttl_ms.expect("it had an end");
-            self.lives.check_expired(giver(&self.log, gone.revision), ttl_ms, seen_terms(&self.log));
+            let ttl_ms = gone.ttl_ms.expect("an expired key had a TTL");
+            self.ttls.check_expired(tag_at(&self.log, gone.revision), ttl_ms, seen_terms(&self.log));
         }
         decision
     }
 
-    /// Of the life that the entry at `revision` gave, so much was said to be over by `until`.
+    /// By `until`, a client was told that `spent_ms` of the TTL from the entry at `revision` have passed.
     pub(crate) fn check_spent(&self, revision: u64, spent_ms: u64, until: u64) {
-        self.lives.check_spent(giver(&self.log, revision), spent_ms, until, seen_terms(&self.log));
+        self.ttls.check_spent(tag_at(&self.log, revision), spent_ms, until, seen_terms(&self.log));
     }
 
-    /// Compares every answer with the log, and replaces what users could not know by what the log says: so that the
-    /// search for a linearization stays short.
+    /// Compares every response with the log. Also fills in unknown outcomes from the log, which keeps the search for a
+    /// linearization short.
     pub(crate) fn settle(&self, history: &mut History) {
         for operation in &mut history.operations {
             let executed = operation.action.value().and_then(|value| self.executed(value));
             match operation.outcome {
                 Outcome::NotApplied => {
-                    assert_eq!(
-                        executed, None,
-                        "said to be surely not applied, and yet it was: {operation:?}"
-                    );
+                    assert_eq!(executed, None, "reported as not applied, but it was: {operation:?}");
                 }
                 Outcome::Done => {
                     let index = operation.revision.expect("a write's answer has its revision");
@@ -158,7 +159,7 @@ impl Record {
                     assert_eq!(
                         self.get(index).decision,
                         Decision::Failed(current),
-                        "another answer than entry {index}: {operation:?}"
+                        "the answer differs from entry {index}: {operation:?}"
                     );
                 }
                 Outcome::Unknown if operation.action.value().is_some() => match executed {
@@ -175,10 +176,10 @@ impl Record {
     }
 }
 
-/// The number of the write at `revision`, which gave a key a life.
-fn giver(log: &[Committed], revision: u64) -> u64 {
+/// The tag of the write at `revision`, which gave a key a TTL.
+fn tag_at(log: &[Committed], revision: u64) -> u64 {
     let write = log[usize::try_from(revision - 1).expect("short logs")].write.as_ref();
-    write.and_then(|write| tag_of(&write.command)).expect("only numbered writes give lives")
+    write.and_then(|write| tag_of(&write.command)).expect("only tagged writes set a TTL")
 }
 
 /// The newest term of the log.

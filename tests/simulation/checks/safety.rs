@@ -1,4 +1,4 @@
-//! The safety properties of the Raft paper (figure 3), and that a process begins with all that its disk had.
+//! The safety properties of the Raft paper (figure 3). Also checks that a process starts with all that was durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,25 +10,25 @@ use keva::raft::storage::{Storage, snapshot_id};
 use keva::raft::types::{EntryId, Index, NodeId, ProcessId, RoleName, Term};
 use keva::replica::replica::Replica;
 
-use super::atlas::{Atlas, Harm};
 use super::durable::DurableView;
+use super::harm::{Harm, HarmTracker};
+use super::leadership::Leadership;
 use super::members::Members;
-use super::notes::note;
-use super::offices::Offices;
+use super::outcomes::note;
 use super::record::Record;
 use super::snapshots::Snapshots;
 use crate::marks::{Mark, Marks};
-use crate::node::place;
+use crate::node::host_index;
 use crate::plan::Plan;
 use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
 
-/// What was seen of a node when it was looked at last.
+/// A node's state at the last observation.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    /// With which number its last process ran. The disk may have got another one since, in a start that was cut off.
+    /// The ID of its last process. An interrupted start may have given the disk another one since.
     owner: Option<NodeId>,
-    /// Its log: term and checksum of every entry, those included that only its snapshot covers.
+    /// The term and checksum of every entry in its log, including those that only its snapshot covers.
     pub(super) log: Vec<(Term, u32)>,
     log_start: EntryId,
     pub(super) term: Term,
@@ -36,35 +36,34 @@ pub(super) struct Seen {
     role: Option<RoleName>,
     commit: Index,
     applied: Index,
-    /// Of a leader's peers.
+    /// On a leader: the match index of each peer.
     matched: BTreeMap<NodeId, Index>,
-    /// Who belongs to the cluster, and where that is written.
+    /// Its configuration, and the index of that entry.
     pub(super) members: Configuration,
     pub(super) members_index: Index,
 }
 
-/// Remembers what the cluster has done, over crashes and restarts.
+/// Remembers what the cluster has done, across crashes and restarts.
 #[derive(Debug)]
 pub(crate) struct Checks {
     pub(super) seen: Vec<Seen>,
     pub(crate) durable: Vec<DurableView>,
-    pub(crate) atlas: Atlas,
+    pub(crate) harms: HarmTracker,
     pub(crate) snapshots: Snapshots,
     pub(super) leaders: BTreeMap<Term, usize>,
     pub(super) votes: BTreeMap<(NodeId, Term), NodeId>,
-    /// Checksum of every entry that ever was, and the term before it.
+    /// For every entry that ever existed: its checksum, and the term of the entry before it.
     entries: BTreeMap<(Index, Term), (u32, Term)>,
-    /// The bytes of those that are not committed yet: a disk may lose them.
+    /// The bytes of the uncommitted entries, because a disk may lose them.
     bytes: BTreeMap<(Index, Term), Vec<u8>>,
     pub(crate) record: Record,
-    pub(crate) offices: Offices,
+    pub(crate) leadership: Leadership,
     pub(crate) members: Members,
     /// The state's hash at an applied index.
     hashes: BTreeMap<Index, u64>,
-    /// The time of histories: counts what happens.
+    /// A counter that orders the calls, responses and commits of the history.
     pub(crate) tick: u64,
-    /// The term in which a request came to a node.
-    /// Writes that were given to a leader.
+    /// The writes that each node has forwarded to a leader.
     pub(crate) forwarded: BTreeSet<(usize, u64)>,
     /// No more faults happen.
     pub(crate) is_calm: bool,
@@ -75,10 +74,10 @@ impl Checks {
         Checks {
             seen: (0..plan.nodes).map(|_| Seen::default()).collect(),
             durable: (0..plan.nodes).map(|_| DurableView::default()).collect(),
-            atlas: Atlas::new(plan),
+            harms: HarmTracker::new(plan),
             snapshots: Snapshots::new(plan),
             leaders: BTreeMap::new(),
-            offices: Offices::new(plan),
+            leadership: Leadership::new(plan),
             members: Members::default(),
             votes: BTreeMap::new(),
             entries: BTreeMap::new(),
@@ -96,7 +95,7 @@ impl Checks {
         self.tick
     }
 
-    /// Looks at everything that a turn may have changed.
+    /// Checks everything that a turn may have changed.
     pub(crate) fn observe(
         &mut self,
         marks: &mut Marks,
@@ -125,7 +124,7 @@ impl Checks {
             let covered = self.record.log[..usize::try_from(start.index.0).expect("short logs")].iter();
             let covered: Vec<(Term, u32)> = covered.map(|entry| (entry.term, entry.crc)).collect();
             if covered.last().is_some_and(|(term, _)| *term != start.term) {
-                panic!("node {node} begins behind {start}, which is another entry");
+                panic!("node {node} has a log that starts after {start}, which is not the committed entry");
             }
             let known = seen.log.len().min(covered.len());
             if seen.log[..known] != covered[..known] {
@@ -142,11 +141,11 @@ impl Checks {
             let kept = Index(common as u64);
             assert!(
                 kept >= seen.commit,
-                "node {node} removed entries behind {kept}, committed up to {}",
+                "node {node} removed entries after {kept}, committed up to {}",
                 seen.commit
             );
             let leads_on = seen.is_leader && raft.is_leader() && seen.term == raft.term();
-            assert!(!leads_on, "the leader {node} removed entries behind {kept} from its own log");
+            assert!(!leads_on, "the leader {node} removed entries after {kept} from its own log");
             marks.hit(Mark::SuffixTruncated);
             if seen.log.len() - common > 2 {
                 marks.hit(Mark::SuffixTruncatedDeep);
@@ -159,7 +158,7 @@ impl Checks {
             let before = seen.log.last().map_or(Term(0), |(term, _)| *term);
             let this = (entry.crc(), before);
             let first = *self.entries.entry((index, entry.term())).or_insert(this);
-            assert_eq!(first, this, "node {node} has another entry {} than others", entry.id());
+            assert_eq!(first, this, "node {node} differs from its peers at entry {}", entry.id());
             self.members.on_written(&entry);
             if index.0 > self.record.len() {
                 self.bytes.entry((index, entry.term())).or_insert_with(|| entry.bytes().to_vec());
@@ -183,7 +182,7 @@ impl Checks {
             return;
         }
         assert!(commit <= raft.last_index(), "node {node} knows of more commits than entries");
-        // Counting is only good for entries of the leader's own term (paper, section 5.4.2).
+        // A leader may count replicas only for entries of its own term (paper, section 5.4.2).
         let counted = raft.is_leader() && self.seen[node].is_leader && self.seen[node].term == raft.term();
         let is_own = raft.storage().term(commit) == Some(raft.term());
         assert!(!counted || is_own, "the leader {node} counted the entry {commit} of an old term");
@@ -204,7 +203,7 @@ impl Checks {
             let entry = Entry::decode(&bytes).expect("as it was");
             self.bytes.retain(|(other, _), _| other.0 > index);
             let may_be_silent =
-                |id| self.record.lives.most_ms() >= ADDRESS_SILENCE_MS || self.atlas.went_back(id);
+                |id| self.record.ttls.most_ms() >= ADDRESS_SILENCE_MS || self.harms.went_back(id);
             self.members.on_committed(&entry, tick, may_be_silent);
             self.record.push(entry, raft.term(), tick);
             note(marks, &mut self.record);
@@ -215,15 +214,15 @@ impl Checks {
                 self.check_quorum(node, EntryId::new(term, Index(index)), raft.configuration(), disks);
             }
         }
-        self.atlas.on_voters(|id| self.members.is_voter(id));
+        self.harms.on_voters(|id| self.members.is_voter(id));
         self.seen[node].commit = commit;
     }
 
-    /// What is committed is durable on a majority of the members. A disk that was harmed counts with what it had: its node
-    /// may have said so before. The members may have changed in the same turn, behind the entry.
+    /// A committed entry is durable on a majority of the voters. A harmed disk counts with its earlier content, which
+    /// its node may have acknowledged. The configuration may have changed in the same turn, after the entry.
     fn check_quorum(&mut self, leader: usize, id: EntryId, members: &Configuration, disks: &[SimDisk]) {
         self.durable.iter_mut().zip(disks).for_each(|(view, disk)| view.refresh(disk));
-        let views = || (0..disks.len()).flat_map(|node| self.atlas.lost(node).chain([&self.durable[node]]));
+        let views = || (0..disks.len()).flat_map(|node| self.harms.lost(node).chain([&self.durable[node]]));
         let has = |voter: &NodeId| views().any(|view| view.owner == Some(*voter) && view.has(id));
         let is_durable =
             |members: &Configuration| 2 * members.voters().filter(has).count() > members.voters().count();
@@ -256,7 +255,7 @@ impl Checks {
         (seen.term, seen.is_leader) = (term, is_leader);
         if is_new {
             marks.hit(Mark::LeaderElected);
-            self.offices.on_elected(self.tick, term, node);
+            self.leadership.on_elected(self.tick, term, node);
             seen.matched.clear();
             self.check_new_leader(node, replica.raft());
             if self.seen.iter().any(|other| other.is_leader && other.term < term) {
@@ -269,21 +268,21 @@ impl Checks {
         self.check_members(node, replica.raft());
     }
 
-    /// What a leader believes that its peers have never shrinks, and they have it: unless their disks went back in time.
+    /// A leader's match index for a peer never decreases, and the peer has that entry, unless its disk was rolled back.
     fn check_matches(&mut self, node: usize, replica: &Replica<SimStorage>, disks: &[SimDisk]) {
         for (peer, progress) in replica.raft().peers() {
             let (matched, next) = (progress.match_index(), progress.next_index());
             assert!(matched < next, "{peer}: match {matched}, next {next}");
             let before = self.seen[node].matched.insert(peer, matched).unwrap_or_default();
-            let went_back = self.atlas.went_back(peer);
+            let went_back = self.harms.went_back(peer);
             assert!(matched >= before || went_back, "{peer}: match went back from {before} to {matched}");
             if matched == before || went_back {
                 continue;
             }
-            let view = &mut self.durable[place(peer)];
-            view.refresh(&disks[place(peer)]);
+            let view = &mut self.durable[host_index(peer)];
+            view.refresh(&disks[host_index(peer)]);
             // Its directory is gone, or about to be.
-            if view.owner != Some(peer) || self.atlas.harm(place(peer)) == Some(Harm::Rotten) {
+            if view.owner != Some(peer) || self.harms.harm(host_index(peer)) == Some(Harm::Rotten) {
                 continue;
             }
             // In a later term it may have removed what it had acknowledged.
@@ -302,7 +301,7 @@ impl Checks {
         // Votes of disks that were rolled back are not among these.
         let votes = members.voters().filter(|voter| self.votes.get(&(*voter, term)) == Some(&raft.id()));
         let (count, needed) = (votes.count(), members.voters().count() / 2 + 1);
-        // Whoever votes alone asks nobody.
+        // A single voter sends no requests for votes.
         let is_elected = count >= needed || needed == 1 && members.is_voter(raft.id());
         assert!(is_elected, "node {node} leads term {term} without the votes of a majority");
         let log = &self.seen[node].log;
@@ -324,36 +323,36 @@ impl Checks {
         let seen = &mut self.seen[node];
         assert!(applied >= seen.applied, "node {node} un-applied entries");
         assert!(applied <= replica.raft().commit_index(), "node {node} applied what is not committed");
-        // Else it will be looked at when it is at the next entry.
+        // During a removal that takes several turns, the state is compared at a later entry.
         if applied > seen.applied && replica.store().is_settled() {
             seen.applied = applied;
             let hash = replica.store().state_hash();
             let first = *self.hashes.entry(applied).or_insert(hash);
-            assert_eq!(first, hash, "node {node} has another state at {applied} than others");
+            assert_eq!(first, hash, "node {node} differs from its peers in the state at {applied}");
         }
     }
 
     /// A process ended.
     pub(crate) fn on_end(&mut self, node: usize) {
         self.seen[node].is_leader = false;
-        self.offices.on_end(node);
-        self.atlas.on_end(node);
+        self.leadership.on_end(node);
+        self.harms.on_end(node);
         self.snapshots.on_end(node);
     }
 
-    /// Whether the others can do without this node's disk.
+    /// Whether the cluster can lose this node's disk.
     pub(crate) fn may_harm(&mut self, node: usize, disks: &[SimDisk]) -> bool {
         for (view, disk) in self.durable.iter_mut().zip(disks) {
             view.refresh(disk);
         }
-        let is_left = |other: usize| other != node && self.atlas.is_whole(other);
-        let is_free = self.record.len() > 0 && !self.is_moving();
-        is_free && self.atlas.may_harm(node, &self.durable) && self.are_enough(is_left)
+        let is_left = |other: usize| other != node && self.harms.is_whole(other);
+        let is_free = self.record.len() > 0 && !self.is_removing();
+        is_free && self.harms.may_harm(node, &self.durable) && self.are_enough(is_left)
     }
 
-    /// Whether a copy that was made during the last start may be put in the place of a disk. A leader knows of an entry
-    /// that the copy lacks, up to `matched`, and no promise is lost with it: the vote is the same, and all others have
-    /// everything that the node had acknowledged.
+    /// Whether a copy made since the last start may replace a disk. A leader must know of an entry up to `matched` that
+    /// the copy lacks. No promise may be lost: the vote is the same, and all peers have all that the node has
+    /// acknowledged.
     pub(crate) fn may_set_back(
         &mut self,
         node: usize,
@@ -361,7 +360,7 @@ impl Checks {
         matched: Index,
         disks: &[SimDisk],
     ) -> bool {
-        if !self.may_harm(node, disks) || !self.atlas.is_sound(node) {
+        if !self.may_harm(node, disks) || !self.harms.is_sound(node) {
             return false;
         }
         let mut old = DurableView::default();
@@ -373,7 +372,7 @@ impl Checks {
         let Some(last) = term.map(|term| EntryId::new(term, last)) else { return false };
         let keeps_vote = (old.term, old.vote, old.owner) == (view.term, view.vote, view.owner);
         let mut others = (0..self.durable.len()).filter(|other| *other != node);
-        let have_all = others.all(|other| self.atlas.is_whole(other) && self.durable[other].has(last));
+        let have_all = others.all(|other| self.harms.is_whole(other) && self.durable[other].has(last));
         keeps_vote && have_all && old.last_index() < matched
     }
 
@@ -384,26 +383,26 @@ impl Checks {
             Harm::Rotten => self.durable[node].clone(),
             _ => self.forget(node),
         };
-        self.atlas.set_harm(node, harm, view);
+        self.harms.set_harm(node, harm, view);
     }
 
-    /// A disk that was thought to be lost is there again. As long as nobody has its place, it has kept all promises.
+    /// A disk that was considered lost is back. Unless its node was replaced, it has kept all promises.
     pub(crate) fn on_return(&mut self, node: usize, disk: &SimDisk) {
         self.durable[node].refresh(disk);
         self.seen[node].owner = self.durable[node].owner;
         if !self.durable[node].owner.is_some_and(|owner| self.members.is_gone(owner)) {
-            self.atlas.restore(node);
+            self.harms.restore(node);
         }
     }
 
-    /// What a node had is no more.
+    /// Forgets what a node had, and returns the view of its disk.
     fn forget(&mut self, node: usize) -> DurableView {
         self.seen[node] = Seen::default();
         self.snapshots.forget(node);
         std::mem::take(&mut self.durable[node])
     }
 
-    /// A process began on what its disk holds.
+    /// Checks that a new process has recovered all that was durable.
     pub(crate) fn on_start(
         &mut self,
         marks: &mut Marks,
@@ -413,27 +412,27 @@ impl Checks {
     ) {
         let raft = replica.raft();
         let storage = raft.storage();
-        let (harm, owner) = (self.atlas.harm(node), self.seen[node].owner);
+        let (harm, owner) = (self.harms.harm(node), self.seen[node].owner);
         let was_rotten = harm == Some(Harm::Rotten);
         if owner.is_some_and(|owner| owner != raft.id()) {
-            // It has another number, and has promised nothing.
+            // The node has a new ID, and has promised nothing under it.
             let new = match harm {
                 Some(Harm::Rotten | Harm::SetAside) => Harm::SetAside,
                 Some(Harm::RolledBack | Harm::SetBack | Harm::StartedOver) => Harm::StartedOver,
-                // The others may have given it what it had lost before somebody who knew of the loss could say so.
-                _ if owner.is_some_and(|it| self.members.was_replaced(it) || self.atlas.went_back(it)) => {
+                // The node may have caught up before a peer that knew of the loss could tell it.
+                _ if owner.is_some_and(|it| self.members.was_replaced(it) || self.harms.went_back(it)) => {
                     Harm::StartedOver
                 }
                 _ => panic!("node {node} starts over for no reason"),
             };
             let lost = self.forget(node);
-            self.atlas.set_harm(node, new, lost);
+            self.harms.set_harm(node, new, lost);
         } else if was_rotten {
             // When the newest snapshot is damaged and the log goes back far enough, nothing is lost.
             self.snapshots.forget(node);
-            self.atlas.forgive(node);
+            self.harms.clear_rot(node);
         }
-        self.atlas.on_start(node, raft.id(), process_id);
+        self.harms.on_start(node, raft.id(), process_id);
         let before = &mut self.seen[node];
         (before.is_leader, before.role, before.applied) = (false, None, Index(0));
         before.owner = Some(raft.id());
@@ -453,7 +452,7 @@ impl Checks {
         assert!(is_kept, "node {node} forgot its snapshot up to {snapshot}: {mine}");
         let is_newest = was_rotten || mine == view.snapshot;
         assert!(is_newest, "node {node} does not take the newest snapshot on its disk: {mine}");
-        // Entries end with a crash only when a newer segment says that they were removed.
+        // A crash removes durable entries only if a newer segment says that they were truncated.
         let is_kept = raft.last_index() >= last || view.newest_segment() > newest;
         assert!(is_kept, "node {node} forgot durable entries from {} on", raft.last_index().next());
         for (index, term, _) in view.entries() {
@@ -463,7 +462,7 @@ impl Checks {
         self.observe_log(marks, node, replica);
     }
 
-    /// A turn has ended. Says which harm of the node's disk is made good with it.
+    /// Called after a turn. Returns the harm to the node's disk that is now repaired.
     pub(crate) fn after_turn(
         &mut self,
         node: usize,
@@ -471,35 +470,35 @@ impl Checks {
         disk: &SimDisk,
     ) -> Option<Harm> {
         let raft = replica.raft();
-        // Who joins again may get a snapshot from when it was a member before.
+        // A node that rejoins may get a snapshot from the time of its earlier membership.
         let is_listed = replica.membership().is_some_and(|it| it.listed > Index(0));
         if is_listed && !self.members.is_gone(raft.id()) {
             self.members.arrived.insert(raft.id());
         }
         let is_settled = (Index(1)..=raft.commit_index()).contains(&raft.configuration_index());
-        // One that was removed may not know it.
+        // A removed node may not know of its removal.
         let is_voter = is_settled && raft.is_voter() && self.members.is_voter(raft.id());
         let wants_none = raft.configuration().get(raft.id()).is_some_and(|own| !own.may_vote);
         let is_kept = raft.configuration_index() <= raft.synced_index();
         let is_read_only = wants_none && is_settled && is_kept && !self.members.is_gone(raft.id());
         let standing = (is_voter, is_voter || is_read_only);
-        if is_settled && is_kept && !self.atlas.is_deceived() {
-            self.atlas.on_listed(node, raft.configuration().members());
+        if is_settled && is_kept && !self.harms.has_unnoticed_loss() {
+            self.harms.on_listed(node, raft.configuration().members());
         }
-        if self.atlas.is_sound(node) {
-            return self.atlas.after_turn(node, standing, true);
+        if self.harms.is_sound(node) {
+            return self.harms.after_turn(node, standing, true);
         }
         let view = &mut self.durable[node];
         view.refresh(disk);
         let ids = self.record.log.iter().enumerate();
         let ids = ids.map(|(position, entry)| EntryId::new(entry.term, Index(position as u64 + 1)));
-        let had = |id: &EntryId| self.atlas.lost(node).any(|lost| lost.has(*id));
+        let had = |id: &EntryId| self.harms.lost(node).any(|lost| lost.has(*id));
         let lost = ids.rev().find(had).unwrap_or_default();
         let has_again = lost.index == Index(0) || view.has(lost);
-        let last = self.atlas.lost(node).map(DurableView::last_index).max().unwrap_or_default();
+        let last = self.harms.lost(node).map(DurableView::last_index).max().unwrap_or_default();
         let is_past = last.0 <= self.record.len()
             && (last.0 == 0 || view.has(EntryId::new(self.record.get(last.0).term, last)));
-        let harm = self.atlas.after_turn(node, standing, has_again && is_past)?;
+        let harm = self.harms.after_turn(node, standing, has_again && is_past)?;
         assert!(has_again, "node {node} votes again, and has not got back the committed entry {lost}");
         Some(harm)
     }

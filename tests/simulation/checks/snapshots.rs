@@ -1,4 +1,4 @@
-//! What must be true of snapshots, and of the space that they are there to save.
+//! Invariants of snapshots, and the bound on disk space that they provide.
 
 use std::collections::BTreeMap;
 
@@ -14,28 +14,28 @@ use support::members::state_bytes;
 use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
 
-/// What was seen of a node's snapshots when it was looked at last.
+/// A node's snapshots at the last observation.
 #[derive(Debug, Default)]
 struct Seen {
     newest: Option<SnapshotMeta>,
     log_start: EntryId,
-    /// What the node itself is writing.
+    /// The snapshot that the node is writing from its own state.
     own_draft: Option<EntryId>,
     is_full: bool,
     last: Index,
-    /// For how many turns the files have had more bytes than they may have in the long run.
-    crowded_turns: u32,
+    /// For how many turns the files have exceeded their long-term limit.
+    oversized_turns: u32,
 }
 
-/// A node that stood still gets all at once what was on its way to it. Its next snapshot, which makes the log short
-/// again, takes this many turns at most.
-const CROWDED_TURNS_MAX: u32 = 5;
+/// After a pause, a node receives all delayed entries at once. Its next snapshot, which shortens the log again, takes
+/// at most this many turns.
+const OVERSIZED_TURNS_MAX: u32 = 5;
 
-/// See the module's text.
+/// See the module documentation.
 #[derive(Debug)]
 pub(crate) struct Snapshots {
     seen: Vec<Seen>,
-    /// Every snapshot that ever was, by the last entry that it covers: what it holds is the same on all nodes.
+    /// Every snapshot that ever existed, by its last index. Its content must be the same on all nodes.
     known: BTreeMap<Index, SnapshotMeta>,
     segment_bytes: usize,
     /// Disks may be damaged while they are in use.
@@ -82,7 +82,7 @@ impl Snapshots {
         if newest == before {
             return;
         }
-        let newest = newest.expect("a snapshot gives way only to a newer one");
+        let newest = newest.expect("a snapshot is only replaced by a newer one");
         let before = before.unwrap_or_default().last.index;
         assert!(
             newest.last.index > before,
@@ -95,9 +95,9 @@ impl Snapshots {
             marks.hit(Mark::SnapshotWhileChanging);
         }
         let known = *self.known.entry(newest.last.index).or_insert(newest);
-        assert_eq!(known, newest, "node {node} has another snapshot than others");
+        assert_eq!(known, newest, "node {node} has a snapshot that differs from its peers'");
         let bytes = match contents(storage, newest) {
-            // Before anybody looked at it. The node will notice.
+            // It was corrupted before this check could read it. The node will notice.
             Err(StorageError::Damaged { .. }) if self.can_rot => return,
             bytes => bytes.expect("the disk is sound"),
         };
@@ -114,7 +114,7 @@ impl Snapshots {
         (self.seen[node].own_draft, self.seen[node].is_full) = (None, false);
     }
 
-    /// Compares the bytes of a node's files with its data.
+    /// Checks the size of a node's files against the size of its data.
     pub(crate) fn check_space(&mut self, plan: &Plan, node: usize, live: u64, disk: &SimDisk) {
         let names = disk.names();
         let bytes_of = |is_aside: bool| {
@@ -123,10 +123,10 @@ impl Snapshots {
         };
         let (used, aside) = (bytes_of(false), bytes_of(true));
         let most = self.bytes_max(plan, live);
-        let crowded_turns = &mut self.seen[node].crowded_turns;
-        *crowded_turns = if used > most { *crowded_turns + 1 } else { 0 };
+        let oversized_turns = &mut self.seen[node].oversized_turns;
+        *oversized_turns = if used > most { *oversized_turns + 1 } else { 0 };
         assert!(
-            *crowded_turns <= CROWDED_TURNS_MAX && used <= most + IN_FLIGHT_BYTES_MAX as u64,
+            *oversized_turns <= OVERSIZED_TURNS_MAX && used <= most + IN_FLIGHT_BYTES_MAX as u64,
             "node {node} uses {used} bytes for {live} bytes of data, more than {most}: {:?}",
             names.iter().map(|name| (name, disk.len_of(name))).collect::<Vec<_>>()
         );
@@ -136,17 +136,18 @@ impl Snapshots {
         );
     }
 
-    /// How many bytes a node's directory may have at most, damaged files that were set aside not counted: three times
-    /// the data, and slack for what this run's small files make relatively large.
+    /// The most bytes that a node's directory may hold, without files that were set aside: three times the data, plus
+    /// overhead that is large only because the simulator's files are small.
     fn bytes_max(&self, plan: &Plan, live: u64) -> u64 {
         let segment = self.segment_bytes as u64;
-        // Two neighbouring segments hold at least a segment's room between them.
+        // Two neighbouring segments together hold at least one segment's capacity.
         let files = |records: u64| (2 * records / (segment - 4096) + 2) * segment;
         let log = plan.snapshot_log_bytes.max(live / 2);
-        // What comes while a snapshot is made, and records larger than a segment. No snapshot is made while a disk stalls.
+        // Entries that arrive during a snapshot, and records larger than a segment. No snapshot is made while a disk
+        // stalls.
         let on_their_way = match (plan.classes.has(Class::Bulk), plan.classes.has(Class::Large)) {
             (true, _) if plan.classes.has(Class::SlowDisk) => UNCOMMITTED_BYTES_MAX as u64,
-            // A node that was behind gets so much at once.
+            // A lagging node receives this much at once.
             (true, _) => IN_FLIGHT_BYTES_MAX as u64,
             (false, true) => 512 << 10,
             (false, false) => 64 << 10,

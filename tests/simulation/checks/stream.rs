@@ -1,5 +1,5 @@
-//! A stream of changes, over all the connections that it takes: every change of its keys in order, each once, none left
-//! out, whole entries, and nothing said that is not so.
+//! Checks a watch across all its connections. It must deliver every change of its keys in order and exactly once, keep
+//! the changes of one entry together, and report nothing false.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,18 +8,18 @@ use serde_json::Value;
 
 use super::model::{Change, Kind, Model};
 
-/// Which keys.
+/// The keys that a watch follows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Subject {
     Key(String),
     Prefix(String),
 }
 
-/// Something that came on a stream.
+/// An event of a watch.
 #[derive(Clone)]
 pub(crate) struct Event {
     pub(crate) name: String,
-    /// Where to go on.
+    /// The revision to resume from.
     pub(crate) id: Option<u64>,
     pub(crate) data: Value,
 }
@@ -30,16 +30,16 @@ impl fmt::Debug for Event {
     }
 }
 
-/// See the module's text.
+/// See the module documentation.
 pub(crate) struct Stream {
     subject: Subject,
-    /// The position of the first of the model's changes that is not accounted for.
+    /// The position of the first change in the model that the watch has not passed yet.
     next: usize,
     /// After a reset: keys with their revisions and values.
     shown: Option<BTreeMap<String, (u64, String)>>,
-    /// The revision of the last event that had no id: the next one must be of the same.
+    /// The revision of the last event, if that had no ID. The next event must have the same revision.
     open: Option<u64>,
-    /// Where a new connection goes on.
+    /// The revision that a new connection resumes from.
     pub(crate) since: Option<u64>,
 }
 
@@ -69,7 +69,7 @@ impl Stream {
         &self.subject
     }
 
-    /// A connection's head says which revision the node has applied; it was asked to go on at `self.since`.
+    /// A new connection resumes from `self.since`. Its response head says that the node has applied `applied`.
     pub(crate) fn begin(&mut self, model: &Model, applied: u64) {
         let from = self.since.unwrap_or(applied);
         assert!(from <= applied, "a stream from {from} on begins on a node that has {applied}");
@@ -78,7 +78,7 @@ impl Stream {
         self.since = Some(from);
     }
 
-    /// The next change of the keys that is not accounted for.
+    /// The next expected change of the watched keys.
     fn skip_others<'a>(&mut self, model: &'a Model) -> Option<&'a Change> {
         while let Some(change) = model.changes.get(self.next) {
             if self.subject.contains(&change.key) {
@@ -89,17 +89,17 @@ impl Stream {
         None
     }
 
-    /// Whether it has got all that there is.
+    /// Whether the watch has received all changes.
     pub(crate) fn is_current(&mut self, model: &Model) -> bool {
         self.shown.is_none() && self.skip_others(model).is_none()
     }
 
-    /// Whether more of the same entry must follow.
+    /// Whether more changes of the same entry must follow.
     pub(crate) fn is_within_entry(&self) -> bool {
         self.open.is_some()
     }
 
-    /// Everything up to `revision` is said to have been sent.
+    /// The node claims to have sent everything up to `revision`.
     pub(crate) fn on_bookmark(&mut self, model: &Model, committed: u64, revision: u64) {
         assert!(revision <= committed, "{self:?} is told of {revision}, and {committed} are committed");
         assert!(self.shown.is_none(), "{self:?} is told of {revision} while keys are shown");
@@ -111,14 +111,14 @@ impl Stream {
         self.since = Some(revision);
     }
 
-    /// Something came. Says whether it was the end of what follows a reset.
+    /// Checks an event. Returns whether it ends the listing that follows a reset.
     pub(crate) fn on_event(&mut self, model: &Model, committed: u64, event: &Event) -> bool {
         let revision = event.data["revision"].as_u64().unwrap_or_else(|| panic!("no revision: {event:?}"));
         assert!(revision <= committed, "{event:?} is not committed");
         assert!(event.id.is_none_or(|id| id == revision), "{event:?}");
         match event.name.as_str() {
             "reset" => {
-                // Also in the middle of anything: the node may have installed a snapshot meanwhile.
+                // A reset may come at any point, because the node may have installed a snapshot.
                 assert!(event.id.is_none(), "{event:?} on {self:?}");
                 self.open = None;
                 self.shown = Some(BTreeMap::new());
@@ -136,7 +136,7 @@ impl Stream {
         }
     }
 
-    /// All keys were shown: they are the state at the event's revision.
+    /// The listing after a reset is complete. It must equal the state at the event's revision.
     fn on_sync(&mut self, model: &Model, event: &Event, revision: u64) -> bool {
         let shown = self.shown.take().unwrap_or_else(|| panic!("{event:?} without a reset on {self:?}"));
         assert_eq!(event.id, Some(revision), "{event:?}");
@@ -149,7 +149,7 @@ impl Stream {
             state.map(|(key, content)| (key.to_string(), (content.revision, text(&content.value)))).collect();
         assert_eq!(shown, state, "what was shown is not the state at {revision}: {:?}", self.subject);
         let since = self.since.expect("it has begun");
-        assert!(revision >= since, "{event:?} goes back behind {since}");
+        assert!(revision >= since, "{event:?} goes back before {since}");
         self.next = model.change_after(revision);
         self.since = Some(revision);
         true
@@ -159,7 +159,7 @@ impl Stream {
         assert_eq!(event.id, None, "{event:?} while keys are shown on {self:?}");
         let key = event.data["key"].as_str().unwrap_or_default().to_owned();
         assert!(self.subject.contains(&key), "{event:?} on {self:?}");
-        let shown = self.shown.as_mut().expect("the caller has looked");
+        let shown = self.shown.as_mut().expect("the caller has checked");
         if event.name != "put" {
             shown.remove(&key).unwrap_or_else(|| panic!("{event:?} of a key that was not shown"));
             return;
@@ -167,7 +167,7 @@ impl Stream {
         let content = model.at(&key, revision).filter(|content| content.revision == revision);
         let value = event.data["value"].as_str().unwrap_or_default();
         let is_right = content.is_some_and(|content| *content.value == *value.as_bytes());
-        assert!(is_right, "{event:?} shows what never was");
+        assert!(is_right, "{event:?} shows a value that never existed");
         let before = shown.insert(key, (revision, value.to_owned()));
         assert!(before.is_none_or(|(before, _)| before < revision), "{event:?} again, or older than before");
     }

@@ -1,29 +1,28 @@
-//! What does not get through: cut links, hosts that sleep, and how both sides notice that it is over, or give up.
+//! Cut links and sleeping hosts: how both sides resume afterwards, or time out.
 
 use keva::limits::PEER_SILENCE_MS_MAX;
 
 use super::{Item, Network, Pipe, RETRANSMISSION_US, Socket, Status};
 use crate::env::Event;
 
-/// In runs with long cuts, TCP waits for so long before it sends again what got lost, and each time twice as long, as Linux
-/// does: bytes, and the first packet of a connection.
+/// In runs with long cuts: TCP's first retransmission timeouts for data and for SYN. They double each time, as in Linux.
 const BACKOFF_US: u64 = 200_000;
 const DIAL_BACKOFF_US: u64 = 1_000_000;
 
 impl Network {
-    /// The host sleeps: it takes nothing, and answers nothing.
+    /// The host sleeps: it receives and sends nothing.
     pub(crate) fn suspend(&mut self, host: usize, until: u64) {
         self.hosts[host].sleeps_until = until;
     }
 
-    /// The system gives the connection up when the other side's has not answered for so long.
-    pub(crate) fn set_patience(&mut self, socket: Socket, millis: u64) {
-        self.ends[socket].patience_us = Some(millis * 1000);
+    /// The kernel closes the connection when the other side has not answered for this long.
+    pub(crate) fn set_silence_timeout(&mut self, socket: Socket, millis: u64) {
+        self.ends[socket].silence_timeout_us = Some(millis * 1000);
     }
 
     /// How long this side waits for an answer.
-    pub(crate) fn patience(&self, socket: Socket) -> u64 {
-        self.ends[socket].patience_us.unwrap_or(PEER_SILENCE_MS_MAX * 1000)
+    pub(crate) fn timeout_us(&self, socket: Socket) -> u64 {
+        self.ends[socket].silence_timeout_us.unwrap_or(PEER_SILENCE_MS_MAX * 1000)
     }
 
     pub(super) fn is_blocked(&self, pipe: usize) -> bool {
@@ -41,13 +40,13 @@ impl Network {
         self.blocked[from * self.nodes + to] = true;
     }
 
-    /// Everything gets through again. What stalled goes on, or is found to be broken.
+    /// Ends all partitions. Stalled connections resume, or turn out to be broken.
     pub(crate) fn heal(&mut self) {
         self.blocked.fill(false);
         self.send_again();
     }
 
-    /// Something gets through that did not.
+    /// Schedules the retransmissions of stalled pipes.
     pub(crate) fn send_again(&mut self) {
         for pipe in 0..self.pipes.len() {
             let Pipe { items, stalled_since: Some(since), .. } = &self.pipes[pipe] else { continue };
@@ -57,7 +56,7 @@ impl Network {
             let at = match items.front() {
                 None => continue,
                 Some((_, Item::Dial(_))) if self.backs_off => next_try(since, DIAL_BACKOFF_US, self.now),
-                // It still sends again at the times that it has chosen during the cut.
+                // TCP keeps the backoff that it has reached during the cut.
                 Some(_) if self.backs_off && self.is_between_nodes(pipe) => {
                     next_try(since, BACKOFF_US, self.now)
                 }
@@ -71,7 +70,7 @@ impl Network {
         }
     }
 
-    /// From here on the network is good.
+    /// Ends all network faults.
     pub(crate) fn calm_down(&mut self, delay: u64) {
         (self.loss, self.reset, self.delay_min, self.delay_mean) = (0, 0, delay / 2, delay);
         self.hosts.iter_mut().for_each(|host| host.sleeps_until = 0);
@@ -98,26 +97,26 @@ impl Network {
         }
     }
 
-    /// The system looks later whether somebody has answered.
+    /// Schedules the kernel's check whether the other side has answered.
     pub(super) fn expect_silence(&mut self, pipe: usize) {
-        let at = self.now + self.patience(pipe);
+        let at = self.now + self.timeout_us(pipe);
         self.scheduled.push((at, Event::Silence { pipe, since: self.now }));
     }
 
     pub(crate) fn handle_silence(&mut self, pipe: usize, since: u64) {
         let awake_at = self.hosts[self.host_of(pipe)].sleeps_until;
         if self.now < awake_at {
-            // Its system's clock for that stands still.
-            self.scheduled.push((awake_at + self.patience(pipe), Event::Silence { pipe, since }));
+            // The kernel's timer stops while the host sleeps.
+            self.scheduled.push((awake_at + self.timeout_us(pipe), Event::Silence { pipe, since }));
             return;
         }
-        // The other end is gone, and nobody has said so.
+        // The other end is gone, and this end has not been told.
         let is_gone = matches!(self.status(pipe ^ 1), Status::Broken | Status::Silent | Status::Closed);
         let is_alone = is_gone && self.status(pipe) == Status::Open && !self.ends[pipe].is_ended;
         if self.pipes[pipe].stalled_since == Some(since) || is_alone {
             self.stalled_out += 1;
             self.end_as(pipe, Status::Silent);
-            let other_at = since + self.patience(pipe ^ 1);
+            let other_at = since + self.timeout_us(pipe ^ 1);
             if other_at > self.now {
                 // The other side notices when its own time is over.
                 self.scheduled.push((other_at, Event::Silence { pipe: pipe ^ 1, since }));
@@ -131,7 +130,7 @@ impl Network {
     }
 }
 
-/// When TCP sends again next what it has sent in vain since then.
+/// The time of TCP's next retransmission of data that has been unacknowledged since `since`.
 fn next_try(since: u64, mut pause: u64, now: u64) -> u64 {
     let mut at = since + pause;
     while at <= now {

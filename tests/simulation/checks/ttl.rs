@@ -1,24 +1,23 @@
-//! No key loses its life early: checked against true time, with what the simulation itself does to the clocks.
+//! No key expires early. This is checked against true time, allowing for what the simulator does to the clocks.
 //!
-//! Where all clocks run as they should, a life may be short only by the rounding to milliseconds, once per leader. A
-//! clock that was ahead of its leader's at any time stays ahead for as long as that leader is in office, and makes
-//! lives short when its node leads next. So where clocks leap, stand still or run at different rates, all by which they
-//! were apart at any time is granted.
+//! With correct clocks, a TTL may be short only by the rounding to milliseconds, once per leader. A clock that was ever
+//! ahead of the leader's stays ahead during that leadership, and shortens TTLs if its node leads next. So where clocks
+//! leap, stop or drift, the check allows the sum of all their differences.
 
 use std::collections::BTreeMap;
 
 use crate::plan::{Class, Plan};
 
-/// See the module's text. Times are in microseconds.
+/// See the module documentation. Times are in microseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Ttls {
     pub(crate) now: u64,
-    /// How far clocks leapt, or others did while one stood still, all together.
+    /// The sum of all clock leaps. A clock that stops counts as a leap of the others.
     pub(crate) leapt: u64,
     drifts: bool,
-    /// When a request with a number was first sent.
+    /// By tag: when each request was first sent.
     asked: BTreeMap<u64, u64>,
-    /// How many lives ended.
+    /// How many keys have expired.
     pub(crate) count: u64,
 }
 
@@ -27,32 +26,32 @@ impl Ttls {
         Ttls { drifts: plan.classes.has(Class::Drift), ..Ttls::default() }
     }
 
-    /// How far any clock may have come, in milliseconds.
+    /// An upper bound for all clocks, in milliseconds.
     pub(crate) fn most_ms(&self) -> u64 {
         (self.now * 6 / 5 + self.leapt) / 1000
     }
 
-    /// A request leaves its user for the first time.
+    /// A user sends a request for the first time.
     pub(crate) fn on_ask(&mut self, tag: u64) {
         self.asked.entry(tag).or_insert(self.now);
     }
 
-    /// It is known that a key that this request gave a life is gone.
+    /// A key that got its TTL from this request has expired.
     pub(crate) fn check_expired(&mut self, tag: u64, ttl_ms: u64, terms: u64) {
         self.count += 1;
         self.check_spent(tag, ttl_ms, self.now, terms);
     }
 
-    /// Somebody was told by `until` that so much of the life is over that this request gave.
+    /// By `until`, a client was told that `spent_ms` of the TTL from this request have passed.
     pub(crate) fn check_spent(&self, tag: u64, spent_ms: u64, until: u64, terms: u64) {
-        let asked = self.asked.get(&tag).expect("somebody asked for it");
+        let asked = self.asked.get(&tag).expect("a user sent this request");
         // One clock may have been slow up to here, and another one fast.
         let fast = if self.drifts { until * 2 / 5 } else { 0 };
         let lived = until - asked;
         let granted = fast + self.leapt + (terms + 1) * 1000;
         assert!(
             lived + granted >= spent_ms * 1000,
-            "{spent_ms} ms of a life were over after {lived} us; {granted} us are granted"
+            "{spent_ms} ms of a TTL were used up after {lived} us; the tolerance is {granted} us"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Which rare things a committed entry did.
+//! Counts the rare outcomes of committed entries, for `--marks`.
 
 use keva::kv::command::Command;
 

@@ -1,8 +1,8 @@
-//! No write is carried out over something that was asked after its time was over: its client may have given it up by then, and
-//! others may have written newer values.
+//! A write must not be applied after one that was sent later than its own timeout. Its client may have given up by
+//! then, and other clients may have written newer values.
 //!
-//! A node cannot know how long a request was on its way to it, and does not notice a standstill of less than
-//! [`STANDSTILL_MS`]. So much is granted, and what is slow on its way for other reasons is not looked at.
+//! A node cannot know how long a request was in transit, and does not notice a pause shorter than [`STANDSTILL_MS`].
+//! The check allows that much. It is off in runs where requests are slow for other reasons.
 
 use std::collections::BTreeMap;
 
@@ -10,24 +10,24 @@ use keva::limits::STANDSTILL_MS;
 
 use crate::plan::{Class, Plan};
 
-/// See the module's text. Times are in microseconds.
+/// See the module documentation. Times are in microseconds.
 #[derive(Debug, Default)]
-pub(crate) struct Late {
-    /// How long after its user has given it up a write may be carried out. `None`: that is not looked at.
+pub(crate) struct LateWrites {
+    /// How long after its user has given up a write may still be applied. `None` disables the check.
     granted: Option<u64>,
-    /// When each write was sent first, and until when its user has waited for it, by its number.
+    /// By tag: when each write was first sent, and until when its user waited for it.
     awaited: BTreeMap<u64, (u64, u64)>,
-    /// Of the writes in the log, the one that was asked last: when, and its number.
+    /// The time and tag of the most recently sent write in the log.
     newest: (u64, u64),
 }
 
-impl Late {
-    pub(crate) fn new(plan: &Plan) -> Late {
+impl LateWrites {
+    pub(crate) fn new(plan: &Plan) -> LateWrites {
         let is_slow = [Class::Narrow, Class::Large, Class::Bulk].iter().any(|class| plan.classes.has(*class));
         let granted = (plan.timeout_ms + STANDSTILL_MS) * 1000 + 20 * plan.delay_mean + 100_000;
         // One clock may run at four fifths of true time.
         let granted = if plan.classes.has(Class::Drift) { granted * 5 / 4 } else { granted };
-        Late { granted: (!is_slow).then_some(granted), ..Late::default() }
+        LateWrites { granted: (!is_slow).then_some(granted), ..LateWrites::default() }
     }
 
     /// A user sends a write, or has waited for it until now.
@@ -35,14 +35,14 @@ impl Late {
         self.awaited.entry(tag).or_insert((now, now)).1 = now;
     }
 
-    /// The next entry of the log carries it out. `leapt`: by how much clocks were wrong.
+    /// The next log entry applies the write. `leapt`: the total error of the clocks.
     pub(crate) fn on_executed(&mut self, tag: u64, leapt: u64) {
         let (first, last) = self.awaited[&tag];
         if let Some(granted) = self.granted {
             let (asked, newer) = self.newest;
             assert!(
                 asked <= last + granted + leapt,
-                "write {tag} was given up at {last} us, and is carried out over {newer}, which was asked at {asked} us"
+                "write {tag} was given up at {last} us, and is applied after {newer}, which was sent at {asked} us"
             );
         }
         self.newest = self.newest.max((first, tag));

@@ -1,5 +1,5 @@
-//! Requests on rich keys and what became of them, over all the times that a user has sent them: one with an idempotency
-//! key is sent again, through the same node or another one, until its outcome is known, and sometimes after that.
+//! Tracks each rich request across all its attempts. A request with an idempotency key is retried, through any node,
+//! until its outcome is known, and sometimes even after that.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,6 @@ use fastrand::Rng;
 use keva::kv::command::{Command, Operation, Write};
 
 use crate::answer::Answer;
-use crate::asks::{Ask, Chooser, Verdict};
 use crate::checks::Record;
 use crate::checks::model::Decision;
 use crate::checks::order::Span;
@@ -15,30 +14,31 @@ use crate::env::Env;
 use crate::listings::List;
 use crate::marks::Mark;
 use crate::plan::{Class, Plan, exponential, stream};
+use crate::requests::{Chooser, RichRequest, Verdict};
 use crate::users::{Load, User, What};
 
 /// One request.
 #[derive(Debug)]
-pub(crate) struct Deed {
-    ask: Ask,
-    /// The number by which the log knows it.
+pub(crate) struct TrackedRequest {
+    ask: RichRequest,
+    /// Identifies the request in the log.
     tag: u64,
-    /// When it was sent first.
+    /// When it was first sent, in ticks.
     call: u64,
     /// The first definite answer: the revision, the status and the body.
     told: Option<(u64, u16, Vec<u8>)>,
-    /// It was sent, and no answer said what became of it.
-    needs_read_barrier: bool,
+    /// An attempt ended without a definite answer.
+    is_outcome_unknown: bool,
     attempts: u32,
 }
 
-/// What a user has to do with rich keys.
+/// A user's state for rich requests.
 #[derive(Debug)]
 pub(crate) struct Rich {
     rng: Rng,
     /// The revisions of the keys, as far as known.
     known: Vec<Option<u64>>,
-    /// To be sent again, and when.
+    /// Planned retries: the time and the request's index.
     again: VecDeque<(u64, usize)>,
     page: Option<List>,
     /// The last request with an idempotency key.
@@ -57,21 +57,21 @@ impl Rich {
     }
 }
 
-impl Deed {
-    /// The number by which the log knows it, if it writes something.
+impl TrackedRequest {
+    /// The request's tag, if it is a write.
     pub(crate) fn write_number(&self) -> Option<u64> {
         self.ask.is_write().then_some(self.tag)
     }
 
     /// What the log says must agree with everything that the user was told.
     pub(crate) fn settle(&self, record: &Record) {
-        let Ask::Write(write) = &self.ask else { return };
+        let RichRequest::Write(write) = &self.ask else { return };
         let executed = record.executed(self.tag);
         let is_known_by_number =
             !matches!(write.command, Command::Delete { .. } | Command::DeletePrefix { .. });
         match &self.told {
-            None if !self.needs_read_barrier => {
-                assert_eq!(executed, None, "said to be surely not applied, and yet it was: {self:?}");
+            None if !self.is_outcome_unknown => {
+                assert_eq!(executed, None, "reported as not applied, but it was: {self:?}");
             }
             Some((revision, ..)) if is_known_by_number => {
                 let is_done = matches!(
@@ -87,7 +87,7 @@ impl Deed {
 }
 
 impl User {
-    /// Asks something of the rich keys, now and then. Says whether it did.
+    /// Sends a rich request with some probability. Returns whether it did.
     pub(crate) fn begin_rich(&mut self, env: &mut Env, load: &mut Load) -> bool {
         if env.plan.rich == 0 || self.rich.rng.u32(..100) >= env.plan.rich {
             return false;
@@ -98,48 +98,55 @@ impl User {
                 env.mark(Mark::RepeatedElsewhere);
                 number
             }
-            None => self.new_deed(env, load),
+            None => self.new_request(env, load),
         };
         self.count(env, load);
         self.expect(env, load, What::Rich(number));
-        let deed = &mut load.deeds[number];
-        deed.attempts += 1;
-        deed.ask.write(&mut self.rich.rng, env.plan.timeout_ms, &mut self.output);
-        env.trace(|| format!("user{} asks, time {}: {:?}", self.index + 1, deed.attempts, deed.ask));
+        let tracked = &mut load.rich_requests[number];
+        tracked.attempts += 1;
+        tracked.ask.write(&mut self.rich.rng, env.plan.timeout_ms, &mut self.output);
+        env.trace(|| format!("user{} asks, time {}: {:?}", self.index + 1, tracked.attempts, tracked.ask));
         self.maybe_hang_up(env, load);
         true
     }
 
-    fn new_deed(&mut self, env: &mut Env, load: &mut Load) -> usize {
+    fn new_request(&mut self, env: &mut Env, load: &mut Load) -> usize {
         load.next_value += 1;
         let tag = load.next_value;
         let rich = &mut self.rich;
         let mut ask = match rich.page.take() {
             Some(page) => {
                 env.mark(Mark::PageContinued);
-                Ask::List(page)
+                RichRequest::List(page)
             }
             None => Chooser { rng: &mut rich.rng, plan: &env.plan, tag, known: &rich.known }.choose(),
         };
-        if let Ask::Write(write) = &mut ask {
-            env.checks.record.lives.on_ask(tag);
+        if let RichRequest::Write(write) = &mut ask {
+            env.checks.record.ttls.on_ask(tag);
             if env.plan.classes.has(Class::Repeats) && rich.rng.u32(..10) < 7 {
-                // The same key for something else: a mistake that must be noticed.
+                // Sometimes reuse the last key for a different command. The cluster must refuse that.
                 let last =
                     rich.last.take().filter(|last| rich.rng.u32(..10) == 0 && last.command != write.command);
                 let is_new = last.is_none();
                 let key = last.and_then(|last| last.idempotency_key);
                 write.idempotency_key = Some(key.unwrap_or_else(|| format!("u{}-{tag}", self.index)));
-                // Once only, so that it is never the first request again.
+                // Reuse a key only once, so that the command never equals the first one again.
                 rich.last = is_new.then(|| write.clone());
             }
         }
         let call = env.checks.next_tick();
-        load.deeds.push(Deed { ask, tag, call, told: None, needs_read_barrier: false, attempts: 0 });
-        load.deeds.len() - 1
+        load.rich_requests.push(TrackedRequest {
+            ask,
+            tag,
+            call,
+            told: None,
+            is_outcome_unknown: false,
+            attempts: 0,
+        });
+        load.rich_requests.len() - 1
     }
 
-    /// There is an answer.
+    /// Checks the response to a rich request.
     pub(crate) fn finish_rich(
         &mut self,
         env: &mut Env,
@@ -148,41 +155,46 @@ impl User {
         number: usize,
         answer: &Answer,
     ) {
-        let deed = &mut load.deeds[number];
-        let verdict = deed.ask.check(&env.checks.record, answer);
+        let tracked = &mut load.rich_requests[number];
+        let verdict = tracked.ask.check(&env.checks.record, answer);
         env.trace(|| {
-            format!("user{} is told {verdict:?}, {}, for {:?}", self.index + 1, answer.head.status, deed.ask)
+            format!(
+                "user{} is told {verdict:?}, {}, for {:?}",
+                self.index + 1,
+                answer.head.status,
+                tracked.ask
+            )
         });
         let revision = match verdict {
             Verdict::Placed(revision) => revision,
             Verdict::NotApplied => return self.try_again(env, load, number, 7),
-            Verdict::Unknown => return self.despair(env, load, number),
+            Verdict::Unknown => return self.on_unknown_outcome(env, load, number),
         };
         self.owed = self.owed.saturating_sub(1);
         let end = env.checks.next_tick();
-        note_answer(env, &deed.ask, answer);
+        note_answer(env, &tracked.ask, answer);
         let told = (revision, answer.head.status, answer.body.clone());
-        let is_stale = match &deed.ask {
-            Ask::Write(_) => false,
-            Ask::Read { is_stale, .. } => *is_stale,
-            Ask::List(list) => list.is_stale,
+        let is_stale = match &tracked.ask {
+            RichRequest::Write(_) => false,
+            RichRequest::Read { is_stale, .. } => *is_stale,
+            RichRequest::List(list) => list.is_stale,
         };
         let is_reused = answer.head.status == 422;
-        match &deed.told {
+        match &tracked.told {
             _ if is_stale => {}
             // Every refusal is an entry of its own.
             _ if is_reused => load.spans.push(Span { call, end, revision, is_logged: true }),
-            Some(first) => assert_eq!(*first, told, "two answers to {:?}", deed.ask),
+            Some(first) => assert_eq!(*first, told, "two answers to {:?}", tracked.ask),
             None => {
-                let is_logged = deed.ask.is_write();
-                load.spans.push(Span { call: deed.call, end, revision, is_logged });
+                let is_logged = tracked.ask.is_write();
+                load.spans.push(Span { call: tracked.call, end, revision, is_logged });
             }
         }
-        if !is_reused || deed.told.is_none() {
-            deed.told = Some(told);
+        if !is_reused || tracked.told.is_none() {
+            tracked.told = Some(told);
         }
         self.learn(number, load, answer);
-        if let Ask::List(list) = &load.deeds[number].ask {
+        if let RichRequest::List(list) = &load.rich_requests[number].ask {
             self.rich.page = list.next_page(answer);
         }
         if self.rich.rng.u32(..4) == 0 {
@@ -192,35 +204,42 @@ impl User {
 
     /// Remembers the key's revision.
     fn learn(&mut self, number: usize, load: &Load, answer: &Answer) {
-        let (key, revision) = match &load.deeds[number].ask {
-            Ask::Read { key, .. } => (key.as_str(), answer.head.etag),
-            Ask::Write(Write { command: Command::Transaction(transaction), .. }) => {
+        let (key, revision) = match &load.rich_requests[number].ask {
+            RichRequest::Read { key, .. } => (key.as_str(), answer.head.etag),
+            RichRequest::Write(Write { command: Command::Transaction(transaction), .. }) => {
                 let put = transaction.then.last().map(Operation::key);
                 (put.unwrap_or_default(), answer.head.revision)
             }
-            Ask::Write(Write { command, .. }) => {
+            RichRequest::Write(Write { command, .. }) => {
                 (command.key().unwrap_or_default(), answer.head.etag.or(answer.head.revision))
             }
-            Ask::List(_) => return,
+            RichRequest::List(_) => return,
         };
-        let place = (0..self.rich.known.len()).find(|place| crate::asks::rich_key(*place) == key);
+        let place = (0..self.rich.known.len()).find(|place| crate::requests::rich_key(*place) == key);
         if let Some(place) = place {
             self.rich.known[place] = revision;
         }
     }
 
-    /// The user gives the request up, or was told that nobody knows.
-    pub(crate) fn despair(&mut self, env: &mut Env, load: &mut Load, number: usize) {
-        load.deeds[number].needs_read_barrier = true;
+    /// The user gives up, or was told that the outcome is unknown.
+    pub(crate) fn on_unknown_outcome(&mut self, env: &mut Env, load: &mut Load, number: usize) {
+        load.rich_requests[number].is_outcome_unknown = true;
         env.trace(|| {
-            format!("user{} does not know what became of {:?}", self.index + 1, load.deeds[number].ask)
+            format!(
+                "user{} does not know what became of {:?}",
+                self.index + 1,
+                load.rich_requests[number].ask
+            )
         });
         self.try_again(env, load, number, 9);
     }
 
-    /// Sends it again later, in some of ten cases.
+    /// Plans a retry, with a probability of `of_ten` in ten.
     fn try_again(&mut self, env: &mut Env, load: &mut Load, number: usize, of_ten: u32) {
-        let Ask::Write(Write { idempotency_key: Some(_), .. }) = &load.deeds[number].ask else { return };
+        let RichRequest::Write(Write { idempotency_key: Some(_), .. }) = &load.rich_requests[number].ask
+        else {
+            return;
+        };
         if self.rich.rng.u32(..10) >= of_ten {
             return;
         }
@@ -232,16 +251,16 @@ impl User {
     }
 }
 
-fn note_answer(env: &mut Env, ask: &Ask, answer: &Answer) {
+fn note_answer(env: &mut Env, ask: &RichRequest, answer: &Answer) {
     match ask {
-        Ask::List(_) => env.mark(Mark::Listed),
-        Ask::Read { is_stale: true, .. } => env.mark(Mark::StaleRead),
-        Ask::Write(Write { command: Command::Put { ttl_ms: Some(_), condition, .. }, .. })
+        RichRequest::List(_) => env.mark(Mark::Listed),
+        RichRequest::Read { is_stale: true, .. } => env.mark(Mark::StaleRead),
+        RichRequest::Write(Write { command: Command::Put { ttl_ms: Some(_), condition, .. }, .. })
             if condition.if_match.is_some() =>
         {
             let mark = if answer.head.status == 200 { Mark::Renewed } else { Mark::RenewedTooLate };
             env.mark(mark);
         }
-        Ask::Read { .. } | Ask::Write(_) => {}
+        RichRequest::Read { .. } | RichRequest::Write(_) => {}
     }
 }

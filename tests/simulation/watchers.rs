@@ -1,47 +1,47 @@
-//! Users that follow changes: streams over HTTP, resumed through other nodes when they break, and requests that wait
-//! for a change. Some read slowly, some hang up in the middle of an event.
+//! Clients that wait for changes: watches, which resume through another node when they break, and long polls. Some read
+//! slowly, and some disconnect in the middle of an event.
 
 use fastrand::Rng;
 use keva::limits::WATCH_READ_BARRIER_ELECTIONS;
 use serde_json::Value;
 
 use crate::answer::{Answer, Head, encode_percent, take_chunks};
-use crate::asks::{check_read, rich_key};
 use crate::checks::order::Span;
-use crate::checks::stream::{Event as Told, Stream, Subject};
+use crate::checks::stream::{Event as WatchEvent, Stream, Subject};
 use crate::env::{Env, Event};
 use crate::marks::Mark;
 use crate::network::{ReadEnd, Socket, Status};
 use crate::plan::{Plan, exponential, stream};
+use crate::requests::{check_read, rich_key};
 use crate::users::Load;
 
-/// Longest silence of a stream before its follower tries another one.
+/// A watcher reconnects when its stream has been silent for this long.
 const SILENCE_US: u64 = 30_000_000;
 
-/// What was asked on a connection.
+/// The request in progress on a connection.
 #[derive(Clone, Debug)]
-enum TransferRequest {
+enum WatchRequest {
     Nothing,
-    /// A stream, in JSON lines or not.
+    /// A watch, as JSON lines or as server-sent events.
     Watch {
         is_json: bool,
         is_stale: bool,
     },
-    /// A key that is not at this revision (or absent: `None`).
+    /// A long poll until the key's revision is not `known`; `None` means absent.
     WaitKey {
         key: String,
         known: Option<u64>,
     },
-    /// A listing after this revision.
+    /// A long poll for a listing that has changed after revision `above`.
     WaitList {
         prefix: String,
         above: u64,
     },
 }
 
-/// One of them.
+/// One such client.
 #[derive(Debug)]
-pub(crate) struct Follower {
+pub(crate) struct Watcher {
     index: usize,
     host: usize,
     rng: Rng,
@@ -50,31 +50,31 @@ pub(crate) struct Follower {
     last_node: Option<usize>,
     output: Vec<u8>,
     input: Vec<u8>,
-    /// What the chunks hold.
+    /// The decoded content of the chunks.
     text: Vec<u8>,
-    wish: TransferRequest,
+    request: WatchRequest,
     is_streaming: bool,
     call: u64,
     stream: Stream,
-    /// The last that is known of the key of the subject, for requests that wait.
+    /// The last known revision of the subject, for long polls.
     known: u64,
     next_at: u64,
     give_up_at: u64,
     asleep_until: u64,
-    /// A request that waits does not end earlier by itself, unless clocks leap, which they had done by so much.
+    /// A long poll does not time out before this, unless clocks leap. `leapt` is the sum of all leaps when it began.
     waits_until: u64,
     leapt: u64,
     is_final: bool,
-    /// On a node that has lost the others for good: it has to send its followers away.
+    /// Its node has permanently lost the majority, and so must end the watch.
     is_stranded: bool,
     pub(crate) wake_at: Option<u64>,
 }
 
-impl Follower {
-    pub(crate) fn new(number: usize, plan: &Plan) -> Follower {
+impl Watcher {
+    pub(crate) fn new(number: usize, plan: &Plan) -> Watcher {
         let mut rng = stream(plan.seed, 5000 + number as u64);
         let stream = Stream::new(draw_subject(&mut rng, plan));
-        Follower {
+        Watcher {
             index: plan.users + number,
             host: plan.nodes + plan.users + number,
             next_at: rng.u64(..=plan.unit() * 2),
@@ -84,7 +84,7 @@ impl Follower {
             output: Vec::new(),
             input: Vec::new(),
             text: Vec::new(),
-            wish: TransferRequest::Nothing,
+            request: WatchRequest::Nothing,
             is_streaming: false,
             call: 0,
             stream,
@@ -106,7 +106,7 @@ impl Follower {
         }
     }
 
-    /// No more faults: it must get all that there is.
+    /// The faults are over: the watcher must now receive all changes.
     pub(crate) fn start_final(&mut self, env: &mut Env, load: &Load) {
         self.is_final = true;
         self.asleep_until = 0;
@@ -115,7 +115,7 @@ impl Follower {
             .is_some_and(|socket| !load.targets.contains(&env.network.borrow_mut().host_of(socket ^ 1)));
         let has_node =
             self.socket.is_some_and(|socket| env.network.borrow_mut().status(socket ^ 1) == Status::Open);
-        let is_watching = matches!(self.wish, TransferRequest::Watch { is_stale: false, .. });
+        let is_watching = matches!(self.request, WatchRequest::Watch { is_stale: false, .. });
         self.is_stranded = is_outside && has_node && is_watching && self.is_streaming;
         if !self.is_stranded && (is_outside || !is_watching) {
             self.leave(env);
@@ -131,7 +131,7 @@ impl Follower {
             && self.stream.is_current(&env.checks.record.model)
     }
 
-    /// Does whatever is to be done at the moment.
+    /// Does everything that is due now.
     pub(crate) fn act(&mut self, env: &mut Env, load: &mut Load) {
         drop(env.network.borrow_mut().take_ready(self.host));
         if env.now < self.asleep_until {
@@ -139,7 +139,7 @@ impl Follower {
         }
         self.receive(env, load);
         if self.give_up_at <= env.now {
-            assert!(!self.is_stranded, "a node without a majority leaves its followers in silence");
+            assert!(!self.is_stranded, "a node without a majority does not end its watches");
             self.leave(env);
         }
         if self.next_at <= env.now {
@@ -157,19 +157,19 @@ impl Follower {
         }
     }
 
-    /// Dials, or asks.
+    /// Connects, or sends a request.
     fn advance(&mut self, env: &mut Env, load: &Load) {
         let Some(socket) = self.socket else {
             let target = load.targets[self.rng.usize(..load.targets.len())];
             self.socket = Some(env.network.borrow_mut().dial(self.host, target));
-            // A dial that nobody answers is given up too.
+            // An unanswered connection attempt times out too.
             self.next_at = env.now + env.plan.unit();
             return;
         };
         self.next_at = u64::MAX;
         let status = env.network.borrow().status(socket);
         match status {
-            Status::Open if matches!(self.wish, TransferRequest::Nothing) => self.ask(env),
+            Status::Open if matches!(self.request, WatchRequest::Nothing) => self.ask(env),
             Status::Open => {}
             _ => self.leave(env),
         }
@@ -181,16 +181,16 @@ impl Follower {
             (self.last_node, self.known) = (None, 0);
         }
         let wait_ms = self.rng.u64(1..env.plan.election_ms * 6);
-        self.wish = match (self.rng.u32(..10), self.stream.subject()) {
+        self.request = match (self.rng.u32(..10), self.stream.subject()) {
             (0..3, Subject::Key(key)) if !self.is_final => {
                 let known =
                     (self.known > 0 || self.rng.bool()).then_some(self.known).filter(|known| *known > 0);
-                TransferRequest::WaitKey { key: key.clone(), known }
+                WatchRequest::WaitKey { key: key.clone(), known }
             }
             (0..3, Subject::Prefix(prefix)) if !self.is_final && self.known > 0 => {
-                TransferRequest::WaitList { prefix: prefix.clone(), above: self.known }
+                WatchRequest::WaitList { prefix: prefix.clone(), above: self.known }
             }
-            _ => TransferRequest::Watch {
+            _ => WatchRequest::Watch {
                 is_json: self.rng.bool(),
                 is_stale: !self.is_final && self.rng.u32(..6) == 0,
             },
@@ -205,17 +205,17 @@ impl Follower {
                 "/v1/storage/keys".to_owned()
             }
         };
-        let mut patience = env.plan.timeout_ms * 1500 + env.plan.unit() * 2;
+        let mut timeout_us = env.plan.timeout_ms * 1500 + env.plan.unit() * 2;
         // The node's clock may be fast.
         self.waits_until = env.now + wait_ms * 1000 * 5 / 6;
-        self.leapt = env.checks.record.lives.leapt;
-        match &self.wish {
-            TransferRequest::Watch { is_json, is_stale } => {
+        self.leapt = env.checks.record.ttls.leapt;
+        match &self.request {
+            WatchRequest::Watch { is_json, is_stale } => {
                 query.push("watch".to_owned());
                 query.extend(is_stale.then(|| "consistency=stale".to_owned()));
                 headers.push_str(if *is_json { "Accept: application/x-ndjson\r\n" } else { "" });
                 if self.rng.u32(..20) == 0 {
-                    // All there is.
+                    // Ask for all changes from the beginning.
                     self.stream.since = Some(0);
                 }
                 match self.stream.since {
@@ -226,33 +226,33 @@ impl Follower {
                     None => {}
                 }
             }
-            TransferRequest::WaitKey { known, .. } => {
+            WatchRequest::WaitKey { known, .. } => {
                 query.push(format!("wait={wait_ms}ms"));
-                patience += wait_ms * 1500 + env.plan.unit() * WATCH_READ_BARRIER_ELECTIONS * 3 / 2;
+                timeout_us += wait_ms * 1500 + env.plan.unit() * WATCH_READ_BARRIER_ELECTIONS * 3 / 2;
                 if let Some(known) = known {
                     headers.push_str(&format!("If-None-Match: \"{known}\"\r\n"));
                 }
             }
-            TransferRequest::WaitList { above, .. } => {
+            WatchRequest::WaitList { above, .. } => {
                 query.push(format!("wait={wait_ms}ms"));
-                patience += wait_ms * 1500 + env.plan.unit() * WATCH_READ_BARRIER_ELECTIONS * 3 / 2;
+                timeout_us += wait_ms * 1500 + env.plan.unit() * WATCH_READ_BARRIER_ELECTIONS * 3 / 2;
                 headers.push_str(&format!("If-None-Match: \"{above}\"\r\n"));
             }
-            TransferRequest::Nothing => unreachable!("it was just chosen"),
+            WatchRequest::Nothing => unreachable!("it was just chosen"),
         }
         env.trace(|| {
-            let (wish, stream) = (&self.wish, &self.stream);
+            let (request, stream) = (&self.request, &self.stream);
             format!(
-                "follower{} asks {:?}, {wish:?}, {stream:?}",
+                "watcher{} asks {:?}, {request:?}, {stream:?}",
                 self.index,
                 env.network.borrow_mut().host_of(self.socket.unwrap_or(0) ^ 1)
             )
         });
         self.output = format!("GET {path}?{} HTTP/1.1\r\n{headers}\r\n", query.join("&")).into_bytes();
-        self.give_up_at = env.now + patience;
+        self.give_up_at = env.now + timeout_us;
     }
 
-    /// Closes the connection, and comes back.
+    /// Closes the connection, and plans the next one.
     fn leave(&mut self, env: &mut Env) {
         if let Some(socket) = self.socket.take() {
             env.network.borrow_mut().close(socket);
@@ -263,7 +263,7 @@ impl Follower {
         self.input.clear();
         self.output.clear();
         self.text.clear();
-        (self.wish, self.is_streaming, self.give_up_at) = (TransferRequest::Nothing, false, u64::MAX);
+        (self.request, self.is_streaming, self.give_up_at) = (WatchRequest::Nothing, false, u64::MAX);
         self.is_stranded = false;
         self.next_at = env.now + 1 + exponential(&mut self.rng, env.plan.unit() / 5);
     }
@@ -273,17 +273,17 @@ impl Follower {
         let end = env.network.borrow_mut().read(socket, &mut self.input);
         if self.next_at < u64::MAX
             && env.network.borrow_mut().status(socket) == Status::Open
-            && matches!(self.wish, TransferRequest::Nothing)
+            && matches!(self.request, WatchRequest::Nothing)
         {
             self.next_at = env.now;
         }
-        match self.wish {
-            TransferRequest::Nothing => {}
-            TransferRequest::Watch { .. } => self.read_stream(env, load),
-            TransferRequest::WaitKey { .. } | TransferRequest::WaitList { .. } => {
+        match self.request {
+            WatchRequest::Nothing => {}
+            WatchRequest::Watch { .. } => self.read_stream(env, load),
+            WatchRequest::WaitKey { .. } | WatchRequest::WaitList { .. } => {
                 if let Some(answer) = Answer::take(&mut self.input) {
                     self.finish_wait(env, load, &answer);
-                    self.wish = TransferRequest::Nothing;
+                    self.request = WatchRequest::Nothing;
                     (self.next_at, self.give_up_at) = (env.now + 1, u64::MAX);
                     if answer.head.is_last || self.rng.u32(..3) == 0 {
                         return self.leave(env);
@@ -303,12 +303,12 @@ impl Follower {
             let Some(head) = Head::parse(&self.input) else { return };
             if head.status != 200 {
                 let Some(answer) = Answer::take(&mut self.input) else { return };
-                assert!(matches!(head.status, 408 | 503), "a stream is not refused like this: {answer:?}");
+                assert!(matches!(head.status, 408 | 503), "unexpected refusal of a watch: {answer:?}");
                 return self.leave(env);
             }
             self.begin_stream(env, load, &head);
         }
-        let TransferRequest::Watch { is_json, .. } = self.wish else { unreachable!("it is a stream") };
+        let WatchRequest::Watch { is_json, .. } = self.request else { unreachable!("it is a stream") };
         let before = self.text.len();
         let is_over = take_chunks(&mut self.input, &mut self.text);
         if self.text.len() > before {
@@ -322,7 +322,7 @@ impl Follower {
             if self.is_stranded {
                 env.mark(Mark::WatchUnsure);
             }
-            assert!(self.text.is_empty(), "a stream ended in good order within an event");
+            assert!(self.text.is_empty(), "a stream ended cleanly in the middle of an event");
             return self.leave(env);
         }
         if self.is_final {
@@ -350,7 +350,7 @@ impl Follower {
             env.mark(Mark::WatchElsewhere);
         }
         self.last_node = node;
-        if let TransferRequest::Watch { is_stale: false, .. } = self.wish {
+        if let WatchRequest::Watch { is_stale: false, .. } = self.request {
             let end = env.checks.next_tick();
             load.spans.push(Span { call: self.call, end, revision: applied, is_logged: false });
         }
@@ -360,7 +360,7 @@ impl Follower {
     }
 
     fn take_event(&mut self, env: &mut Env, text: &str, is_json: bool) {
-        env.trace(|| format!("follower{} gets {text:?}", self.index));
+        env.trace(|| format!("watcher{} gets {text:?}", self.index));
         let committed = env.checks.record.len();
         if let Some(comment) = text.strip_prefix(": ") {
             let revision = comment.trim().parse().expect("a comment says a revision");
@@ -389,7 +389,7 @@ impl Follower {
     // ---- requests that wait ---------------------------------------------------------------------
 
     fn finish_wait(&mut self, env: &mut Env, load: &mut Load, answer: &Answer) {
-        env.trace(|| format!("follower{} is told {answer:?} for {:?}", self.index, self.wish));
+        env.trace(|| format!("watcher{} is told {answer:?} for {:?}", self.index, self.request));
         let head = &answer.head;
         if matches!(head.status, 408 | 503) {
             return;
@@ -398,8 +398,8 @@ impl Follower {
         let revision = head.revision.unwrap_or_else(|| panic!("no revision: {answer:?}"));
         let record = &env.checks.record;
         assert!(revision <= record.len(), "answered before it was committed: {answer:?}");
-        match &self.wish {
-            TransferRequest::WaitKey { key, known } => {
+        match &self.request {
+            WatchRequest::WaitKey { key, known } => {
                 let content = record.model.at(key, revision);
                 let current = content.map(|content| content.revision);
                 match head.status {
@@ -418,7 +418,7 @@ impl Follower {
                 }
                 self.known = current.unwrap_or(0);
             }
-            TransferRequest::WaitList { prefix, above } => {
+            WatchRequest::WaitList { prefix, above } => {
                 let changes = &record.model.changes[record.model.change_after(*above)..];
                 let change = changes
                     .iter()
@@ -437,29 +437,29 @@ impl Follower {
                         }
                         assert!(keys.next().is_none() || head.next.is_some(), "at {revision}: {answer:?}");
                     }
-                    _ => panic!("a request that waits is not answered like this: {answer:?}"),
+                    _ => panic!("unexpected response to a long poll: {answer:?}"),
                 }
                 self.known = revision;
             }
-            TransferRequest::Nothing | TransferRequest::Watch { .. } => unreachable!("it waited"),
+            WatchRequest::Nothing | WatchRequest::Watch { .. } => unreachable!("it waited"),
         }
-        // A listing that nothing is known of yet when the time is over is unchanged as far as the client knows.
-        if head.status != 304 || matches!(self.wish, TransferRequest::WaitKey { .. }) {
+        // A 304 for a listing only says that the node knows of no change yet, so it has no position in the order.
+        if head.status != 304 || matches!(self.request, WatchRequest::WaitKey { .. }) {
             let end = env.checks.next_tick();
             load.spans.push(Span { call: self.call, end, revision, is_logged: false });
         }
     }
 }
 
-impl Follower {
-    /// Who hears at the end of a wait that there is nothing new hears it from a node that knows.
+impl Watcher {
+    /// A long poll that times out must not miss a change that was committed before its end.
     fn check_nothing_new(&self, env: &Env, head: &Head) {
         let record = &env.checks.record;
-        // A node that stops ends waits before their time, and so does one whose clock leaps.
-        if head.is_last || record.lives.leapt != self.leapt {
+        // A node ends long polls early when it stops, and when its clock leaps.
+        if head.is_last || record.ttls.leapt != self.leapt {
             return;
         }
-        let told = head.revision.expect("the caller has looked");
+        let told = head.revision.expect("the caller has checked");
         let missed = record.model.changes[record.model.change_after(told)..]
             .iter()
             .find(|change| self.stream.subject().contains(&change.key))
@@ -486,7 +486,7 @@ fn end_of_event(text: &[u8], is_json: bool) -> Option<usize> {
     text.windows(2).position(|window| window == b"\n\n").map(|end| end + 2)
 }
 
-fn parse_event(text: &str) -> Told {
+fn parse_event(text: &str) -> WatchEvent {
     let (mut name, mut id, mut data) = (String::new(), None, Value::Null);
     for line in text.lines().filter(|line| !line.is_empty()) {
         match line.split_once(": ") {
@@ -496,12 +496,12 @@ fn parse_event(text: &str) -> Told {
             _ => panic!("not a line of an event: {line}"),
         }
     }
-    Told { name, id, data }
+    WatchEvent { name, id, data }
 }
 
-fn parse_line(text: &str) -> Told {
+fn parse_line(text: &str) -> WatchEvent {
     let data: Value = serde_json::from_str(text).expect("a line is JSON");
     let name = data["event"].as_str().expect("an event has a name").to_owned();
     let has_more = data["more"].as_bool().unwrap_or(false);
-    Told { name, id: data["revision"].as_u64().filter(|_| !has_more), data }
+    WatchEvent { name, id: data["revision"].as_u64().filter(|_| !has_more), data }
 }

@@ -1,4 +1,4 @@
-//! Which disks were harmed and are not made good yet: so many that something could be lost are never harmed at a time.
+//! Tracks which disks are harmed and not yet repaired, so that faults never destroy enough of them to lose committed data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,23 +6,24 @@ use keva::raft::members::Member;
 use keva::raft::types::{Incarnation, NodeId, ProcessId};
 
 use super::durable::DurableView;
-use crate::node::place;
+use crate::node::host_index;
 use crate::plan::Plan;
 
 /// What was done to a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Harm {
-    /// Bits changed, or blocks were misplaced, and nobody has noticed yet.
+    /// Bits were flipped or blocks misplaced, and the node has not noticed yet.
     Rotten,
-    /// An older copy of it was put in its place.
+    /// It was replaced by a copy from before an earlier start.
     RolledBack,
-    /// So it was, by a copy made during the last start: only a leader that knows what it had acknowledged notices.
+    /// It was replaced by a copy made since the last start. Only a leader that remembers the node's acknowledgements
+    /// notices.
     SetBack,
-    /// It was emptied. As with the next two, the node has another number, and gets everything from the others.
+    /// It was emptied. As with the next two, the node gets a new ID and receives all data from its peers.
     Wiped,
-    /// What was damaged was set aside.
+    /// The node has set aside its damaged files.
     SetAside,
-    /// What was an older copy was set aside.
+    /// The node has set aside its outdated files.
     StartedOver,
 }
 
@@ -30,40 +31,40 @@ pub(crate) enum Harm {
 #[derive(Debug, Default)]
 struct Disk {
     harm: Option<Harm>,
-    /// What earlier disks held, as long as the harm lasts: acknowledgements of that may still be counted.
+    /// What the node's earlier disks held, until the harm is repaired. A leader may still count acknowledgements of it.
     lost: Vec<DurableView>,
-    /// What it held when it began to rot.
+    /// What the disk held when the corruption began.
     before_rot: Option<DurableView>,
-    /// The node has a vote, and that is committed.
+    /// The node is a voter in the committed configuration.
     is_voter: bool,
-    /// Who the process says that it is.
+    /// The node ID and process ID that the node's process reports.
     process_id: Option<(NodeId, ProcessId)>,
 }
 
-/// See the module's text.
+/// See the module documentation.
 #[derive(Debug)]
-pub(crate) struct Atlas {
+pub(crate) struct HarmTracker {
     disks: Vec<Disk>,
     majority: usize,
-    /// The last life of a peer that a node's process has met.
+    /// For each node and peer: the peer's latest process that the node's current process has met.
     met: BTreeMap<(usize, NodeId), ProcessId>,
-    /// The last life of a peer that stands on a node's disk for good.
+    /// For each node and peer: the peer's latest process in a committed configuration on the node's disk.
     listed: BTreeMap<(usize, NodeId), ProcessId>,
-    /// Numbers whose disks went back in time.
+    /// IDs of the nodes whose disks were rolled back.
     went_back: BTreeSet<NodeId>,
-    /// Those that somebody has told so.
-    accused: BTreeSet<NodeId>,
+    /// Those of them that a peer has told so.
+    told_of_rollback: BTreeSet<NodeId>,
 }
 
-impl Atlas {
-    pub(crate) fn new(plan: &Plan) -> Atlas {
-        Atlas {
+impl HarmTracker {
+    pub(crate) fn new(plan: &Plan) -> HarmTracker {
+        HarmTracker {
             disks: (0..plan.nodes).map(|_| Disk::default()).collect(),
             majority: plan.majority(),
             met: BTreeMap::new(),
             listed: BTreeMap::new(),
             went_back: BTreeSet::new(),
-            accused: BTreeSet::new(),
+            told_of_rollback: BTreeSet::new(),
         }
     }
 
@@ -71,9 +72,9 @@ impl Atlas {
         self.disks[node].harm
     }
 
-    /// Under which number the node's process runs, or ran last.
+    /// The ID with which the node's process runs, or ran last.
     pub(super) fn number(&self, node: usize) -> Option<NodeId> {
-        // A number that only stands for a node may be of no host.
+        // A placeholder ID may belong to no host.
         self.disks.get(node)?.process_id.map(|(number, _)| number)
     }
 
@@ -81,7 +82,7 @@ impl Atlas {
         self.disks[node].lost.iter().chain(&self.disks[node].before_rot)
     }
 
-    /// The node has promised what its disk holds, and goes on rotting.
+    /// The node has acknowledged what its disk holds, while the disk is still being corrupted.
     pub(crate) fn on_acknowledged(&mut self, node: usize, view: &DurableView) {
         let disk = &mut self.disks[node];
         if disk.harm == Some(Harm::Rotten) && disk.before_rot.is_some() {
@@ -93,47 +94,49 @@ impl Atlas {
         self.disks[node].harm.is_none()
     }
 
-    /// Whether a node has a sound disk and votes.
+    /// Whether the node is a voter with an unharmed disk.
     pub(crate) fn is_whole(&self, node: usize) -> bool {
         self.is_sound(node) && self.disks[node].is_voter
     }
 
-    /// Whether a disk has lost something that its node, and so everybody, relies on.
-    pub(crate) fn is_deceived(&self) -> bool {
+    /// Whether a disk has lost data that the cluster still relies on.
+    pub(crate) fn has_unnoticed_loss(&self) -> bool {
         let is_unknown = |harm| matches!(harm, Harm::Rotten | Harm::RolledBack | Harm::SetBack);
         self.disks.iter().any(|disk| disk.harm.is_some_and(is_unknown))
     }
 
-    /// Whether the others can do without this node's disk: a majority of all nodes have sound disks with something on
-    /// them, and vote.
+    /// Whether the cluster can lose this node's disk: a majority of all nodes are other voters with unharmed, non-empty
+    /// disks.
     pub(crate) fn may_harm(&self, node: usize, views: &[DurableView]) -> bool {
         let is_good =
             |other: &usize| *other != node && self.is_whole(*other) && views[*other].last_index().0 > 0;
-        // A disk that was rolled back is not to be confused any more. As long as nobody knows of one, all others count.
+        // A rolled-back disk is not harmed again. While a `SetBack` is unnoticed, all other disks are needed.
         let is_known = self.disks.iter().all(|disk| disk.harm != Some(Harm::SetBack));
         let is_free = self.disks[node].harm != Some(Harm::RolledBack) && is_known;
         is_free && (0..self.disks.len()).filter(is_good).count() >= self.majority
     }
 
-    /// How old a copy of a node's disk may be put in its place: the others have to have met processes of it that
-    /// started behind the copy, so that they notice. This is the earliest start that one of them has met last.
+    /// Limits which copies may replace a node's disk. To notice the rollback, every peer must have met a process that
+    /// started after the copy was made. Returns the minimum, over all peers, of the latest incarnation that the peer
+    /// knows.
     pub(crate) fn noticed_before(&self, node: usize) -> Option<Incarnation> {
         let (number, _) = self.disks[node].process_id?;
         let others = (0..self.disks.len()).filter(|other| *other != node);
         let known = |other| {
-            let lives = [&self.met, &self.listed].into_iter().filter_map(|book| book.get(&(other, number)));
-            lives.map(|process_id| process_id.incarnation).max()
+            let processes =
+                [&self.met, &self.listed].into_iter().filter_map(|book| book.get(&(other, number)));
+            processes.map(|process_id| process_id.incarnation).max()
         };
         others.map(known).collect::<Option<Vec<Incarnation>>>()?.into_iter().min()
     }
 
-    /// Whether a node knows after its next start, too, that a host's process runs on an older copy.
+    /// Whether `node` will still know after a restart that the process on `host` runs on an older copy.
     pub(crate) fn remembers(&self, node: usize, host: usize) -> bool {
         let Some((number, process_id)) = self.disks[host].process_id else { return false };
         node != host && self.listed.get(&(node, number)).is_some_and(|known| !process_id.can_follow(*known))
     }
 
-    /// Something is done to a disk that holds what `view` shows.
+    /// Records harm to a disk whose content is `view`.
     pub(crate) fn set_harm(&mut self, node: usize, harm: Harm, view: DurableView) {
         self.listed.retain(|(observer, _), _| *observer != node);
         let disk = &mut self.disks[node];
@@ -151,15 +154,15 @@ impl Atlas {
         }
     }
 
-    /// The harm did nothing.
-    pub(crate) fn forgive(&mut self, node: usize) {
+    /// The harm had no effect.
+    pub(crate) fn clear_rot(&mut self, node: usize) {
         let disk = &mut self.disks[node];
         disk.before_rot = None;
-        // What was harmed before that is not good because of it.
+        // Earlier harm is still not repaired.
         disk.harm = if disk.lost.is_empty() { None } else { Some(Harm::SetAside) };
     }
 
-    /// Nothing is lost after all.
+    /// The lost disk is back, so nothing is lost.
     pub(super) fn restore(&mut self, node: usize) {
         self.disks[node].harm = None;
         self.disks[node].lost.clear();
@@ -179,9 +182,8 @@ impl Atlas {
         self.met.retain(|(observer, _), _| *observer != node);
     }
 
-    /// A turn has ended. Says which harm is made good with it; `has_again`: all that the disk had is there, or was
-    /// replaced.
-    /// `is_complete`: the node is what it is to be, with or without a vote.
+    /// Called after a turn. Returns the harm that is now repaired. `has_again`: all that the disk had is back, or was
+    /// superseded. `is_complete`: the node has its final role, with or without a vote.
     pub(crate) fn after_turn(
         &mut self,
         node: usize,
@@ -190,10 +192,10 @@ impl Atlas {
     ) -> Option<Harm> {
         let disk = &mut self.disks[node];
         disk.is_voter = is_voter;
-        let is_accused = disk.process_id.is_some_and(|(number, _)| self.accused.contains(&number));
+        let is_told = disk.process_id.is_some_and(|(number, _)| self.told_of_rollback.contains(&number));
         let is_good = match disk.harm? {
             Harm::Rotten | Harm::RolledBack => false,
-            Harm::SetBack => has_again && !is_accused,
+            Harm::SetBack => has_again && !is_told,
             Harm::Wiped | Harm::SetAside | Harm::StartedOver => is_complete,
         };
         if !is_good {
@@ -203,7 +205,7 @@ impl Atlas {
         disk.harm.take()
     }
 
-    /// These vote from here on. Who was removed may be down.
+    /// Records the new set of voters. A removed node may be down, and so cannot report it.
     pub(super) fn on_voters(&mut self, is_voter: impl Fn(NodeId) -> bool) {
         for disk in &mut self.disks {
             disk.is_voter &= disk.process_id.is_some_and(|(number, _)| is_voter(number));
@@ -215,18 +217,18 @@ impl Atlas {
         self.met.insert((observer, peer), process_id);
     }
 
-    /// A list of members is committed, and stands on a node's disk.
+    /// A committed configuration is durable on a node's disk.
     pub(super) fn on_listed(&mut self, observer: usize, members: &[Member]) {
         self.listed.extend(members.iter().map(|member| ((observer, member.id), member.process_id)));
     }
 
-    /// A peer is told that its disk went back: only one whose disk did is told so. Says whether only a leader could know.
-    pub(crate) fn on_accused(&mut self, peer: NodeId) -> bool {
+    /// Checks that a peer that is told of a rollback really had one. Returns whether only a leader could have noticed it.
+    pub(crate) fn on_told_of_rollback(&mut self, peer: NodeId) -> bool {
         assert!(self.went_back(peer), "{peer} is told that its disk went back in time, and it did not");
-        self.accused.insert(peer) && self.harm(place(peer)) == Some(Harm::SetBack)
+        self.told_of_rollback.insert(peer) && self.harm(host_index(peer)) == Some(Harm::SetBack)
     }
 
-    /// Whether the disk under this number went back in time.
+    /// Whether the disk of the node with this ID was rolled back.
     pub(crate) fn went_back(&self, peer: NodeId) -> bool {
         self.went_back.contains(&peer)
     }

@@ -1,5 +1,5 @@
-//! What users ask beside reading and writing one plain key: counters, appends, transactions, lives, listings, and all
-//! of it under idempotency keys. Every answer is compared with what the log of record says it must be.
+//! Rich requests: counters, appends, transactions, TTLs and listings, with or without idempotency keys. They use keys
+//! of their own, the rich keys. Every response is compared with the reference log.
 
 use std::io::Write as _;
 
@@ -15,28 +15,28 @@ use crate::checks::model::{Content, Decision};
 use crate::listings::List;
 use crate::plan::{Class, Plan};
 
-/// A life that no run outlasts.
+/// A TTL that is longer than any run.
 const LONG_TTL_MS: u64 = 48 * 3600 * 1000;
 
 /// One request.
 #[derive(Clone, Debug)]
-pub(crate) enum Ask {
+pub(crate) enum RichRequest {
     Write(Write),
     Read { key: String, is_stale: bool },
     List(List),
 }
 
-/// What an answer says about the request's place in the order of everything.
+/// What a response says about the request's position in the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
-    /// It was carried out, or could not be, at this revision.
+    /// The request was executed, or its condition failed, at this revision.
     Placed(u64),
-    /// It had no effect, this time.
+    /// This attempt had no effect.
     NotApplied,
     Unknown,
 }
 
-/// The longest life that runs wait for, in milliseconds.
+/// The longest TTL whose expiry a run waits for, in milliseconds.
 pub(crate) fn ttl_ms_max(plan: &Plan) -> u64 {
     plan.election_ms * 20
 }
@@ -46,26 +46,26 @@ pub(crate) fn rich_key(number: usize) -> String {
     ["r/0", "r/1", "r/10", "r/\u{e4} 1", "r", "r/2?x=1&y", "s%41", "r/1/#"][number % 8].to_owned()
 }
 
-/// Draws what to ask.
+/// Draws random requests.
 pub(crate) struct Chooser<'a> {
     pub(crate) rng: &'a mut Rng,
     pub(crate) plan: &'a Plan,
-    /// The number of the request, if it writes something.
+    /// The request's unique tag, which a write puts into its value.
     pub(crate) tag: u64,
-    /// What the user knows of the rich keys: their revisions.
+    /// The revisions of the rich keys, as far as the user knows them.
     pub(crate) known: &'a [Option<u64>],
 }
 
 impl Chooser<'_> {
-    pub(crate) fn choose(&mut self) -> Ask {
+    pub(crate) fn choose(&mut self) -> RichRequest {
         let has = |class| self.plan.classes.has(class);
         if has(Class::Lists) && self.rng.u32(..4) == 0 {
-            return Ask::List(self.list());
+            return RichRequest::List(self.list());
         }
         if self.rng.u32(..100) < 25 {
             let is_plain = self.rng.u32(..4) == 0;
             let key = if is_plain { format!("k{}", self.rng.u32(..self.plan.keys)) } else { self.key().1 };
-            return Ask::Read { key, is_stale: has(Class::Lists) && self.rng.u32(..3) == 0 };
+            return RichRequest::Read { key, is_stale: has(Class::Lists) && self.rng.u32(..3) == 0 };
         }
         let draw = if has(Class::Rich) { self.rng.u32(..20) } else { self.rng.u32(..6) };
         let command = match draw {
@@ -78,7 +78,7 @@ impl Chooser<'_> {
             }
             _ => Command::Transaction(self.transaction()),
         };
-        Ask::Write(Write { command, idempotency_key: None })
+        RichRequest::Write(Write { command, idempotency_key: None })
     }
 
     fn key(&mut self) -> (usize, String) {
@@ -87,7 +87,7 @@ impl Chooser<'_> {
     }
 
     fn ttl_ms(&mut self) -> Option<u64> {
-        if !self.plan.classes.has(Class::Ttls) || self.rng.u32(..3) == 0 {
+        if !self.plan.classes.has(Class::Lives) || self.rng.u32(..3) == 0 {
             return None;
         }
         Some(match self.rng.u32(..8) {
@@ -130,7 +130,7 @@ impl Chooser<'_> {
         Command::Put { key, value, content_type, condition, ttl_ms: self.ttl_ms() }
     }
 
-    /// By the request's number, so that what else is drawn does not depend on it.
+    /// Derived from the tag, so that it does not affect other random draws.
     fn content_type(&self) -> Option<String> {
         let is_given = self.plan.classes.has(Class::Backups) && self.tag.is_multiple_of(3);
         is_given.then(|| format!("text/x-{}", self.tag % 7))
@@ -185,7 +185,7 @@ impl Chooser<'_> {
         Transaction { conditions, then, otherwise }
     }
 
-    /// The first one that writes a value has the request's number, so that the entry is known by it.
+    /// At least one operation writes the request's tag, so that the log entry can be recognized.
     fn operations(&mut self) -> Vec<Operation> {
         let mut operations = Vec::new();
         for _ in 0..=self.rng.usize(..5) {
@@ -230,7 +230,7 @@ impl Chooser<'_> {
     }
 }
 
-/// A request as bytes.
+/// An HTTP request.
 pub(crate) struct Request {
     method: &'static str,
     path: String,
@@ -239,36 +239,36 @@ pub(crate) struct Request {
     body: Option<Vec<u8>>,
 }
 
-impl Ask {
+impl RichRequest {
     /// Whether it may be repeated under an idempotency key.
     pub(crate) fn is_write(&self) -> bool {
-        matches!(self, Ask::Write(_))
+        matches!(self, RichRequest::Write(_))
     }
 
-    /// Writes the request, in one of the ways to say the same.
+    /// Writes the request to `out`, in a random one of its equivalent forms.
     pub(crate) fn write(&self, rng: &mut Rng, timeout_ms: u64, out: &mut Vec<u8>) {
         let mut request = match self {
-            Ask::Write(write) => {
+            RichRequest::Write(write) => {
                 let mut request = write_command(rng, &write.command);
                 request
                     .headers
                     .extend(write.idempotency_key.iter().map(|key| format!("Idempotency-Key: {key}")));
                 request
             }
-            Ask::Read { key, is_stale } => {
+            RichRequest::Read { key, is_stale } => {
                 let mut request = Request::on_key("GET", key);
                 if *is_stale {
                     request.query.push("consistency=stale".to_owned());
                 }
                 request
             }
-            Ask::List(list) => list.to_request(),
+            RichRequest::List(list) => list.to_request(),
         };
         request.query.push(format!("timeout={timeout_ms}ms"));
-        request.put_down(out);
+        request.encode(out);
     }
 
-    /// Compares an answer with what it must be.
+    /// Compares a response with the reference log.
     pub(crate) fn check(&self, record: &Record, answer: &Answer) -> Verdict {
         let head = &answer.head;
         match (head.status, answer.code().as_str()) {
@@ -279,9 +279,9 @@ impl Ask {
         let revision = head.revision.unwrap_or_else(|| panic!("no revision: {answer:?} to {self:?}"));
         assert!(revision <= record.len(), "answered before it was committed: {answer:?} to {self:?}");
         let result = match self {
-            Ask::Write(write) => check_write(record, write, revision, answer),
-            Ask::Read { key, .. } => check_read(record.model.at(key, revision), answer),
-            Ask::List(list) => list.check(record, revision, answer),
+            RichRequest::Write(write) => check_write(record, write, revision, answer),
+            RichRequest::Read { key, .. } => check_read(record.model.at(key, revision), answer),
+            RichRequest::List(list) => list.check(record, revision, answer),
         };
         if let Err(complaint) = result {
             panic!("{complaint}: {self:?} was answered at revision {revision} with {answer:?}");
@@ -290,7 +290,7 @@ impl Ask {
     }
 }
 
-/// A read's answer is the key's content at the answer's revision.
+/// A read must return the key's content at the response's revision.
 pub(crate) fn check_read(content: Option<&Content>, answer: &Answer) -> Result<(), String> {
     let head = &answer.head;
     let Some(content) = content else {
@@ -312,7 +312,7 @@ pub(crate) fn check_read(content: Option<&Content>, answer: &Answer) -> Result<(
 fn check_write(record: &Record, write: &Write, revision: u64, answer: &Answer) -> Result<(), String> {
     let entry = record.get(revision);
     if entry.write.as_ref() != Some(write) {
-        return Err(format!("the entry is another one, {entry:?}"));
+        return Err(format!("the log has a different entry: {entry:?}"));
     }
     let head = &answer.head;
     let body = || serde_json::from_slice::<Value>(&answer.body).unwrap_or_default();
@@ -347,7 +347,7 @@ impl Request {
         Request::new(method, &format!("/v1/storage/key/{}", encode_percent(key)))
     }
 
-    fn put_down(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Vec<u8>) {
         let Request { method, path, query, headers, body } = self;
         write!(out, "{method} {path}?{} HTTP/1.1\r\nHost: localhost\r\n", query.join("&")).expect("memory");
         for header in headers {

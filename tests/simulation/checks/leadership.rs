@@ -1,5 +1,5 @@
-//! Who led when, and why leaders go: what operators are told about a hand-over must be so, and nobody hands leadership
-//! over for no reason.
+//! The history of leadership. What an operator is told about a transfer must be true, and no leader starts a transfer
+//! without a reason.
 
 use keva::raft::raft::Raft;
 use keva::raft::types::{NodeId, Term};
@@ -10,25 +10,25 @@ use support::storage_fixture::SimStorage;
 /// A node became leader.
 #[derive(Clone, Copy, Debug)]
 struct Election {
-    /// In the time of histories.
+    /// When, in ticks.
     tick: u64,
     term: Term,
     node: usize,
 }
 
-/// See the module's text.
+/// See the module documentation.
 #[derive(Debug)]
-pub(crate) struct Offices {
+pub(crate) struct Leadership {
     elections: Vec<Election>,
-    /// Of each node: the term in which another one has asked it to hand over, until it begins to.
+    /// For each node: the term in which a peer asked it for a transfer, until the transfer starts.
     asked: Vec<Option<Term>>,
-    /// Of each node: the term that it is about to end by handing over.
+    /// For each node: the term in which it is transferring leadership.
     going: Vec<Option<Term>>,
 }
 
-impl Offices {
-    pub(crate) fn new(plan: &Plan) -> Offices {
-        Offices { elections: Vec::new(), asked: vec![None; plan.nodes], going: vec![None; plan.nodes] }
+impl Leadership {
+    pub(crate) fn new(plan: &Plan) -> Leadership {
+        Leadership { elections: Vec::new(), asked: vec![None; plan.nodes], going: vec![None; plan.nodes] }
     }
 
     pub(crate) fn on_elected(&mut self, tick: u64, term: Term, node: usize) {
@@ -40,7 +40,7 @@ impl Offices {
         (self.asked[node], self.going[node]) = (None, None);
     }
 
-    /// Another node asks this one to hand over, and said so in `term`. Says whether that is still the present one.
+    /// A peer asks this node for a transfer, in `term`. Returns whether that is still the current term.
     pub(crate) fn on_asked(&mut self, node: usize, term: Term, raft: &Raft<SimStorage>) -> bool {
         let is_present = term == raft.term();
         if is_present && raft.is_leader() {
@@ -49,7 +49,7 @@ impl Offices {
         is_present
     }
 
-    /// Looks at whom a node hands over to. `has_reason`: it has one of its own.
+    /// Checks a transfer that has just started. `has_reason`: the node has a reason of its own for it.
     pub(crate) fn on_look(&mut self, node: usize, term: Term, successor: Option<NodeId>, has_reason: bool) {
         let going = successor.map(|_| term);
         let before = std::mem::replace(&mut self.going[node], going);
@@ -57,14 +57,11 @@ impl Offices {
             return;
         }
         let is_asked = self.asked[node].take() == Some(term);
-        assert!(
-            is_asked || has_reason,
-            "node {node} hands over in term {term}, and nobody has asked for that"
-        );
+        assert!(is_asked || has_reason, "node {node} transfers leadership in term {term} without a reason");
     }
 
-    /// Whether what an operator was told between two times is so: that leadership was handed to this node. `is_named`:
-    /// it was to be this one, so that it may have led before.
+    /// Whether this node became leader between the two ticks, as an operator was told. `is_named`: the operator asked
+    /// for this node, so it may already have been the leader.
     pub(crate) fn was_handed_to(&self, node: usize, is_named: bool, (call, end): (u64, u64)) -> bool {
         let (before, meanwhile): (Vec<Election>, Vec<Election>) = self
             .elections
