@@ -1,34 +1,34 @@
 #!/usr/bin/env bash
-# Compares what a node answers with what it says about itself: see --help.
-# Needs Rust, curl, and Python 3 with venv; the first time also a network.
+# Checks a node's responses against its OpenAPI description: see --help.
+# Needs Rust, curl, and Python 3 with venv. The first run also needs network access.
 set -euo pipefail
-# With CDPATH, cd may go elsewhere, and prints where.
+# With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
 
 usage() {
     cat <<'TEXT'
 Usage: scripts/api.sh [OPTIONS]
 
-Starts a cluster on this machine, reads the description of the HTTP API that it gives (/v1/openapi.json), and lets
-Schemathesis (https://schemathesis.io) make requests of it: good ones, bad ones, and sequences of them. Every answer
-must be what the description says: status, media type, header fields and body. What is malformed must be refused, and
-nothing may end in a server error. The first half of a run uses all parameters, the second one only such as do not
-exclude one another; then nothing that is well-formed may be refused as malformed.
+Starts a cluster on this machine, and lets Schemathesis (https://schemathesis.io) generate requests from its
+/v1/openapi.json: valid ones, invalid ones, and sequences. Every response must match the description in status,
+media type, headers and body. Malformed requests must be refused, and no request may cause a server error.
+The first half of a run uses all parameters. The second half uses only parameters that can be combined, and also
+checks that no well-formed request is refused as malformed.
 
-Not asked for: streams of changes with GET (they have no end; HEAD is asked for), waits of more than 20 ms, timeouts
-of less than 4 s.
+Not tested: watches with GET (they never end; HEAD is tested), waits of more than 20 ms, timeouts of less
+than 4 s.
 
 Schemathesis is installed from PyPI the first time, into target/api, in the version that tests/api/requirements.txt
 names.
 
-Exit code: 0 when nothing was wrong, 1 when something was, 2 for wrong usage, 3 when Schemathesis cannot be had.
+Exit code: 0 if all checks pass, 1 if one fails, 2 for wrong usage, 3 if Schemathesis cannot be installed.
 
 Options:
   --nodes N       how many nodes, 1 to 9 [default: 3]
-  --seed S        a whole number; the same one makes the same requests of the same answers [default: 1]
+  --seed S        a whole number; the same seed and responses give the same requests [default: 1]
   --seeds N       that many runs, with the seeds from S on [default: 1]
-  --examples N    at most so many cases for each operation and kind of test [default: 15]
-  --minutes M     each half of a run ends after this time at the latest, a whole number [default: 5]
+  --examples N    most cases for each operation and kind of test [default: 15]
+  --minutes M     time limit for each half of a run, in whole minutes [default: 5]
   -h, --help      print this
 
 Environment:
@@ -73,7 +73,7 @@ root=$PWD
 target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
 readonly root target
 
-# Sets `schemathesis` to the program, in the version that is asked for.
+# Installs the required version if necessary, and sets `schemathesis` to its path.
 install_schemathesis() {
     local home=$target/api/venv wanted=$root/tests/api/requirements.txt
     schemathesis=$home/bin/schemathesis
@@ -85,11 +85,11 @@ install_schemathesis() {
     mkdir -p -- "$target/api"
     python3 -m venv -- "$home" || die "python3 cannot make a virtual environment (apt-get install python3-venv)" 3
     "$home/bin/pip" install --quiet --disable-pip-version-check --retries 1 --timeout 10 --requirement "$wanted" ||
-        die "Schemathesis cannot be installed; is there a network, and is PyPI reached?" 3
+        die "cannot install Schemathesis; check that PyPI is reachable" 3
     cp -- "$wanted" "$home/installed.txt"
 }
 
-# Stops the nodes by the ids that cluster.sh has kept, and removes what they wrote.
+# Stops the nodes through cluster.sh, and deletes their data.
 clean_up() {
     local code=$?
     if [[ -f $scratch/cluster/cluster ]]; then
@@ -98,11 +98,11 @@ clean_up() {
     if ((code == 0)); then
         rm -rf -- "$scratch"
     else
-        printf 'api.sh: what was printed is in %s\n' "$scratch" >&2
+        printf 'api.sh: the output is in %s\n' "$scratch" >&2
     fi
 }
 
-# One half of a run: with a seed, and all parameters or only such as do not exclude one another (see hooks.py).
+# One half of a run. Arguments: the seed, and `all` or `apart` for the parameters to use (see hooks.py).
 run() {
     local log=$scratch/seed-$1-$2.log code=0 unchecked=()
     if [[ $2 == all ]]; then unchecked=(--exclude-checks positive_data_acceptance); fi
@@ -117,12 +117,12 @@ run() {
         die "seed $1 took longer than $minutes minutes; see --minutes and --examples"
     fi
     if ((code != 0)); then
-        # Not in full: requests may be long.
+        # Requests may be long, so cut the lines.
         cut -c 1-300 -- "$log" >&2
         die "seed $1: a request was not answered as /v1/openapi.json says"
     fi
     local line
-    line=$(grep -E --max-count 1 '^  [0-9]+ generated' -- "$log") || die "seed $1: nothing was asked; see $log"
+    line=$(grep -E --max-count 1 '^  [0-9]+ generated' -- "$log") || die "seed $1: no request was sent; see $log"
     printf 'seed %s, parameters %s: %s cases, no failure\n' "$1" "$2" "$(grep -oE --max-count 1 '[0-9]+' <<<"$line" | head -n 1)"
 }
 
@@ -130,7 +130,7 @@ install_schemathesis
 scratch=$(mktemp -d -- "$target/api/run-XXXXXX")
 trap clean_up EXIT
 trap 'exit 130' INT TERM
-# An address of its own, so that it does not meet a cluster that somebody tries out, or another check.
+# A random loopback address avoids conflicts with other clusters on this host.
 address=127.$((RANDOM % 254 + 1)).$((RANDOM % 256)).$((RANDOM % 254 + 1))
 scripts/cluster.sh --dir "$scratch/cluster" --address "$address" up "$nodes" >"$scratch/cluster.log" 2>&1 || {
     cat -- "$scratch/cluster.log" >&2

@@ -2,7 +2,7 @@
 # Measures a cluster of three nodes on this machine: see --help.
 # Needs Rust, Linux's /proc, and ss (iproute2) to count the messages between nodes.
 set -euo pipefail
-# With CDPATH, cd may go elsewhere, and prints where.
+# With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
 # shellcheck source=scripts/tools.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/tools.bash"
@@ -12,14 +12,14 @@ usage() {
 Usage: scripts/bench.sh [OPTIONS]
 
 Builds the release program, starts clusters of three nodes on this machine, and prints a report: requests
-per second and what they cost, latency against the disk's own, the cost of being idle, the pauses of
-clients when the leader goes, and sizes. Takes about five minutes. The nodes and the clients share the
-machine's processors; let nothing else run.
+per second and their cost, latency compared with the disk's, idle cost, the pause that clients see when the
+leader fails, and sizes. Takes about five minutes. Nodes and clients share the machine's processors, so run
+nothing else meanwhile.
 
 Options:
   --only PARTS         some of: throughput,latency,idle,failover,size [default: these],
                        growth,keys,rejoin,amplification,listing,watchers
-  --beside STORES      instead of the report: Keva beside etcd, redis or both, in turns, with ratios.
+  --beside STORES      instead of the report: compare Keva with etcd, redis or both, in alternating runs.
                        Takes 14 times --seconds for each store, Keva included. On Debian and Ubuntu,
                        missing stores are installed. Their packages also start services, which are
                        not used here: sudo systemctl disable --now etcd redis-server
@@ -28,13 +28,13 @@ Options:
   --idle-seconds N     seconds per measurement without requests [default: 60]
   --connections N      client connections for the throughput [default: 64]
   --value-bytes N      length of the values in bytes [default: 256]
-  --overwrites N       of growth: how many overwrites [default: 1000000]
-  --overwritten-keys N of growth: of how many keys [default: 1000]
-  --keys N             of keys, rejoin, amplification and listing: how many keys [default: 1000000]
-  --key-value-bytes N  of keys, rejoin and listing: length of their values in bytes [default: 100]
-  --watchers N         of watchers: clients that follow keys that nobody writes [default: 5000]. Each
+  --overwrites N       for growth: how many overwrites [default: 1000000]
+  --overwritten-keys N for growth: how many keys [default: 1000]
+  --keys N             for keys, rejoin, amplification and listing: how many keys [default: 1000000]
+  --key-value-bytes N  for keys, rejoin and listing: length of their values in bytes [default: 100]
+  --watchers N         for watchers: clients that watch keys that never change [default: 5000]. Each
                        needs an open file here and in the node: see ulimit -Hn
-  --followers N        of watchers: clients who all see every write [default: 1000]
+  --followers N        for watchers: clients that each receive every write [default: 1000]
   --rounds N           how often the leader is killed, and how often it is asked to stop [default: 20]
   --directory DIR      the nodes' data goes into a new directory in DIR, so this chooses the disk that
                        is measured [default: target/tmp]

@@ -2,22 +2,24 @@
 # Kills, pauses and cuts off nodes of a cluster on this machine while clients use it: see --help.
 # Needs Rust, setsid (util-linux) and Linux's /proc.
 set -euo pipefail
-# With CDPATH, cd may go elsewhere, and prints where.
+# With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
 
 usage() {
     cat <<'TEXT'
 Usage: scripts/chaos.sh [OPTIONS]
 
-Builds the release program and runs rounds of chaos against a cluster of real processes on this machine:
-clients read, write, compare-and-set and watch on all nodes while nodes are killed, paused and stopped and their
-links fail, all drawn from a seed. At the end of each round the faults stop, and then: every node must be
-ready within 30 seconds, every acknowledged write must be there exactly once, the history of what the
-clients were told must be linearizable, and every client that follows keys, and goes on at another node
-whenever its stream ends, must have got the events of all writes, in order, each once, and no others.
+Builds the release program and runs rounds of faults against a cluster of real processes on this machine.
+Clients read, write, compare-and-set and watch on all nodes. Meanwhile nodes are killed, paused and stopped, and
+their links fail, as a seed decides. At the end of each round the faults stop, and these checks run:
+  - every node is ready within 30 seconds
+  - every acknowledged write was applied exactly once
+  - the history of the clients is linearizable
+  - every watcher, which resumes on another node when its stream ends, has received exactly the events of
+    all writes, in order
 Prints a line per round, and the sums at the end.
 
-Exit code: 0 when nothing was wrong, 1 when something was (the cluster's files are kept then), 2 for
+Exit code: 0 if all checks pass, 1 if one fails (the cluster's files are then kept), 2 for
 wrong usage. Ctrl-C ends the run after the current round, with all checks.
 
 Options:
@@ -26,13 +28,13 @@ Options:
   --seed S             a whole number; the same one draws the same faults [default: from the clock]
   --faults LIST        the kinds to draw from, separated by commas [default: all of them]:
                          kill       kill -9 of one node, a minority, a majority or all
-                         pause      SIGSTOP and SIGCONT, 0.1 to 10 times the wait time
-                         terminate  SIGTERM and a start
+                         pause      SIGSTOP and SIGCONT after 0.1 to 10 times the wait time
+                         terminate  SIGTERM and a restart
                          delay      a node's links deliver late
                          oneway     what a node sends, or is sent, does not arrive
                          split      the nodes fall into two groups
                          stall      a node's links deliver in small pieces
-                         isolate    a node reaches nobody
+                         isolate    a node reaches no other node
                          break      a node's connections break
   --wait-time MS       the nodes' wait_time in milliseconds, 50 to 60000 [default: 500]
   --directory DIR      the nodes' data goes into a new directory in DIR [default: target/tmp]
@@ -118,7 +120,7 @@ mkdir -p -- "$target/tmp"
 directory=$(mktemp -d -- "${parent:-$(realpath -- "$target/tmp")}/chaos-XXXXXX")
 harness_pid=
 
-# The test program ends its nodes by itself, unless it was killed. Only nodes with data in this run's directory are ours.
+# The test program stops its nodes, unless it was killed. Kill only nodes whose data is in this run's directory.
 clean_up() {
     local process
     if [[ -n $harness_pid ]]; then kill -KILL "$harness_pid" 2>/dev/null || true; fi
@@ -128,7 +130,7 @@ clean_up() {
             kill -KILL "${process#/proc/}" 2>/dev/null || true
         fi
     done
-    # Kept when it holds what a violation left behind.
+    # After a failure the directory is not empty, and stays.
     rmdir -- "$directory" 2>/dev/null || printf 'chaos.sh: files are left in %s\n' "$directory" >&2
 }
 trap clean_up EXIT

@@ -2,7 +2,7 @@
 # Runs a Keva cluster on this host, for trying things out and for tests: see --help.
 # Needs bash, coreutils and Linux's /proc, and installs the rest.
 set -euo pipefail
-# With CDPATH, cd may go elsewhere, and prints where.
+# With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
 # shellcheck source=scripts/tools.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/tools.bash"
@@ -21,14 +21,14 @@ Usage: scripts/cluster.sh [OPTIONS] COMMAND
 
 Commands:
   up [N]          build Keva, start a cluster of N nodes (default 3) and wait until all are ready;
-                  in a directory that 'down --keep' left behind: start the same cluster again
+                  after 'down --keep', start the same cluster again
   down            stop all nodes and delete what the cluster wrote
   status          one line for each node: process, role, term, log, leader
   leader          print the leader's identity; exit code 1 when there is none
   kill NODE       end a node as a crash does (SIGKILL)
   pause NODE      stop a node as a frozen host does (SIGSTOP)
-  resume NODE     let a paused node go on (SIGCONT)
-  restart NODE    stop a node in good order (SIGTERM) if it runs, and start it again
+  resume NODE     let a paused node continue (SIGCONT)
+  restart NODE    stop a node cleanly (SIGTERM) if it runs, and start it again
   logs NODE       print what a node has logged
   demo            show what Keva does: start three nodes, write on one, read on another, kill the leader,
                   read again, and clean up
@@ -73,7 +73,7 @@ usage_error() {
 enter_directory() {
     mkdir -p -- "$directory" || die "cannot create $directory; choose another --dir"
     directory=$(cd -- "$directory" && pwd -P)
-    [[ -O $directory ]] || die "$directory belongs to somebody else; choose another --dir"
+    [[ -O $directory ]] || die "$directory belongs to another user; choose another --dir"
     # A quote would end the strings of the configuration and of this script's own files.
     [[ $directory != *[\'$'\n']* ]] || die "$directory has a quote or a line end in its name; choose another --dir"
     marker=$directory/cluster
@@ -134,8 +134,8 @@ url() {
 
 # --- processes ----------------------------------------------------------------------------------------------------
 
-# Prints the process id of a node that runs. The number in the file may belong to another process by now, so it counts
-# only if the process was started with this cluster's configuration and this identity.
+# Prints the PID of a running node. The PID in the file may have been reused, so it counts only if the process was
+# started with this cluster's configuration and this identity.
 pid_of() {
     local pid words=() word has_config='' has_identity=''
     pid=$(cat -- "$directory/host$1/pid" 2>/dev/null) || return 1
@@ -157,19 +157,19 @@ is_paused() {
     local pid line
     pid=$(pid_of "$1") || return 1
     { read -r line <"/proc/$pid/stat"; } 2>/dev/null || return 1
-    # The state follows the program's name, which stands in parentheses (proc(5)).
+    # The state follows the program's name, which is in parentheses (proc(5)).
     [[ ${line##*) } == [Tt]* ]]
 }
 
 signal() {
     local pid
     if pid=$(pid_of "$2"); then
-        # It may end by itself just now.
+        # The process may exit at this very moment.
         kill "-$1" "$pid" 2>/dev/null || true
     fi
 }
 
-# Waits until a node has ended, for some seconds.
+# Waits up to $2 seconds for node $1 to exit.
 wait_for_end() {
     local deadline=$((SECONDS + $2))
     while is_running "$1"; do
@@ -183,9 +183,9 @@ start_node() {
     nohup "$keva" --config-file "$directory/keva.toml" --node-identity "host$1" \
         --working-directory "$home/data" </dev/null >>"$home/log" 2>&1 &
     printf '%s\n' "$!" >"$home/pid"
-    # No message of bash's own when it is killed.
+    # Keeps bash from printing a message when the node is killed.
     disown
-    # For a moment the new process is a copy of this script. Whether it lives on is checked where it is waited for.
+    # Until its exec, the new process is a copy of this script. wait_for_200 checks that it stays alive.
     local tries
     for ((tries = 0; tries < 40; tries++)); do
         if is_running "$1" || ! kill -0 "$!" 2>/dev/null; then break; fi
@@ -193,12 +193,12 @@ start_node() {
     done
 }
 
-# Asks nodes to stop, and ends those that do not.
+# Asks nodes to stop, and kills those that do not.
 stop_nodes() {
     local node
     for node in "$@"; do
         signal TERM "$node"
-        # A paused process gets the signal only when it goes on.
+        # A paused process gets the signal only when it continues.
         signal CONT "$node"
     done
     for node in "$@"; do
@@ -221,7 +221,7 @@ all_nodes() {
 
 # --- talking to nodes ---------------------------------------------------------------------------------------------
 
-# No settings of the user and no proxy: the nodes are on this host.
+# Ignores the user's curl settings and proxy, because the nodes are on this host.
 ask() {
     curl -q --silent --noproxy '*' --max-time 2 "$@"
 }
@@ -230,7 +230,7 @@ answers_200() {
     [[ $(ask --output /dev/null --write-out '%{http_code}' "$(url "$1")/$2") == 200 ]]
 }
 
-# Waits until a path of a node answers 200. A node that ends meanwhile is an error at once.
+# Waits until a path of a node answers 200. Fails immediately if the node exits.
 wait_for_200() {
     local deadline=$((SECONDS + READY_SECONDS))
     until answers_200 "$1" "$2"; do
@@ -251,7 +251,7 @@ show_log_end() {
     tail -n 5 -- "$directory/host$1/log" >&2 || true
 }
 
-# Prints the identity of the leader that the first node to know one names.
+# Prints the leader's identity, as reported by the first node that knows it.
 find_leader() {
     local node identity
     for node in $(all_nodes); do
@@ -293,7 +293,7 @@ command_up() {
     local wanted=${1:-} node port
     [[ -z $wanted || $wanted =~ ^[1-$NODES_MAX]$ ]] || usage_error "up takes 1 to $NODES_MAX nodes, not '$wanted'"
     enter_directory
-    # When it does not come to a cluster, an empty directory is all there is.
+    # If no cluster is created, remove the empty directory.
     trap 'rmdir -- "$directory" 2>/dev/null || true' EXIT
     if [[ -f $marker ]]; then
         load_cluster
@@ -347,7 +347,7 @@ command_status() {
         if is_paused "$node"; then state=paused; fi
         body=
         if [[ $state == running ]]; then body=$(ask "$(url "$node")/v1/cluster") || state=silent; fi
-        # The members are objects inside the object: apart, each is flat.
+        # The members are nested objects. Separated from the outer object, each is flat.
         object="\{[^{}]*\"identity\"[[:space:]]*:[[:space:]]*\"host$node\"[^{}]*\}"
         top=${body%%\"members\"*}${body##*]}
         role=$(member role "$top")
@@ -363,7 +363,7 @@ command_leader() {
     find_leader || die "there is no leader"
 }
 
-# Sets `node` to the number that a user's word for a node stands for.
+# Sets `node` to the number for a NODE argument.
 resolve_node() {
     local name=${1:-}
     [[ -n $name ]] || usage_error "$command needs a node"
@@ -393,7 +393,7 @@ command_restart() {
     find_program
     stop_nodes "$node"
     start_node "$node"
-    # Whether it gets ready depends on the others, too.
+    # Readiness also depends on the other nodes, so wait only for liveness.
     wait_for_200 "$node" livez
 }
 
@@ -404,7 +404,7 @@ command_logs() {
     cat -- "$directory/host$node/log"
 }
 
-# Says what comes, shows a curl command, runs it and compares what it prints.
+# Prints an explanation and a curl command, runs the command, and checks its output.
 show_curl() {
     local expected=$2 answer
     printf '\n%s\n\n' "$1"
@@ -429,11 +429,11 @@ command_demo() {
     printf '\nKill the leader, %s, as a crash would:\n\n$ kill -9 %s\n' "$leader" "$(pid_of "${leader#host}")"
     kill_node "${leader#host}"
     if [[ $leader == "host$reader" ]]; then reader=3; fi
-    show_curl "The other two go on. Read the value on host$reader:" hello "$(url $reader)/$path"
+    show_curl "The other two nodes keep working. Read the value on host$reader:" hello "$(url $reader)/$path"
     if [[ -n $keep ]]; then
-        printf '\nThe cluster runs on. End it with: scripts/cluster.sh --dir %q down\n' "$directory"
+        printf '\nThe cluster is still running. Stop it with: scripts/cluster.sh --dir %q down\n' "$directory"
     else
-        printf '\nDone: the demo ends its nodes and deletes their data. For a cluster that stays: scripts/cluster.sh up\n'
+        printf '\nDone: the demo stops its nodes and deletes their data. To keep a cluster running: scripts/cluster.sh up\n'
     fi
 }
 

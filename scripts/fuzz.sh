@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# Drives everything that reads bytes from outside with random input: see --help.
+# Feeds random input to all decoders: see --help.
 # Needs Rust.
 set -euo pipefail
-# With CDPATH, cd may go elsewhere, and prints where.
+# With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
 
 usage() {
     cat <<'TEXT'
 Usage: scripts/fuzz.sh [OPTIONS]
 
-Builds the tests of the decoders with optimization and runs them for long: HTTP requests, frames and
+Builds the tests of the decoders with optimization and runs them many times: HTTP requests, frames and
 greetings of peers, log entries, commands, configuration files, and working directories that were
 damaged or forged. Prints how often each was run. A failure prints how to repeat it.
 
@@ -48,7 +48,7 @@ while (($# > 0)); do
 done
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
-# Each execution takes one seed, so runs with neighbouring seeds begin far apart.
+# Each execution uses one seed, so runs with neighbouring seeds must start far apart.
 KEVA_FUZZ_SEED=$((seed % 1000000 * 1000000000000))
 KEVA_FUZZ_EXECUTIONS=$executions
 export KEVA_FUZZ_SEED KEVA_FUZZ_EXECUTIONS

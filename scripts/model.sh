@@ -2,7 +2,7 @@
 # Explores every state that small clusters can reach: see --help.
 # Needs Rust.
 set -euo pipefail
-# With CDPATH, cd may go elsewhere, and prints where.
+# With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
 
 usage() {
@@ -10,7 +10,7 @@ usage() {
 Usage: scripts/model.sh [OPTIONS] [SCENARIO]...
 
 Explores every state that small clusters of Keva's Raft can reach while messages are lost, repeated and
-reordered, nodes crash, and members come and go, and checks in each that the rules of the protocol hold.
+reordered, nodes crash, and members change. Checks the rules of the protocol in each state.
 Prints how many states there were. Then plants known bugs, one after the other, and checks that each is
 found. Takes several minutes and up to 4 GiB of memory.
 
@@ -94,7 +94,7 @@ if $mutants; then
             printf '%s\nmodel.sh: the planted bug %s was not found\n' "$found" "$mutant" >&2
             exit 1
         fi
-        # How long it took, and what was broken; the path that leads there is behind that.
+        # Print the time and the broken rule, without the path that follows them.
         printf '%s\n' "$found" | sed -n '1{N;s/\n */: /p}'
     done
 fi

@@ -2,7 +2,7 @@
 # Tests the tests: every planted bug must be found. See --help.
 # Needs Rust.
 set -euo pipefail
-# With CDPATH, cd may go elsewhere, and prints where.
+# With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
 
 usage() {
@@ -10,9 +10,9 @@ usage() {
 Usage: scripts/mutants.sh [OPTIONS] [BUG...]
        scripts/mutants.sh --seed N [--trace | --shrink] [OPTIONS] BUG
 
-Builds a copy of Keva with planted bugs, one for each safety rule and named by it. Switches on one after the other (all
-of them, or those named), and lets the simulator, and for some bugs other tests, look for it. Prints how many seeds each
-one took, and fails if one is not found. With --seed, shows what one bug does in one run. The bugs are in tests/mutants.
+Builds a copy of Keva with planted bugs: one for each safety rule, and named after it. Switches them on one at a
+time (all, or those named), and lets the simulator or another test look for each. Prints how many seeds each bug
+took, and fails if one is not found. With --seed, shows what one bug does in one run. The bugs are in tests/mutants.
 
 Options:
   --seeds N    seeds per bug at most [default: 5000]
@@ -24,7 +24,7 @@ Options:
   --trace      with --seed: print all that happens
   --shrink     with --seed: look for fewer faults, operations, users, keys and nodes that fail too
   --with KIND, --without KIND, --nodes N, --users N, --keys N, --operations N
-               as for scripts/sim.sh, instead of what is advised for a bug
+               as for scripts/sim.sh, instead of the bug's options in rules.toml
   -h, --help   print this
 TEXT
 }
@@ -34,11 +34,11 @@ usage_error() {
     exit 2
 }
 
-# Of the list that comes with the copy: what it says about a bug.
+# Prints field $2 of bug $1 from the list that is written with the copy.
 field() {
     awk -F '|' -v bug="$1" -v number="$2" '$1 == bug { print $number }' "$copy.list"
 }
-# The test program, and what is wanted of it. Without: the simulator.
+# The test program that finds a bug, and its arguments. Empty for the simulator.
 tests_for() {
     field "$1" 2
 }
@@ -116,8 +116,8 @@ if ((${#seed[@]} == 0)); then
 fi
 mapfile -t tests < <(printf '%s\n' "${tests[@]}" | sort -u)
 
-# All at once: cargo compiles them side by side. Then it says where it has put the program of each. In a directory of its
-# own, so that nobody takes a program with bugs for Keva.
+# Build all tests at once, so that cargo compiles them in parallel, and then ask for their paths. A separate target
+# directory keeps a program with bugs from being mistaken for Keva.
 build=(cargo test --manifest-path "$copy/Cargo.toml" --target-dir "$target/mutants"
     --locked --quiet --profile sim --no-run "${tests[@]/#/--test=}")
 "${build[@]}"
@@ -168,9 +168,9 @@ for bug in "${bugs[@]}"; do
         [[ -n $found ]] || missed+=("$bug")
         continue
     fi
-    # The last line of a run that came to its end, whatever that was.
+    # The simulator prints this line last, whether or not a seed failed.
     if ! grep -q '^per core: ' "$results/$bug"; then
-        printf 'mutants.sh: with %s the simulator broke off:\n' "$bug" >&2
+        printf 'mutants.sh: with %s the simulator crashed:\n' "$bug" >&2
         tail -n 20 "$results/$bug" >&2
         exit 1
     fi

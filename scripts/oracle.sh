@@ -2,7 +2,7 @@
 # Compares Keva's Raft with another implementation: see --help.
 # Needs Rust.
 set -euo pipefail
-# With CDPATH, cd may go elsewhere, and prints where.
+# With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
 
 usage() {

@@ -2,7 +2,7 @@
 # Makes a Debian package, and an image for containers: see --help.
 set -euo pipefail
 shopt -s inherit_errexit
-# With CDPATH, cd may go elsewhere, and prints where.
+# With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
 # shellcheck source=scripts/tools.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/tools.bash"
@@ -16,15 +16,15 @@ installs no configuration, and starts nothing. Also makes an image for container
 Prints where both are. The same commit gives the same bytes, with the same compiler; a later one gives a newer package.
 
 Options:
-  --all                everything that a release consists of, in one directory with its SHA256SUMS: package, image and
-                       program for each architecture that --static knows, the source, and examples of configuration. All
-                       must be committed. What cannot be built here is named at the end
+  --all                a whole release, in one directory with SHA256SUMS: package, image and program for each
+                       architecture that --static knows, the source, and example configurations. All changes must
+                       be committed. Whatever cannot be built here is listed at the end
   --program FILE       the program to put in [default: built now, for this machine]
   --static             build one that needs no library of the system, for --architecture amd64, arm64 or armhf. As
                        root on Debian, with debootstrap. The first time it fetches a compiler, of 2 GB, into
                        target/package/compiler; the program takes some minutes. armhf is ARMv7: a Raspberry Pi 1, Zero
                        or Zero W cannot run it. Such a program finds hosts by /etc/hosts and DNS, not as pi2.local
-  --architecture NAME  what Debian calls the machines that it runs on [default: this one]
+  --architecture NAME  the target architecture, by its Debian name [default: this one]
   --out DIRECTORY      where the files go [default: target/package; with --all, a new one in there]
   -h, --help           print this
 TEXT
@@ -58,16 +58,16 @@ while (($# > 0)); do
     shift
 done
 
-# No distribution and no registry has Rust's library for musl, so it is built, too: with the compiler and the source of one
-# version, from Debian testing. Zig is the linker, the C compiler and musl. From 0.16 on it has an allocator of its own, which
-# takes more memory and gives none back.
+# No distribution or registry has Rust's standard library for musl, so it is built too, with a compiler and source of
+# the same version from Debian testing. Zig provides the linker, the C compiler and musl. From 0.16 on, Zig has its own
+# allocator, which takes more memory and never returns it.
 make_compiler() {
     local root=$1
     [[ $EUID == 0 ]] || usage_error '--static needs root'
     need debootstrap
     rm -rf -- "$root.new"
     debootstrap --variant=minbase --include=ca-certificates,cargo,gcc,libc6-dev,python3-pip,rust-src,rustc testing "$root.new"
-    # Where a proxy stands between, this host knows its authority.
+    # Behind a proxy, the chroot needs this host's certificate authorities.
     cp -L /etc/ssl/certs/ca-certificates.crt "$root.new/etc/ssl/certs/"
     cp -L /etc/resolv.conf "$root.new/etc/"
     chroot "$root.new" pip install --target /opt/zig --no-deps ziglang==0.15.2 cargo-zigbuild==0.24.1
@@ -75,7 +75,7 @@ make_compiler() {
     mv -- "$root.new" "$root"
 }
 
-# Prints where the program for an architecture is. Every path in there is the same on all machines.
+# Builds the program for an architecture and prints its path. The paths inside it are the same on all machines.
 build_static() {
     local compiler=$target/package/compiler triple
     case $1 in
@@ -99,7 +99,7 @@ build_static() {
     printf '%s\n' "$compiler/build/$triple/release/keva"
 }
 
-# Prints where the program for this machine is. Other users and directories get the same bytes.
+# Builds the program for this machine and prints its path. The result does not depend on the user or the directory.
 build_here() {
     local cargo=${CARGO_HOME:-$HOME/.cargo}
     need cc certificates rust >&2
@@ -113,14 +113,14 @@ pack() {
     tar --sort=name --format=gnu --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner "$@"
 }
 
-# As `docker save` writes it: one layer with the program, and a directory for data whose owner a volume takes over.
+# The format of `docker save`: one layer with the program, and a data directory whose owner a volume inherits.
 make_image() {
     local image=$1 processor=$architecture shared
     [[ $architecture != armhf ]] || processor=arm
     mkdir -p "$image/data"
     install -m 0755 "$program" "$image/keva"
     pack -C "$image" -cf "$image/layer.tar" keva
-    # Those of a static program are none.
+    # A static program has no shared libraries.
     mapfile -t shared < <(ldd "$program" 2>/dev/null | sed -n 's:.*[[:space:]]/\([^ ]*\) .*:\1:p')
     if ((${#shared[@]} == 0)) && [[ -n $libraries ]]; then
         printf 'package.sh: no image: the libraries for %s are not on this machine; see --static\n' "$program" >&2
@@ -148,7 +148,7 @@ make_package() {
     install -d "$root/etc/keva" "$root/DEBIAN" "$root/usr/share/man/man1" "$root/usr/share/zsh/vendor-completions" \
         "$root/usr/share/bash-completion/completions" "$root/usr/share/fish/vendor_completions.d"
 
-    # The program itself prints its manual. One for other machines cannot.
+    # The program prints its own manual. For a foreign architecture, a native build does that.
     if ! "$program" --version >/dev/null 2>&1; then
         if $is_static; then native=$(build_static "$(dpkg --print-architecture)"); else native=$(build_here); fi
     fi
@@ -178,7 +178,7 @@ TEXT
 set -e
 if [ "$1" = configure ]; then
     id keva >/dev/null 2>&1 || useradd --system --home-dir /var/lib/keva --shell /usr/sbin/nologin keva
-    # For keva.toml and the secret, which nobody else reads.
+    # For keva.toml and the secret, which other users must not read.
     chown keva: /etc/keva
     chmod 0750 /etc/keva
 fi
@@ -197,12 +197,12 @@ if [ "$1" = remove ] && [ -d /run/systemd/system ]; then
 fi
 TEXT
     chmod 0755 "$root/DEBIAN/postinst" "$root/DEBIAN/prerm"
-    # Not every dpkg-deb compresses in the same way by itself.
+    # The default compression differs between versions of dpkg-deb.
     dpkg-deb --root-owner-group -Zxz --build "$root" "$2" >/dev/null
     printf '%s\n' "$2"
 }
 
-# Everything that a release consists of. A command of its own makes each package, so that one that fails does not end this.
+# Builds a whole release. Each package is built by a separate command, so that one failure does not stop the rest.
 make_release() {
     local directory=$1 own built=() missing=()
     own=$(dpkg --print-architecture)
@@ -229,14 +229,14 @@ make_release() {
     mkdir -p "$out"
     cp -- "$directory"/* "$out"
     printf '%s\n' "$out"
-    ((${#missing[@]} == 0)) || printf 'package.sh: NOT in there, see above: %s\n' "${missing[@]}" >&2
+    ((${#missing[@]} == 0)) || printf 'package.sh: NOT in the release, see the errors above: %s\n' "${missing[@]}" >&2
 }
 
 umask 022
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 target=$CARGO_TARGET_DIR
 need dpkg-deb objdump
-# A program that runs here says which one it is.
+# If the program runs on this machine, ask it for its version.
 version=$("${program:-false}" --version 2>/dev/null | sed 's/^keva //') || version=$(src/version.sh)
 release=${version%%+*}
 SOURCE_DATE_EPOCH=$(date -u -d "$(sed -E 's/.*\+(.{4})(..)(..)\.(..)(..)(..).*/\1-\2-\3 \4:\5:\6/' <<<"$version")" +%s)

@@ -2,7 +2,7 @@
 # Cuts the power under Keva's storage, hundreds of times: see --help.
 # Needs Rust, Linux, root, FUSE, loop devices and ext4.
 set -euo pipefail
-# With CDPATH, cd may go elsewhere, and prints where.
+# With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
 
 usage() {
@@ -10,16 +10,16 @@ usage() {
 Usage: scripts/powercut.sh [OPTIONS]
 
 Runs Keva's storage on a real ext4 file system over a disk that records every write and every flush. Then
-cuts the power at hundreds of moments: what was flushed before is kept, of everything after it a random
-part, some of it torn. Mounts each image that a cut leaves, opens the storage, and checks that every
-promise made before the cut holds and that the storage goes on working.
+cuts the power at hundreds of moments. Flushed writes are kept. A random part of the later writes is kept too,
+some of them torn. Mounts each resulting image, opens the storage, and checks that every promise made before
+the cut holds and that the storage still works.
 
 Mounts only below a scratch directory of its own, and undoes all of it at its end. Without root, FUSE or
 loop devices it says SKIPPED and does nothing.
 
 Options:
   --images N    how many images to inspect [default: 600; for each planted bug at most 6000]
-  --seed N      the number of the first life [default: 1]
+  --seed N      the seed of the first workload [default: 1]
   --mutants     plant known bugs, one after the other, and check that each is found
   --mutant BUG  plant this one only; their names: scripts/mutants.sh --list
   -h, --help    print this
@@ -91,7 +91,7 @@ cleanup() {
         wait "$worker" 2>/dev/null || true
     fi
     [[ -n $scratch ]] || exit "$status"
-    # What is busy for the moment, or lies under something else, is free in one of the next rounds.
+    # A mount that is busy, or lies below another one, becomes free in a later round.
     for ((round = 0; round < 50; round++)); do
         while read -r path; do
             umount -- "$path" 2>/dev/null || true
@@ -128,7 +128,7 @@ scratch=$(realpath -- "$scratch")
 mkdir "$scratch/memory"
 mount -t tmpfs -o size=512m,mode=700 keva-powercut "$scratch/memory" 2>/dev/null ||
     skip "this user may not mount"
-# The kernel may have all of it and this container may still not use it.
+# A container may forbid loop mounts even if the kernel supports them.
 rehearse() {
     local device
     mkdir "$scratch/memory/rehearsal"
@@ -148,7 +148,7 @@ if ((${#mutants[@]} > 0)); then
 fi
 cargo build --locked --quiet --example powercut --manifest-path "$source/tests/powercut/Cargo.toml" --target-dir "$target"
 
-# In the background: only so is a signal to this script answered at once.
+# Runs in the background, because only then does this script handle a signal immediately.
 run() {
     "$target/debug/examples/powercut" run --scratch "$scratch/memory" --keep "$target/failed.img" \
         --images "$images" --seed "$seed" </dev/null &

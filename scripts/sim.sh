@@ -2,7 +2,7 @@
 # Simulates whole clusters with every kind of fault: see --help.
 # Needs Rust.
 set -euo pipefail
-# With CDPATH, cd may go elsewhere, and prints where.
+# With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
 
 usage() {
@@ -11,13 +11,13 @@ Usage: scripts/sim.sh [OPTIONS]
 
 Runs clusters of one to seven nodes in virtual time: the real protocol, storage, frames and HTTP code over a
 network and disks that fail in every way. One number, the seed, decides everything that happens. Stops at the
-first seed that breaks a promise of Keva and says how to see it again.
+first seed that fails a check, and prints how to reproduce it. tests/simulation/main.rs has a map of the code.
 
 Options:
   --seeds N        how many seeds to run [default: 2000]
-  --start N        the first of them [default: some new number]
+  --start N        the first of them [default: from the clock]
   --jobs N         how many at a time [default: 2]
-  --marks          fail if one of the rare things that are counted was never seen; takes some thousand seeds
+  --marks          fail if one of the counted rare events never happened; needs a few thousand seeds
   --seed N         run this seed only
   --trace          with --seed: print all that happens
   --shrink         with --seed: look for fewer faults, operations, users, keys and nodes that fail too
@@ -29,9 +29,9 @@ Options:
                    Movement Suspend LongPause LongCut;
                    or a kind of load: Rich (counters, appends, transactions, prefixes), Lives (keys that
                    expire), Repeats (idempotency keys), Lists (listings), Follow (watches, long polls),
-                   Backups (snapshots for clients, content types), HandOvers (leadership handed over)
+                   Backups (snapshots for clients, content types), HandOvers (leadership transfers)
   --nodes N, --users N, --keys N, --operations N
-                   instead of what the seed says
+                   override what the seed decides
   -h, --help       print this
 
 Examples:

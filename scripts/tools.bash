@@ -1,14 +1,13 @@
 # shellcheck shell=bash
-# Finds and installs what other scripts need of the system, and says where they find what cargo builds. They read this file
-# with `source`.
+# Finds and installs the programs that other scripts need, and sets cargo's target directory. Load it with `source`.
 
-# Empty: print the command that installs, instead of running it.
+# If empty, print the install command instead of running it.
 install=1
-# rustup puts cargo there; a shell that is older does not know it yet.
+# rustup installs cargo there. A shell that was started earlier does not have it in PATH yet.
 PATH=$PATH:${CARGO_HOME:-${HOME:-}/.cargo}/bin
 ROOT=$(cd -- "${BASH_SOURCE[0]%/*}/.." && pwd -P)
 RUST_VERSION=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml")
-# Users may have another one in cargo's configuration.
+# Overrides a target directory in the user's cargo configuration.
 export CARGO_TARGET_DIR
 CARGO_TARGET_DIR=$(cd -- "$ROOT" && realpath -m -- "${CARGO_TARGET_DIR:-target}")
 # The system's package manager.
@@ -16,7 +15,7 @@ MANAGER=$(type -P apt-get dnf apk pacman | head -n 1) || true
 MANAGER=${MANAGER##*/}
 readonly ROOT RUST_VERSION MANAGER
 
-# Ends the script unless the system has all of these, or gets them now. Each is a command, `certificates` or `rust`.
+# Installs whatever is missing, and exits if that fails. Each argument is a command, `certificates` or `rust`.
 need() {
     local tool packages=() rust=''
     for tool in "$@"; do
@@ -39,7 +38,7 @@ need() {
     exit 2
 }
 
-# Whether the system has a command, or gets it now without a question.
+# Whether the system has a command, or can install it without a prompt.
 get() {
     # shellcheck disable=SC2046 # names without spaces
     has "$1" || install_packages $(packages_of "$1") </dev/null
@@ -49,12 +48,12 @@ has() {
     case $1 in
     # A compiler needs the C library's files, too.
     cc) cc -fsyntax-only -include stdio.h -x c /dev/null 2>/dev/null ;;
-    # cargo downloads nothing without them. Other systems always have them, in other places.
+    # cargo cannot download without them. Other systems always have them, at other paths.
     certificates) [[ -e ${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt} || $MANAGER != apt-get ]] ;;
     rust) printf 'cargo %s\n%s\n' "$RUST_VERSION" "$(cargo --version 2>/dev/null)" | sort -c -V 2>/dev/null ;;
     # The name server for containers: podman only recommends it.
     aardvark-dns) [[ -x /usr/lib/podman/aardvark-dns || -x /usr/libexec/podman/aardvark-dns ]] ;;
-    # As a program: bash has a `kill` of its own.
+    # Look for a program, because bash has a builtin `kill`.
     *) type -P "$1" >/dev/null ;;
     esac
 }

@@ -32,7 +32,7 @@ refuses() {
 [[ $user == root ]] || useradd --create-home --shell /bin/bash "$user"
 HOME=$(getent passwd "$user" | cut -d: -f6)
 export HOME
-# What is compiled for one command serves the others.
+# All commands share one build directory.
 export CARGO_TARGET_DIR=/srv/keva/target
 if [[ -e /etc/cargo.toml ]]; then install -D -o "$user" /etc/cargo.toml "$HOME/.cargo/config.toml"; fi
 chown -R "$user" /srv/keva "$HOME"

@@ -18,7 +18,7 @@ sudo() {
 trap 'journalctl --no-pager --unit keva' ERR
 readme=$HOME/README.md
 cd
-# Its last line is what the last command prints.
+# The last line of the block is the expected output.
 lines=$(block 'apt install' <"$readme" | sed 's:target/package/::')
 [[ $(eval "$(head -n -1 <<<"$lines")"; kill %1 %2 %3; wait) == *"$(tail -n 1 <<<"$lines")" ]]
 echo 'installed, and three nodes tried on one host'
@@ -26,7 +26,7 @@ echo 'installed, and three nodes tried on one host'
 block "address='192.0.2.11'" <"$readme" >keva.toml
 eval "$(block 'keva secret' <"$readme")"
 eval "$(block 'systemctl enable' <"$readme")"
-# The other hosts are networks of their own.
+# The other hosts are network namespaces.
 ip link add lan type bridge
 ip address add 192.0.2.11/24 dev lan
 ip link set lan up

@@ -1,4 +1,4 @@
-# `promtool test rules` for what takes hours: tests/process/alerts.rs has the failures of real nodes.
+# `promtool test rules` for alerts that take hours. tests/process/alerts.rs tests failures of real nodes.
 rule_files: [alerts.yml]
 evaluation_interval: 5m
 tests:
@@ -18,7 +18,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keva, instance: host1, severity: warning}
             exp_annotations:
-              summary: "The disk of host1 is full within a day if this goes on: keva help disks"
+              summary: "The disk of host1 will be full within a day at this rate: keva help disks"
   # A service that is started again every minute, and one that was started once.
   - interval: 1m
     input_series:
@@ -29,7 +29,7 @@ tests:
         alertname: KevaNodeRestarts
         exp_alerts:
           - exp_labels: {job: keva, instance: host1, severity: warning}
-            exp_annotations: {summary: "host1 ends again and again. Its log says why: journalctl -u keva"}
+            exp_annotations: {summary: "host1 restarts repeatedly. Its log says why: journalctl -u keva"}
   # One node is slow, one does not run.
   - interval: 1m
     input_series:
@@ -43,14 +43,14 @@ tests:
         exp_alerts:
           - exp_labels: {peer: host2, severity: warning}
             exp_annotations: {summary: "host2 is 20000 entries behind: its disk or its network is too slow"}
-  # A node without others works, and nobody can do anything about what its failure stops.
+  # A single node never tolerates a failure, so an alert about that would be useless.
   - interval: 1m
     input_series:
       - {series: 'keva_failures_tolerated{job="keva", instance="host1"}', values: "0x20"}
       - {series: 'keva_members{job="keva", instance="host1", state="voter"}', values: "1x20"}
     alert_rule_test:
       - {eval_time: 15m, alertname: KevaNextFailureStops}
-  # The cluster went on without this node: it has a leader, and refuses writes.
+  # The cluster continued without this node: it has a leader, but refuses writes.
   - interval: 1m
     input_series:
       - {series: 'up{job="keva", instance="host1"}', values: "1x20"}

@@ -1,8 +1,8 @@
 # Three nodes on one host, to try Keva out or to develop with it: podman-compose up -d, or docker compose up -d. Load the
 # image first, and keep compose.toml beside this file. The data stay in the volumes. With podman, the nodes need aardvark-dns to
 # find one another by name.
-# On this host they are localhost:8380, localhost:8381 and localhost:8382, for more services in this file host1:8380,
-# host2:8380 and host3:8380. They ask for no token: see compose.toml.
+# From this host they are localhost:8380, localhost:8381 and localhost:8382. From other services in this file they are
+# host1:8380, host2:8380 and host3:8380. They require no token: see compose.toml.
 x-node: &node
   image: keva:0.2.0
   environment: {KEVA_CONFIG_FILE: /compose.toml}

@@ -1,11 +1,11 @@
-"""What scripts/api.sh leaves out of the document before Schemathesis makes requests of it.
+"""Adapts the OpenAPI document before Schemathesis generates requests from it, for scripts/api.sh.
 
-A stream of changes has no end, so GET is not asked for one; HEAD is. What only goes with wait is left out. Waits are
-short, and timeouts are long enough that none is over before the answer. A value's media type may be anything;
-Schemathesis needs one that it can write.
+A watch never ends, so it is tested with HEAD and not with GET. Parameters that only work with wait are left out. Waits
+are short, and timeouts are long enough never to expire. A value may have any media type, but Schemathesis needs one
+that it can write.
 
-Parameters that exclude one another make almost every request that has been put together at random a bad one. With
-KEVA_PARAMETERS=apart, only some are left in the document, drawn with the seed KEVA_SEED.
+Some parameters exclude one another, which makes almost every random request invalid. With KEVA_PARAMETERS=apart, only
+a compatible set stays in the document, chosen with the seed KEVA_SEED.
 """
 
 import os
@@ -60,12 +60,12 @@ def before_load_schema(context, raw_schema):
         parameters[name].pop("example", None)
     parameters["Timeout"]["schema"] = {"type": "string", "enum": ["4s", "5m"]}
     parameters["Timeout"].pop("example", None)
-    # What is too long cannot be said in a schema.
-    life = {"type": "string", "enum": ["1ms", "30s", "15m", "48h", "3650d"]}
-    parameters["Ttl"]["schema"] = life
+    # A schema cannot express the maximum duration.
+    ttl = {"type": "string", "enum": ["1ms", "30s", "15m", "48h", "3650d"]}
+    parameters["Ttl"]["schema"] = ttl
     for operation in raw_schema["components"]["schemas"]["Operation"]["oneOf"]:
         if "ttl" in operation["properties"]:
-            operation["properties"]["ttl"] = life
+            operation["properties"]["ttl"] = ttl
     if os.environ["KEVA_PARAMETERS"] == "apart":
         keep_apart(raw_schema, operations)
 

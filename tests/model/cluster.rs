@@ -16,12 +16,12 @@ use crate::membership;
 use crate::node::{Ending, Node, Turn};
 use crate::wire::Wire;
 
-/// The name of a read, when so many are left: never the same again.
+/// A unique context for the read that starts when this many are left.
 fn context_of(reads_left: u8) -> ReadContext {
     ReadContext(100 - u64::from(reads_left))
 }
 
-/// Something that a state shows, and its name.
+/// A named predicate on a state.
 pub(crate) type Sight = (&'static str, fn(&State) -> bool);
 
 /// What may happen, and how often.
@@ -31,7 +31,7 @@ pub(crate) struct Budget {
     pub(crate) proposals: u8,
     pub(crate) reads: u8,
     pub(crate) heartbeats: u8,
-    /// How many lists of members are written.
+    /// How many configurations are written.
     pub(crate) lists: u8,
 }
 
@@ -41,23 +41,23 @@ pub(crate) struct Cluster {
     pub(crate) disks: Vec<Disk>,
     /// With these members the cluster begins.
     pub(crate) founders: Configuration,
-    /// The other nodes, as which they want to join.
+    /// The other nodes, as they ask to join.
     pub(crate) newcomers: Vec<Member>,
-    /// Who may campaign, for which terms.
+    /// Which nodes may campaign, and for which terms.
     pub(crate) campaigns: Vec<(NodeId, Term)>,
-    /// Whether candidates ask for promises first. If not, everybody always has a majority of them: the states that
-    /// are reached then include those that are reached with pre-votes, which only ever hold an election back.
+    /// Whether pre-votes are exchanged. If not, every candidate gets a majority of them. That reaches a superset of the
+    /// states, because pre-votes can only delay an election.
     pub(crate) pre_votes: bool,
-    /// Who leads at the start, in the term after the disks', with nothing under way; nobody if it is `None`.
+    /// The leader at the start, if any. It leads the term after the one on the disks, with no messages in flight.
     pub(crate) leader: Option<NodeId>,
-    /// It is silent from then on, and the only one that an operator removes.
+    /// This node is silent from the start, and is the only one that an operator removes.
     pub(crate) dead: Option<NodeId>,
-    /// Who may take a write.
+    /// The nodes that may accept a write.
     pub(crate) writers: Vec<NodeId>,
-    /// Who may ask for reads.
+    /// The nodes that may start reads.
     pub(crate) readers: Vec<NodeId>,
     pub(crate) budget: Budget,
-    /// What is to be shown reachable, besides a leader.
+    /// States that must be reachable, in addition to one with a leader.
     pub(crate) reachable: &'static [Sight],
 }
 
@@ -70,14 +70,14 @@ pub(crate) struct State {
     pub(crate) observer: Observer,
 }
 
-/// What must not be forgotten, to see a contradiction later.
+/// The history that is needed to detect a contradiction later.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct Observer {
-    /// Who led each term.
+    /// The leader of each term.
     leaders: Vec<Option<NodeId>>,
-    /// Every entry that anybody knew to be committed.
+    /// Every entry that any node knew to be committed.
     pub(crate) committed: Vec<Bytes>,
-    /// What was committed when each read that is under way began, by the asking node and the read's name.
+    /// For each pending read: its node, its context, and the highest committed index when it began.
     pending_reads: Vec<(NodeId, ReadContext, Index)>,
     pub(crate) reads_done: u8,
     /// The rule that was broken.
@@ -139,7 +139,7 @@ impl Cluster {
             state = reached;
             let mut arrivals =
                 state.wire.messages().cloned().map(|message| Action::Deliver(message, Ending::Whole));
-            next = arrivals.find_map(|bootstrap| self.act(&state, &bootstrap));
+            next = arrivals.find_map(|arrival| self.act(&state, &arrival));
         }
         state.wire.retain(|_| false);
         state
@@ -217,8 +217,8 @@ impl Cluster {
     }
 }
 
-/// Whether a message can never have an effect on its receiver any more: it answers something that the receiver was in
-/// a term that is over, or as a candidate or leader that it can not become again in the same term.
+/// Whether a message can never affect its receiver again: it is a response for a past term, or for a role (candidate or
+/// leader) that the receiver cannot have again in this term.
 fn is_dead(envelope: &Envelope, receiver: &Node) -> bool {
     let (term, role) = (receiver.raft.term(), receiver.raft.role());
     let is_over = envelope.term < term;
@@ -334,7 +334,7 @@ impl Model for Cluster {
             }),
         ];
         for (name, _) in self.reachable {
-            // A property is a plain function, and so finds its predicate by its place.
+            // A property is a plain function, so it finds its predicate by position.
             let property = match properties.len() {
                 2 => Property::sometimes(name, |cluster: &Cluster, state: &State| {
                     (cluster.reachable[0].1)(state)
@@ -360,7 +360,7 @@ impl Observer {
         self.pending_reads.sort_unstable();
     }
 
-    /// The node that asked is not the same any more.
+    /// The node has restarted, and lost its pending reads.
     fn forget_reads(&mut self, id: NodeId) {
         self.pending_reads.retain(|(asker, _, _)| *asker != id);
     }
@@ -401,7 +401,7 @@ impl Observer {
         if first != raft.id() {
             self.broken = Some(format!("{first} and {} both led term {term}", raft.id()));
         }
-        // The last one that is committed was so in its own term.
+        // The last committed entry was committed in its own term.
         let last = self.committed.last().map(|bytes| bytes.entry().id());
         if last.is_some_and(|last| last.term < raft.term() && raft.storage().is_behind(last)) {
             self.broken = Some(format!("{} leads term {term} without all that is committed", raft.id()));
@@ -451,12 +451,12 @@ pub(crate) fn is_figure_8(state: &State) -> bool {
     })
 }
 
-/// Two nodes believe to lead at the same time.
+/// Two nodes both believe that they lead.
 pub(crate) fn has_two_leaders(state: &State) -> bool {
     state.nodes.iter().filter(|node| node.raft.is_leader()).count() >= 2
 }
 
-/// A node that took another leader's entries has its snapshot instead.
+/// The last node has replaced its conflicting entries by a snapshot.
 pub(crate) fn has_installed(state: &State) -> bool {
     state.nodes.last().is_some_and(|node| node.raft.storage().snapshot().is_some())
 }
@@ -466,7 +466,7 @@ pub(crate) fn has_read(state: &State) -> bool {
     state.observer.reads_done > 0
 }
 
-/// It is certain that three nodes vote, others than at first, and the last one is among them.
+/// A committed configuration has three voters, differs from the first one, and includes the last node.
 pub(crate) fn has_other_voters(state: &State) -> bool {
     let last = NodeId(state.nodes.len() as u64);
     state.nodes.iter().map(|node| &node.raft).filter(|raft| raft.is_leader()).any(|raft| {
@@ -475,7 +475,7 @@ pub(crate) fn has_other_voters(state: &State) -> bool {
     })
 }
 
-/// It is certain that five nodes vote.
+/// A committed configuration has five voters.
 pub(crate) fn has_five_voters(state: &State) -> bool {
     state.nodes.iter().any(|node| {
         let raft = &node.raft;

@@ -78,7 +78,7 @@ impl Disk {
         &self.written.entries[position].1
     }
 
-    /// Whether log and snapshot lack this entry.
+    /// Whether both the log and the snapshot lack this entry.
     pub(crate) fn is_behind(&self, entry: EntryId) -> bool {
         entry.index > self.written.log_start.index && self.written.term(entry.index) != Some(entry.term)
     }
@@ -105,7 +105,7 @@ impl Image {
         Some(self.entries.get(self.position(index)?)?.0)
     }
 
-    /// Takes a whole snapshot. What stays of the log follows it.
+    /// Installs a complete snapshot. Only entries that follow it stay in the log.
     fn install(&mut self, snapshot: SnapshotMeta) {
         let last = snapshot.last;
         let covered = self.position(last.index.next()).filter(|_| self.term(last.index) == Some(last.term));

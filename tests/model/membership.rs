@@ -1,9 +1,9 @@
-//! Members come and go. Whether a leader writes the next list depends on who is there, and since when: here that is so at any
-//! time, for everybody.
+//! Membership changes. In a real cluster, the next configuration depends on which nodes answer, and since when. The
+//! model allows every such situation at any time.
 //!
-//! Conversations take the place of messages: two nodes meet, say all that they have to say, and lose sight of each other.
-//! What was on its way to others is lost. A message that is late or repeated then does the same as a conversation that
-//! was earlier; the scenarios without changes look at each message.
+//! Conversations replace single messages: two nodes connect, exchange all their messages, and disconnect. Messages to
+//! other nodes are lost. A late or repeated message then has the same effect as an earlier conversation. The scenarios
+//! without membership changes explore each message.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -27,10 +27,10 @@ impl Cluster {
 
     /// What may happen in a cluster whose members change:
     ///
-    /// - `Elect`: these nodes elect one. Any of them that leads was started again before.
+    /// - `Elect`: these nodes elect a leader. Any of them that leads is restarted first.
     /// - `Meet`: a leader brings a member up to date.
-    /// - `Reconsider`: a leader writes the next list, if one is due while nobody is silent, or one node, or when an operator
-    ///   wants one to leave. With an heir, its power goes before the list is durable, and only the heir has got it.
+    /// - `Reconsider`: a leader writes the next configuration, if one is due while at most one node is silent, or when an
+    ///   operator removes a node. With an `heir`, the leader loses power before its sync, and only the heir has the entry.
     pub(crate) fn changes(&self, state: &State, actions: &mut Vec<Action>) {
         let lives = |id: &NodeId| Some(*id) != self.dead;
         for node in state.nodes.iter().filter(|node| lives(&node.raft.id())) {
@@ -74,7 +74,7 @@ impl Cluster {
         self.campaigns.iter().any(|(id, term)| *id == candidate && *term >= latest && *term > own)
     }
 
-    /// Carries out one of these. `None` when nothing comes of it.
+    /// Carries out one of these actions. `None` when it has no effect.
     pub(crate) fn change(&self, before: &State, action: &Action) -> Option<State> {
         let mut state = before.clone();
         let own = action.node();
@@ -112,7 +112,7 @@ impl Cluster {
                     converse(&mut state.nodes, sent, &[*heir], |_| false);
                 }
             }
-            _ => unreachable!("single messages are the other scenarios' matter"),
+            _ => unreachable!("only the other scenarios deliver single messages"),
         }
         let changed = state.nodes.iter_mut().zip(&before.nodes).filter(|(node, old)| !Arc::ptr_eq(node, old));
         changed.for_each(|(node, _)| Arc::make_mut(node).part());
@@ -122,8 +122,8 @@ impl Cluster {
     }
 }
 
-/// Whether the voters that are there can go on without those that got a vote since. With an even number, another one has to
-/// follow. A sole voter alone waits for one of two.
+/// Whether the old voters that answer are a majority without the new voters. If the number of voters becomes even,
+/// another one must be ready to follow. A single voter is exempt: it depends on one of its two new voters.
 fn is_sound_step(before: &Configuration, after: &Configuration, silent: &[NodeId]) -> bool {
     let count = after.voters().count();
     let is_larger = count > before.voters().count() && before.voters().count() > 1;
@@ -132,13 +132,13 @@ fn is_sound_step(before: &Configuration, after: &Configuration, silent: &[NodeId
     !is_larger || there >= majority(count) && follows(count)
 }
 
-/// Whether somebody can be elected after all leaders have crashed and one disk is lost, or none: as long as a majority is
-/// left of every list that one of those who are left goes by.
+/// Whether a leader can be elected after all leaders have crashed and at most one disk is lost. This is required only
+/// if the remaining nodes are a majority of every configuration that one of them uses.
 pub(crate) fn can_go_on(state: &State) -> bool {
     let mut all: Vec<NodeId> = state.nodes.iter().map(|node| node.raft.id()).collect();
     let mut nodes = state.nodes.clone();
     depose(&mut nodes, &all);
-    // Whoever has the newest log should be the one.
+    // Try the node with the newest log first.
     all.sort_by_key(|id| {
         let disk = nodes[position(*id)].raft.storage();
         Reverse((disk.term(disk.last_index()), disk.last_index()))
@@ -154,7 +154,7 @@ pub(crate) fn can_go_on(state: &State) -> bool {
     })
 }
 
-/// Whoever leads is started again.
+/// Restarts every leader in the group.
 fn depose(nodes: &mut [Arc<Node>], group: &[NodeId]) {
     for id in group {
         let node = &mut nodes[position(*id)];
@@ -164,8 +164,7 @@ fn depose(nodes: &mut [Arc<Node>], group: &[NodeId]) {
     }
 }
 
-/// The candidate asks these nodes until it leads, or has learned nothing from their refusals: the first time, that may be a
-/// later term. Says whether it leads.
+/// The candidate asks these nodes until it leads, or learns no later term from their refusals. Returns whether it leads.
 fn elect(nodes: &mut [Arc<Node>], candidate: NodeId, voters: &[NodeId]) -> bool {
     let group: Vec<NodeId> = voters.iter().copied().chain([candidate]).collect();
     let mut term = Term(0);
@@ -182,7 +181,7 @@ fn elect(nodes: &mut [Arc<Node>], candidate: NodeId, voters: &[NodeId]) -> bool 
     false
 }
 
-/// These nodes say all that they have to say to one another.
+/// Delivers messages between these nodes until none are left.
 fn converse(
     nodes: &mut [Arc<Node>],
     sent: Vec<Envelope>,

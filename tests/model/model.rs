@@ -1,6 +1,5 @@
 //! Explores every state that small clusters of Keva's Raft can reach, with a network that loses, repeats and reorders,
-//! and checks that no rule of the protocol is ever broken. Only safety: whether something happens at last is shown
-//! elsewhere.
+//! and checks that no rule of the protocol is ever broken. It checks only safety; the simulator checks liveness.
 
 mod cluster;
 mod disk;
@@ -22,7 +21,7 @@ use crate::scenarios::{SCENARIOS, Scenario};
 const USAGE: &str = "Usage: model [--short] [--seconds N] [SCENARIO]...";
 
 fn main() -> ExitCode {
-    let (mut is_short, mut names, mut patience) = (false, Vec::new(), Duration::from_secs(3600));
+    let (mut is_short, mut names, mut time_limit) = (false, Vec::new(), Duration::from_secs(3600));
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
@@ -33,7 +32,7 @@ fn main() -> ExitCode {
                     eprintln!("model: --seconds takes a number\n{USAGE}");
                     return ExitCode::from(2);
                 };
-                patience = Duration::from_secs(seconds);
+                time_limit = Duration::from_secs(seconds);
             }
             name if SCENARIOS.iter().any(|scenario| scenario.name == name) => names.push(argument),
             _ => {
@@ -52,25 +51,25 @@ fn main() -> ExitCode {
     };
     let mut is_good = true;
     for scenario in SCENARIOS.iter().filter(chosen) {
-        is_good &= if is_mutant { find(scenario, patience) } else { prove(scenario, patience) };
+        is_good &= if is_mutant { find(scenario, time_limit) } else { prove(scenario, time_limit) };
     }
     if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Explores everything. Good when all was seen, no rule was broken, and what should be reachable was reached.
-fn prove(scenario: &Scenario, patience: Duration) -> bool {
+/// Explores all states. Succeeds if it finishes, no rule is broken, and all required states are reached.
+fn prove(scenario: &Scenario, time_limit: Duration) -> bool {
     let cluster = (scenario.cluster)();
     let started = Instant::now();
     let names: Vec<&str> = cluster.properties().iter().map(|property| property.name).collect();
     let checker = cluster
         .checker()
         .threads(scenarios::threads())
-        .timeout(patience)
-        // Not done before all states are seen, whatever is found on the way.
+        .timeout(time_limit)
+        // Do not stop at a discovery: explore all states.
         .finish_when(HasDiscoveries::AllOf(["nothing"].into()))
         .spawn_dfs()
         .join();
-    let is_whole = started.elapsed() < patience;
+    let is_whole = started.elapsed() < time_limit;
     let discoveries = checker.discoveries();
     let broken = discoveries.get("safety");
     let missing: Vec<&str> =
@@ -92,13 +91,13 @@ fn prove(scenario: &Scenario, patience: Duration) -> bool {
     is_whole && broken.is_none() && missing.is_empty()
 }
 
-/// Looks for a broken rule. Good when there is one.
-fn find(scenario: &Scenario, patience: Duration) -> bool {
+/// Looks for a broken rule. Succeeds if it finds one.
+fn find(scenario: &Scenario, time_limit: Duration) -> bool {
     let started = Instant::now();
     let checker = (scenario.cluster)()
         .checker()
         .threads(scenarios::threads())
-        .timeout(patience)
+        .timeout(time_limit)
         .finish_when(HasDiscoveries::AnyOf(["safety"].into()))
         .spawn_bfs()
         .join();
@@ -122,7 +121,7 @@ fn print_path(
     last: Option<&cluster::State>,
     path: &stateright::Path<cluster::State, cluster::Action>,
 ) {
-    let what = last.and_then(|state| state.observer.broken.as_deref()).unwrap_or("nobody can be elected");
+    let what = last.and_then(|state| state.observer.broken.as_deref()).unwrap_or("no leader can be elected");
     println!("  {}: {what}", scenario.name);
     for action in path.clone().into_actions() {
         println!("    {action:?}");

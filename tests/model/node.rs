@@ -14,33 +14,33 @@ use crate::disk::Disk;
 
 /// So long that heartbeats never add up to it: time passes only when the model says so.
 const ELECTION_TIMEOUT_MS: u64 = 1 << 32;
-/// What heartbeats follow from.
+/// The heartbeat interval is derived from this.
 pub(crate) const WAIT_TIME_MS: u64 = 50;
 
-/// A running node. Its clock only moves by the model's actions and says nothing about its future.
+/// A running node. Only the model's actions move its clock, and the clock's value does not affect later states.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) raft: Raft<Disk>,
     clock: Millis,
     /// The cluster that it may found.
     founders: Option<Configuration>,
-    /// Hash of everything that decides what it will do, once somebody asked since the last turn.
+    /// Hash of everything that decides its behaviour. It is computed on demand, and cleared by each turn.
     hash: OnceLock<u64>,
 }
 
-/// What a turn gave out.
+/// The output of a turn.
 #[derive(Default)]
 pub(crate) struct Turn {
     pub(crate) sent: Vec<Envelope>,
     pub(crate) reads: Vec<(ReadContext, Index)>,
 }
 
-/// How a turn goes on after its input.
+/// How a turn continues after its input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ending {
     /// Drain, sync, drain.
     Whole,
-    /// What need not wait for the sync leaves; then the power goes and comes back.
+    /// Messages that need no sync are sent; then the node loses power and restarts.
     CrashBeforeSync,
 }
 
@@ -66,8 +66,8 @@ impl Node {
         })
     }
 
-    /// A message arrives. A voter that is asked for its vote has not heard from its leader for long: the model does
-    /// not count on time.
+    /// A message arrives. Before a request for a vote, the clock passes the election timeout, so that safety does not
+    /// depend on time.
     pub(crate) fn step(&mut self, envelope: Envelope) {
         if matches!(envelope.message, Message::RequestVote { .. } | Message::PreVote { .. })
             && !self.raft.is_leader()
@@ -83,7 +83,7 @@ impl Node {
         self.raft.handle_deadline(self.clock).expect("memory does not fail");
     }
 
-    /// The election timer fires, and everybody promises a vote.
+    /// The election timer fires, and all voters grant their pre-votes.
     pub(crate) fn campaign(&mut self) {
         self.at_deadline();
         let (to, term) = (self.raft.id(), self.raft.term());
@@ -95,7 +95,7 @@ impl Node {
         }
     }
 
-    /// The rest of a turn, with every further one for which there is work left.
+    /// Runs the rest of the turn, and more turns while there is work left.
     pub(crate) fn finish(&mut self, ending: Ending) -> Turn {
         self.hash = OnceLock::new();
         let mut turn = Turn::default();
@@ -124,18 +124,18 @@ impl Node {
 
     // ---- members ----------------------------------------------------------------------------------------
 
-    /// What is on its way to and from this node is lost; from now on there are new connections.
+    /// The node gets new connections. All messages in transit to and from it are lost.
     pub(crate) fn reconnect(&mut self, ending: Ending) -> Vec<Envelope> {
         let peers: Vec<NodeId> = self.raft.peers().map(|(peer, _)| peer).collect();
         peers.into_iter().for_each(|peer| self.raft.handle_peer_connected(peer));
         self.finish(ending).sent
     }
 
-    /// Loses sight of the others. Who does not lead is even started again: what it forgets by that must not matter, and it
-    /// goes by the same members as before.
+    /// Disconnects from all peers. A node that does not lead is also restarted: what it forgets must not matter, and it
+    /// must use the same configuration as before.
     pub(crate) fn part(&mut self) {
         self.founders = None;
-        // Whoever hears that a list is certain keeps that, to know its cluster later.
+        // A node that learns of a committed configuration stores the commit index, to know its cluster after a restart.
         let raft = &mut self.raft;
         let settled = configuration_entry(raft.storage(), raft.commit_index()).expect("memory does not fail");
         if settled.is_some_and(|entry| entry.index() > raft.storage().hard_state().commit_index) {
@@ -151,14 +151,14 @@ impl Node {
         *self = new;
     }
 
-    /// Whether it does not know for certain that it belongs to the cluster: then it wants to join.
+    /// Whether the node is in no configuration that it knows to be committed. It then asks to join.
     pub(crate) fn is_new(&self) -> bool {
         let settled = self.raft.settled_configuration().expect("memory does not fail");
         settled.is_none_or(|(_, _, list)| list.get(self.raft.id()).is_none())
     }
 
-    /// On a leader: new nodes apply, an operator wants somebody gone, everybody answers heartbeats but those who are
-    /// silent, and so long that it is time to see whether the members are as they should be. Says whether they change.
+    /// On a leader: new nodes ask to join, an operator may remove a node, and all peers that are not `silent` answer
+    /// heartbeats. Then enough time passes for a review of the membership. Returns whether the configuration changes.
     pub(crate) fn reconsider(
         &mut self,
         silent: &[NodeId],
@@ -166,9 +166,9 @@ impl Node {
         leaving: Option<NodeId>,
     ) -> bool {
         let index = self.raft.configuration_index();
-        // By now everybody is silent, and earlier wishes are forgotten.
+        // Now all peers count as silent, and earlier requests have expired.
         self.clock = self.clock.after(2 * ELECTION_TIMEOUT_MS);
-        // A refusal is an answer as well.
+        // The leader may refuse.
         if let Some(member) = leaving.and_then(|id| self.raft.configuration().get(id).cloned()) {
             let _ = self.raft.remove(self.clock, &member.name);
         }
@@ -187,7 +187,7 @@ impl Node {
         for applicant in applicants {
             let _ = self.raft.apply_for_membership(self.clock, applicant);
         }
-        // The plan is looked at with each heartbeat.
+        // The leader reviews the membership with each heartbeat.
         for _ in 0..2 {
             self.clock = self.clock.after(WAIT_TIME_MS);
             self.raft.handle_deadline(self.clock).expect("memory does not fail");

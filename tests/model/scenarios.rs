@@ -52,7 +52,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         name: "three-to-five",
         is_short: false,
         cluster: || Cluster {
-            // Two terms are enough to see each list with every leader: a third one has ten times as many states.
+            // Two terms show each configuration with every leader. A third term has ten times as many states.
             campaigns: campaigns(&[1, 2, 4, 5], &[2]),
             reachable: &[("five voters", has_five_voters)],
             ..changes(Changes { voters: 3, copies: &[4, 5], new: &[], lists: 2, second: &[1, 2, 4] })
@@ -98,19 +98,19 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// A cluster whose members change. Copies and new nodes come after the voters, each with the name and at the place of one of
-/// these nodes.
+/// A cluster whose members change. Learners (`copies`) and new nodes get the IDs after the voters. Each has the name
+/// and address of the node that is listed for it.
 struct Changes {
     voters: usize,
     copies: &'static [u64],
     new: &'static [u64],
-    /// How many lists are written.
+    /// How many configurations are written.
     lists: u8,
-    /// Who may lead the second term. Of nodes that are alike, one is enough.
+    /// The nodes that may lead the second term. Of symmetric nodes, one is enough.
     second: &'static [u64],
 }
 
-/// A leader may lose the list that it has just written, and a new one may come twice.
+/// A leader may lose the configuration that it has just written, and there may be two more elections.
 fn changes(what: Changes) -> Cluster {
     let Changes { voters, copies, new, lists, second } = what;
     let all = (1..).zip((1..=voters as u64).chain([copies, new].concat()));
@@ -140,12 +140,12 @@ fn campaigns(candidates: &[u64], terms: &[u64]) -> Vec<(NodeId, Term)> {
     all.collect()
 }
 
-/// Three nodes from nothing, with every message of an election.
+/// Three empty nodes, with every message of an election, including pre-votes.
 fn pre_votes() -> Cluster {
     Cluster { pre_votes: true, ..elections(TWO, &[1], 0) }
 }
 
-/// Three nodes from nothing: votes, and the empty entries of the winners.
+/// Three empty nodes: votes, and the no-op entries of the winners.
 fn elections(candidates: &[u64], terms: &[u64], crashes: u8) -> Cluster {
     Cluster {
         disks: vec![Disk::default(); 3],
@@ -181,7 +181,7 @@ fn longer_log() -> Cluster {
     }
 }
 
-/// A leader whose log begins behind a snapshot, and a node whose log contradicts that snapshot.
+/// A leader whose log begins after a snapshot, and a node whose log conflicts with that snapshot.
 fn snapshot(elections: &[(u64, u64)], crashes: u8) -> Cluster {
     Cluster {
         disks: vec![

@@ -1,6 +1,6 @@
-//! Planted bugs: they show that the tests find what they are there for. The program has none of them. `rules.toml` names
-//! the pieces of the source that each bug replaces, and `scripts/mutants.sh` plants them all in a copy of the source,
-//! where the environment variable `KEVA_MUTANT` switches one on. They are looked for in the long runs.
+//! Planted bugs show that the tests find what they are meant to find. `rules.toml` names the code that each bug
+//! replaces. `scripts/mutants.sh` plants them all in a copy of the source, where the environment variable `KEVA_MUTANT`
+//! switches one on. The program itself has none of them. The nightly checks look for them.
 //!
 //! ```toml
 //! [[no-key-expires-early]]          # the rule that the bug breaks; once more for each further place
@@ -9,7 +9,7 @@
 //! code = 'is_same && is_over'       # an expression or whole statements, no `let`; line breaks and indents do not count
 //! broken = 'is_same'                # what happens instead; '' is nothing
 //! test = 'kv history::'             # optional: the test program and modules that find it; without, the simulator does
-//! simulator = '--with Storm'        # optional: what brings it out in the simulator if it is rare
+//! simulator = '--with Storm'        # optional: simulator options that make a rare bug appear
 //! ```
 //!
 //! A change of the source may make an entry stale: the script says so. The entry then needs the same bug in the new code.
@@ -25,7 +25,7 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// What the copy is made of.
 const COPIED: [&str; 4] = ["Cargo.toml", "Cargo.lock", "src", "tests"];
 
-/// What follows `lib.rs` in the copy.
+/// Appended to `lib.rs` in the copy.
 const SWITCH: &str = r#"
 extern crate self as keva;
 
@@ -39,7 +39,7 @@ pub fn planted(name: &str) -> bool {
 }
 "#;
 
-/// One place that a bug breaks, and who finds the bug.
+/// One piece of code that a bug replaces, and the test that finds the bug.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Place {
@@ -68,7 +68,7 @@ fn files(path: &Path) -> Vec<PathBuf> {
     entries.flat_map(|entry| files(&entry.expect("the entry is readable").path())).collect()
 }
 
-/// Code without what formatting may change, and where in the text each byte was.
+/// Removes whitespace and trailing commas. Also returns each remaining byte's position in the text.
 fn condense(text: &str) -> (Vec<u8>, Vec<usize>) {
     let (mut bytes, mut positions) = (Vec::new(), Vec::new());
     for (position, byte) in text.bytes().enumerate().filter(|(_, byte)| !byte.is_ascii_whitespace()) {
@@ -82,7 +82,7 @@ fn condense(text: &str) -> (Vec<u8>, Vec<usize>) {
     (bytes, positions)
 }
 
-/// Where the place's code is in the text of its file; otherwise how often it is there.
+/// Finds the place's code in the text of its file. If it is not unique, returns the number of matches.
 fn find(text: &str, place: &Place) -> Result<Range<usize>, usize> {
     let (bytes, positions) = condense(text);
     let (before, wanted) = (condense(&place.after).0.len(), condense(&(place.after.clone() + &place.code)).0);
@@ -97,7 +97,7 @@ fn find(text: &str, place: &Place) -> Result<Range<usize>, usize> {
 fn plant(text: &str, bugs: &[(&str, &Place)]) -> String {
     let mut insertions = Vec::new();
     for (name, place) in bugs {
-        let Range { start, end } = find(text, place).expect("stale entries were told before");
+        let Range { start, end } = find(text, place).expect("stale entries were reported before");
         let is_statement = place.code.trim_end().ends_with([';', '}']);
         let (open, close) = if is_statement { ("", "") } else { ("(", ")") };
         let switch = format!("{open}if ::keva::planted({name:?}) {{ {} }} else {{ ", place.broken);
@@ -136,8 +136,8 @@ fn stale(bugs: &BTreeMap<String, Vec<Place>>) -> String {
     stale
 }
 
-/// Writes what has changed only, so that no more than that is compiled again. Beside the copy: a line for each bug with
-/// its name, the test that finds it, and options of the simulator.
+/// Writes only the files that have changed, to limit recompilation. Also writes a list next to the copy, with a line
+/// for each bug: its name, the test that finds it, and options for the simulator.
 #[test]
 #[ignore = "scripts/mutants.sh runs it"]
 fn write_planted_copy() {

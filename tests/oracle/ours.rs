@@ -13,7 +13,7 @@ use crate::side::{Cuts, Disk, LoggedEntry, Node, Role, Side, View};
 
 /// So long that no number of heartbeats in a test adds up to it.
 const ELECTION_TIMEOUT_MS: u64 = 1 << 20;
-/// What heartbeats follow from.
+/// The heartbeat interval is derived from this.
 const WAIT_TIME_MS: u64 = 50;
 /// More rounds than any exchange needs.
 const ROUNDS_MAX: usize = 2000;
@@ -45,7 +45,7 @@ pub(crate) fn start(node: Node, count: usize, storage: MemoryStorage, now: Milli
     Raft::new(config, storage, now).expect("the disk is sound")
 }
 
-/// A disk with this on it, durably.
+/// A storage that holds this content durably.
 pub(crate) fn storage(disk: &Disk) -> MemoryStorage {
     let mut storage = MemoryStorage::default();
     for (position, (term, data)) in disk.log.iter().enumerate() {
@@ -66,14 +66,14 @@ pub(crate) fn log(raft: &Raft<MemoryStorage>) -> Vec<LoggedEntry> {
     (1..=raft.last_index().0)
         .map(|index| {
             let entry = raft.storage().entry(Index(index)).expect("memory does not fail");
-            // The other implementation does not write down who its members are.
+            // The other implementation has no configuration entries here.
             let is_command = entry.kind() == EntryKind::Command;
             (entry.term().0, if is_command { entry.payload().to_vec() } else { Vec::new() })
         })
         .collect()
 }
 
-/// The rest of a turn: what it sends.
+/// Runs the rest of a turn, and returns the messages to send.
 pub(crate) fn turn(raft: &mut Raft<MemoryStorage>, now: Millis) -> Vec<Envelope> {
     let mut out = Vec::new();
     loop {
@@ -141,7 +141,7 @@ impl Side for Ours {
 
     fn begin_quorum_check(&mut self, node: Node) {
         if self.raft(node).is_leader() {
-            // The heartbeat that is due then must not find that all contact is too long ago.
+            // The next heartbeat must not find that all contact has already timed out.
             self.clocks[node] = self.clocks[node].after(ELECTION_TIMEOUT_MS / 2);
         }
     }
@@ -161,7 +161,7 @@ impl Side for Ours {
 
     fn restart(&mut self, node: Node) {
         let mut raft = self.nodes[node].take().expect("it runs");
-        // The other implementation writes its commit index down whenever it moves.
+        // The other implementation stores its commit index whenever it changes.
         raft.checkpoint().expect("memory does not fail");
         let (now, count) = (self.clocks[node], self.nodes.len());
         self.nodes[node] = Some(start(node, count, raft.into_storage().crash(), now));

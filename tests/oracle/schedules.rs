@@ -9,7 +9,7 @@ use crate::theirs::Theirs;
 /// Schedules in one run, unless `KEVA_ORACLE_SCHEDULES` says otherwise.
 const SCHEDULES_DEFAULT: u64 = 3_000;
 const EVENTS: usize = 40;
-/// After so many heartbeats of every leader everything that was lost has been sent again by both.
+/// After this many heartbeats of every leader, both implementations have resent all that was lost.
 const SETTLING_HEARTBEATS: usize = 4;
 
 #[derive(Clone, Debug)]
@@ -100,8 +100,8 @@ fn play(side: &mut dyn Side, event: &Event, old_cuts: &Cuts, cuts: &Cuts) -> boo
     answer
 }
 
-/// Voters that still hear from a leader refuse a pre-vote here and ignore it there. So ours knows earlier that it has
-/// lost; until somebody asks again, a pre-candidate and a follower without a leader are the same.
+/// A voter with a live leader refuses a pre-vote in Keva, and ignores it in `raft`. So our node knows earlier that it
+/// has lost. Until the next attempt, a pre-candidate is equivalent to a follower without a leader.
 fn comparable(mut views: Vec<View>) -> Vec<View> {
     for view in &mut views {
         if view.role == Role::PreCandidate {
@@ -111,8 +111,8 @@ fn comparable(mut views: Vec<View>) -> Vec<View> {
     views
 }
 
-/// Disks that earlier leaders have left with different ends, as in figure 7 of the paper: the entries of one term stand
-/// in one log, which begins as some log of an earlier term does; each node has a part of one of these logs.
+/// Disks with different tails from earlier leaders, as in figure 7 of the paper. Each term has one log, which starts
+/// with a prefix of an earlier term's log. Each node has a prefix of one of these logs.
 fn divergent_disks(rng: &mut Rng, count: usize) -> Vec<Disk> {
     let mut logs: Vec<Vec<LoggedEntry>> = vec![Vec::new()];
     let terms = rng.range(1, 8);
@@ -133,7 +133,7 @@ fn divergent_disks(rng: &mut Rng, count: usize) -> Vec<Disk> {
         .collect()
 }
 
-/// Figure 7 of the paper: whatever the followers lack or have too much, the leader's log becomes everybody's.
+/// Figure 7 of the paper: whatever entries the followers lack or have in excess, they all get the leader's log.
 #[test]
 fn figure_7() {
     let log = |terms: &[u64]| terms.iter().map(|term| (*term, format!("of {term}").into_bytes())).collect();
@@ -156,8 +156,8 @@ fn figure_7() {
     assert!(views.iter().all(|view| view.log == views[0].log), "{views:?}");
 }
 
-/// The other implementation also learns from requests for votes and from refusals how far the log is committed. A node
-/// without a leader may so be ahead of ours, until there is a leader again.
+/// The other implementation also learns the commit index from requests for votes and from refusals. So a node without a
+/// leader may be ahead of ours, until there is a leader again.
 fn forget_news_from_votes(ours: &[View], theirs: &mut [View]) {
     for (our, their) in ours.iter().zip(theirs) {
         if our.leader.is_none() && their.commit > our.commit {
@@ -170,28 +170,28 @@ fn is_one_way(cuts: &Cuts) -> bool {
     cuts.iter().any(|(from, to)| !cuts.contains(&(*to, *from)))
 }
 
-/// A voter that still hears from a leader refuses a vote here, with its term, and ignores the request there. So a node
-/// that does not hear from that leader may learn its term earlier.
-fn same_office(our: &View, their: &View) -> bool {
+/// A voter with a live leader refuses a vote in Keva, with its term, and ignores the request in `raft`. So our node may
+/// learn that term earlier, if it does not hear from the leader itself.
+fn same_leadership(our: &View, their: &View) -> bool {
     let knows_more = our.leader.is_none() && our.term > their.term;
     (our.role, our.leader) == (their.role, their.leader) && (our.term == their.term || knows_more)
 }
 
 fn only_terms_differ(ours: &[View], theirs: &[View]) -> bool {
     let same_log = |our: &View, their: &View| our.commit == their.commit && our.log == their.log;
-    ours.iter().zip(theirs).all(|(our, their)| same_office(our, their) && same_log(our, their))
+    ours.iter().zip(theirs).all(|(our, their)| same_leadership(our, their) && same_log(our, their))
 }
 
-/// A node that hears its leader and is not heard by it: how much a leader sends without an answer is its own choice.
-/// The roles must be the same all the same, and what both have committed as well.
+/// For a node that hears its leader but is not heard by it. Each implementation decides how much a leader sends without
+/// a response. The roles must still be the same, and so must the entries that both have committed.
 fn only_progress_differs(ours: &[View], theirs: &[View]) -> bool {
     ours.iter().zip(theirs).all(|(our, their)| {
         let committed = our.commit.min(their.commit) as usize;
-        same_office(our, their) && our.log.iter().take(committed).eq(their.log.iter().take(committed))
+        same_leadership(our, their) && our.log.iter().take(committed).eq(their.log.iter().take(committed))
     })
 }
 
-/// How often something happened in all schedules: an event that never does is not compared.
+/// How often each situation occurred in all schedules. A situation that never occurs is not tested.
 #[derive(Default, Debug)]
 struct Seen {
     leaders: u64,
@@ -200,7 +200,7 @@ struct Seen {
     two_leaders: u64,
     hopeless_campaigns: u64,
     step_downs: u64,
-    /// Schedules that ended early, because of what is said at [`same_office`] and [`only_progress_differs`].
+    /// Schedules that ended early, for the reasons at [`same_leadership`] and [`only_progress_differs`].
     parted: u64,
 }
 
@@ -262,7 +262,7 @@ fn run(seed: u64, seen: &mut Seen) {
     }
 }
 
-/// Who can be elected, who must step down, which entries end up in which log, and how far it is committed.
+/// Compares which nodes are elected or step down, the entries in each log, and the commit indexes.
 #[test]
 fn clusters_come_to_the_same_logs() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse().expect("a number"));

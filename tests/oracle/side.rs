@@ -41,7 +41,7 @@ pub(crate) struct Disk {
 pub(crate) trait Side {
     /// The node's election timer fires.
     fn campaign(&mut self, node: Node);
-    /// So much time passes for the node that a leader that it heard from before binds it no longer.
+    /// Enough time passes that the node no longer has a live leader.
     fn expire(&mut self, node: Node);
     /// A leader sends heartbeats.
     fn heartbeat(&mut self, node: Node);
@@ -55,7 +55,7 @@ pub(crate) trait Side {
     fn restart(&mut self, node: Node);
     /// Both nodes learn that they have a new connection; what was on its way on an earlier one may be lost.
     fn reconnect(&mut self, left: Node, right: Node);
-    /// Everybody takes turns, and messages arrive in order or are lost on cut links, until nothing is left to do.
+    /// All nodes take turns until nothing is left to do. Messages arrive in order, or are lost on cut links.
     fn exchange(&mut self, cuts: &Cuts);
     /// What is seen of all nodes.
     fn views(&self) -> Vec<View>;

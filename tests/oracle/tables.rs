@@ -30,7 +30,7 @@ fn last_id(log: &[LoggedEntry]) -> EntryId {
     EntryId::new(Term(log.last().map_or(0, |entry| entry.0)), Index(log.len() as u64))
 }
 
-/// A node of both, on the same disk.
+/// One node of each implementation, with the same disk content.
 fn voter(
     disk: &Disk,
 ) -> (keva::raft::raft::Raft<crate::memory_storage::MemoryStorage>, raft::RawNode<raft::storage::MemStorage>)
@@ -39,7 +39,7 @@ fn voter(
     (our, theirs::start(VOTER, theirs::storage(disk, COUNT)))
 }
 
-/// The same votes and the same promises are given, whatever the logs, the terms and the votes before.
+/// Both grant the same votes and pre-votes, for any logs, terms and earlier votes.
 #[test]
 fn votes_over_random_logs() {
     let mut rng = Rng::new(1);
@@ -136,7 +136,7 @@ fn carried(log: &[LoggedEntry], first: usize, end: usize) -> (Entries, Vec<eraft
     (ours, theirs)
 }
 
-/// The same entries are taken, the same tail is cut, the same commit index and the same hint result.
+/// Both accept the same entries, truncate the same tail, and reach the same commit index and hint.
 #[test]
 fn appends_over_random_logs() {
     let mut rng = Rng::new(2);
@@ -159,7 +159,7 @@ fn appends_over_random_logs() {
         if log.len() > common
             && log[common..].iter().any(|(term, _)| leader_log.iter().any(|entry| entry.0 == *term))
         {
-            // Two entries of one term would then stand at different places of two logs.
+            // Otherwise entries of one term would have different positions in the two logs.
             log.truncate(common);
         }
         let commit = rng.range(0, common as u64 + 1);

@@ -1,5 +1,5 @@
-//! What the snapshots of this workload hold: the digest of every entry that they cover, and something to make them
-//! larger. Whoever reads one sees whether every byte of it is what was written.
+//! The content of the workload's snapshots: the digest of every covered entry, plus padding. A reader can verify every
+//! byte.
 
 use keva::raft::storage::{SnapshotMeta, Storage, StorageError};
 use keva::raft::types::EntryId;
@@ -10,7 +10,7 @@ use crate::node::Node;
 /// Bytes of a number.
 const WORD_BYTES: usize = 8;
 
-/// The content of a snapshot of these entries, of `bytes` or what it takes. What fills it is drawn from `seed`.
+/// The content of a snapshot of these entries, at least `bytes` long. The padding is drawn from `seed`.
 pub(crate) fn encode(digests: &[u64], seed: u64, bytes: usize) -> Vec<u8> {
     let head = [digests.len() as u64, seed];
     let mut content: Vec<u8> = head.iter().chain(digests).flat_map(|word| word.to_le_bytes()).collect();
@@ -35,7 +35,7 @@ fn decode(content: &[u8]) -> Result<Vec<u64>, String> {
     Ok(digests)
 }
 
-/// Zeros, as a file has that was never written, or anything but zeros.
+/// Padding: either zeros, as in a file that was never written, or random bytes.
 fn filling(seed: u64, len: usize) -> Vec<u8> {
     let mut rng = Rng::new(seed);
     if seed.is_multiple_of(4) {
@@ -44,7 +44,7 @@ fn filling(seed: u64, len: usize) -> Vec<u8> {
     (0..len).map(|_| rng.next_u64() as u8).collect()
 }
 
-/// What a leader would say of a snapshot.
+/// The metadata that a leader would send with this snapshot.
 pub(crate) fn meta(last: EntryId, content: &[u8]) -> SnapshotMeta {
     SnapshotMeta { last, bytes: content.len() as u64, crc: crc32c::crc32c(content) }
 }

@@ -6,7 +6,7 @@ use crate::image::{BLOCK_BYTES, Image};
 use crate::promises::Promises;
 use crate::recorder::Event;
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
 /// A recording, played up to a moment.
@@ -20,11 +20,11 @@ pub(crate) struct Player<'a> {
     promises: Promises,
 }
 
-/// What of the unflushed blocks a cut leaves.
+/// The unflushed blocks that survive a cut.
 pub(crate) struct Cut<'a> {
     /// Offset and bytes, in the order of their writing.
     pub(crate) kept: Vec<(usize, &'a [u8])>,
-    /// For people.
+    /// A description for error messages.
     pub(crate) how: String,
 }
 
@@ -34,7 +34,7 @@ impl<'a> Player<'a> {
         Player { events, position: 0, durable: base, unflushed: Vec::new(), promises }
     }
 
-    /// Goes on to the moment before the event at `position`.
+    /// Advances to the moment before the event at `position`.
     ///
     /// # Errors
     /// When the workload itself saw a broken promise.
@@ -71,7 +71,7 @@ impl<'a> Player<'a> {
         &self.durable
     }
 
-    /// The last few notes, for people.
+    /// The last few notes, for error messages.
     pub(crate) fn notes(&self) -> Vec<String> {
         let notes = self.events[..self.position].iter().rev().filter_map(|event| match event {
             Event::Note(note) => Some(note.summary()),
@@ -126,8 +126,8 @@ impl<'a> Player<'a> {
     }
 }
 
-/// Some sectors of a block. The first block stays whole: the checksum of ext4's superblock is in another sector than
-/// what changes most, and no file system over it can help when that is torn.
+/// Keeps some sectors of a block. The first block is never torn: the checksum of ext4's superblock is in a different
+/// sector from the fields that change most, and no program can repair that.
 fn tear<'a>((offset, bytes): (usize, &'a [u8]), rng: &mut Rng) -> Vec<(usize, &'a [u8])> {
     if offset < BLOCK_BYTES || rng.range(0, 2) == 0 {
         return vec![(offset, bytes)];

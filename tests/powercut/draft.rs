@@ -7,20 +7,20 @@ use keva::util::rng::Rng;
 use crate::content;
 use crate::node::Node;
 
-/// What is written, and how far it is.
+/// The snapshot's content, and how much of it is written.
 pub(crate) struct Draft {
     last: EntryId,
     /// The digests of the entries that it covers.
     covered: Vec<u64>,
     content: Vec<u8>,
     written: usize,
-    /// What the leader says of it; `None` for the node's own.
+    /// The metadata from the leader; `None` for the node's own snapshot.
     expected: Option<SnapshotMeta>,
 }
 
 impl Draft {
-    /// One of the log, whose digests these are: up to any entry that the newest snapshot does not cover yet. `None`
-    /// when there is no such entry.
+    /// A snapshot of the node's own log, whose digests are `log`. It ends at a random entry that the newest snapshot
+    /// does not cover yet. `None` when there is no such entry.
     pub(crate) fn of_log(node: &Node, log: &[u64], rng: &mut Rng) -> Option<Draft> {
         let newest = node.snapshot().map_or(0, |meta| meta.last.index.0);
         let index = rng.range(newest, node.last_index().0 + 1).max(newest + 1);
@@ -28,8 +28,8 @@ impl Draft {
         Some(Draft::new(EntryId::new(term, Index(index)), log[..index as usize].to_vec(), None, rng))
     }
 
-    /// One that a leader of the present term sends, because it has everything that is committed and this node does not.
-    /// The node may still have the last entry that it covers, or others in the place of its entries, or none.
+    /// A snapshot from the leader of the current term, which has committed entries that this node lacks. The node may
+    /// have the snapshot's last entry, conflicting entries, or none.
     pub(crate) fn of_leader(node: &Node, log: &[u64], rng: &mut Rng) -> Draft {
         let newest = node.snapshot().map_or(0, |meta| meta.last.index.0);
         let floor = node.hard_state().commit_index.0.max(newest);
@@ -60,7 +60,7 @@ impl Draft {
         Draft { last, covered, content, written: 0, expected }
     }
 
-    /// Has the storage begin it. `false`: there is no space.
+    /// Starts the snapshot in the storage. Returns `false` if there is no space.
     pub(crate) fn begin(&self, node: &mut Node) -> Result<bool, StorageError> {
         node.begin_snapshot(self.last, self.content.len() as u64)
     }

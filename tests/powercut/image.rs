@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Bytes of the disk: the least with room for a journal and a long run.
+/// The size of the disk: just enough for a journal and a long run.
 pub(crate) const IMAGE_BYTES: usize = 64 << 20;
 /// The file system's block.
 pub(crate) const BLOCK_BYTES: usize = 4096;

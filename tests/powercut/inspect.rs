@@ -45,7 +45,7 @@ fn check(directory: &Path, promises: &Promises, segment_bytes: usize) -> Result<
     node.close().map_err(failed)?;
     let (node, report) = open(3)?;
     if !report.clean {
-        return Err(format!("a stop in good order looks like a crash: {report}"));
+        return Err(format!("a clean stop looks like a crash: {report}"));
     }
     compare(&node, &expected, &report)
 }
@@ -97,7 +97,7 @@ fn take_snapshot(node: &mut Node, mut expected: Found) -> Result<Found, StorageE
     }
 }
 
-/// The next start shows what was there.
+/// Checks that a restart shows the same content as before.
 fn compare(node: &Node, before: &Found, report: &RecoveryReport) -> Result<(), String> {
     let expected = Found { incarnation: before.incarnation + 1, ..before.clone() };
     let found = Found::read(node).map_err(|error| format!("cannot read after recovery: {error}"))?;

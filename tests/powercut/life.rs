@@ -1,5 +1,5 @@
-//! A life: a file system is mounted over the recorded disk, the workload runs on it, and then the power is cut at many
-//! moments of the recording. Each leaves an image, which is mounted and inspected.
+//! A life is one run of the workload, on a file system over the recorded disk. Afterwards the power is cut at many
+//! moments of the recording. Each cut leaves an image, which is mounted and inspected.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ const SEGMENT_BYTES: [u64; 3] = [8192, 16384, 65536];
 /// The node's working directory in its file system.
 const NODE_DIRECTORY: &str = "node";
 
-/// Where everything happens: directories of their own below a scratch directory, on a file system in memory.
+/// The directories of a run, below a scratch directory on a file system in memory.
 pub(crate) struct Places {
     scratch: PathBuf,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Tally {
     pub(crate) images: u64,
     pub(crate) writes: usize,
     pub(crate) flushes: usize,
-    /// Snapshots that were about to become the newest: beside the log, and in its place.
+    /// Snapshots that were about to be published: those that keep the log, and those that replace it.
     pub(crate) log_snapshots: usize,
     pub(crate) installed_snapshots: usize,
     /// Time for all images together.
@@ -48,12 +48,12 @@ pub(crate) struct Disk {
     pub(crate) promises: Promises,
 }
 
-/// What a life needs to know.
+/// The parameters of one life.
 pub(crate) struct Life<'a> {
     pub(crate) places: &'a Places,
     pub(crate) recorder: &'a Recorder,
     pub(crate) seed: u64,
-    /// No more than this.
+    /// The most images to inspect.
     pub(crate) images: u64,
     /// Where an image is left when it is wrong.
     pub(crate) keep: &'a Path,
@@ -62,7 +62,7 @@ pub(crate) struct Life<'a> {
 /// What was recorded.
 struct Recorded {
     events: Vec<Event>,
-    /// Where the workload began: what is before is the file system's own affair.
+    /// The event at which the workload began. Earlier events come from mounting.
     start: usize,
 }
 
@@ -96,7 +96,7 @@ impl Places {
     }
 }
 
-/// An empty file system, made over what the disk held before: the blocks that no file has keep their old bytes.
+/// Makes an empty file system over the disk's old content, so that unused blocks keep their old bytes.
 pub(crate) fn make_file_system(places: &Places, old: &Image) -> Result<Disk, String> {
     let path = places.image();
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
@@ -110,7 +110,7 @@ pub(crate) fn make_file_system(places: &Places, old: &Image) -> Result<Disk, Str
 }
 
 impl Life<'_> {
-    /// Lives on `disk`, and returns what one of the cuts left of it.
+    /// Runs the workload on `disk`, inspects the cuts, and returns the disk that one of them left.
     ///
     /// # Errors
     /// With the promise that was broken, and where.
@@ -169,7 +169,7 @@ impl Life<'_> {
         let start = self.recorder.position();
         let mut child = self.start_workload(segment_bytes)?;
         let listened = self.listen(&mut child);
-        let status = child.wait().map_err(|error| format!("the workload has no end: {error}"))?;
+        let status = child.wait().map_err(|error| format!("cannot wait for the workload: {error}"))?;
         let events = self.recorder.take();
         mount.close()?;
         listened?;
@@ -198,7 +198,7 @@ impl Life<'_> {
         let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
         let mut answers = child.stdin.take().expect("it is piped");
         for line in lines {
-            let line = line.map_err(|error| format!("the workload cannot be heard: {error}"))?;
+            let line = line.map_err(|error| format!("cannot read from the workload: {error}"))?;
             let note = Note::decode(&line).ok_or_else(|| format!("the workload said: {line}"))?;
             self.recorder.note(note);
             // A workload that has ended needs no answer; its exit status tells why.
@@ -223,7 +223,7 @@ impl Life<'_> {
     }
 }
 
-/// The moments of the cuts, in order: before every flush, and as many others, of which half are right behind a note.
+/// The moments of the cuts, in order: one before every flush, and as many others, half of them right after a note.
 fn choose_moments(recorded: &Recorded, limit: u64, rng: &mut Rng) -> Vec<usize> {
     let events = &recorded.events;
     let places = |is_wanted: fn(&Event) -> bool| -> Vec<usize> {

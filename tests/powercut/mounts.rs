@@ -1,5 +1,5 @@
-//! Loop devices and mounts. What is made here is undone when its value is dropped; when this process dies before,
-//! scripts/powercut.sh does it.
+//! Loop devices and mounts. Each is released when its value is dropped. If this process dies first, scripts/powercut.sh
+//! releases it.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -15,10 +15,10 @@ pub(crate) fn run(program: &str, words: &[&OsStr]) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// An ext4 file system, mounted over a loop device over a file. Only child processes touch it here when the file is
-/// this process's own: whoever serves a file system must not wait for it.
+/// An ext4 file system on a loop device over a file. If this process serves that file, only child processes may use the
+/// file system, to avoid a deadlock.
 pub(crate) struct Mount {
-    /// `None` once given back.
+    /// `None` once it is detached.
     device: Option<PathBuf>,
     mounted_on: Option<PathBuf>,
 }

@@ -19,9 +19,9 @@ pub(crate) type Node = LogStorage<DataDir>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Found {
     pub(crate) incarnation: u64,
-    /// The directory's.
+    /// The node ID of the directory.
     pub(crate) number: u64,
-    /// The log begins behind it.
+    /// The log begins after this index.
     pub(crate) base: u64,
     pub(crate) hard_state: HardState,
     /// The digest of each entry that the newest snapshot covers, as its content says.
@@ -57,14 +57,14 @@ impl Found {
         Some(log)
     }
 
-    /// The same, but for entries under the snapshot that may go at any start.
+    /// Whether both are equal, except for entries that the snapshot covers, which any start may remove.
     pub(crate) fn is_like(&self, other: &Found) -> bool {
         let without_log = |found: &Found| Found { base: 0, entries: Vec::new(), ..found.clone() };
         let log = self.whole_log();
         log.is_some() && log == other.whole_log() && without_log(self) == without_log(other)
     }
 
-    /// For people.
+    /// A description for error messages.
     pub(crate) fn summary(&self) -> String {
         let HardState { term, vote, commit_index } = self.hard_state;
         format!(
@@ -93,9 +93,9 @@ pub(crate) fn open(
     let options =
         StorageOptions { identity: "a".into(), segment_bytes, log_margin_bytes: 0, rng: Rng::new(seed) };
     let (mut node, report) = LogStorage::open(DataDir::open(directory)?, options)?;
-    // As in a real node, helpers make the changes. Nobody sleeps here, so nobody is woken.
+    // As in a real node, helper threads do the writing. No poll loop sleeps here, so there is nothing to wake.
     node.start_helper(Arc::new(|| ()))?;
-    // What others would set aside is a failure here.
+    // A single voter never sets files aside, so all damage shows as a failure.
     node.set_sole_voter(true)?;
     Ok((node, report))
 }

@@ -1,5 +1,4 @@
-//! What the workload says about itself, in the order in which it happens: what it is about to do, and what has become
-//! certain. One line of text each.
+//! The workload's notes, one line of text each, in order: what it is about to do, and what has become durable.
 
 use keva::raft::types::{HardState, Index, NodeId, Term};
 
@@ -12,12 +11,12 @@ pub(crate) enum Note {
     Opened(Found),
     /// Entries with these digests are about to be appended.
     Append(Vec<u64>),
-    /// Every entry behind this one is about to be removed.
+    /// Every entry after this index is about to be removed.
     Remove(u64),
     /// The hard state is about to be changed.
     HardState(HardState),
-    /// A snapshot is about to become the newest one. It covers entries with these digests; the log behind it stays, or
-    /// there is none afterwards.
+    /// A snapshot is about to become the newest one. It covers entries with these digests. The log after it either
+    /// stays or is discarded.
     Publish {
         /// The log has the last entry that it covers.
         keeps_log: bool,
@@ -83,13 +82,13 @@ impl Note {
         })
     }
 
-    /// The line for people: without the digests.
+    /// The line without the digests, for error messages.
     pub(crate) fn summary(&self) -> String {
         match self {
             Note::Opened(found) => format!("opened: {}", found.summary()),
             Note::Append(digests) => format!("append {} entries", digests.len()),
             Note::Publish { keeps_log, covered } => {
-                let rest = if *keeps_log { "the log stays" } else { "no log behind it" };
+                let rest = if *keeps_log { "the log stays" } else { "no log after it" };
                 format!("publish a snapshot up to {}, {rest}", covered.len())
             }
             _ => self.encode(),

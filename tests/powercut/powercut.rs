@@ -2,7 +2,7 @@
 //! Then the power is cut at hundreds of moments: what was flushed is there, what was not is there, lost or torn at
 //! random. The file system is mounted, the storage is opened, and every promise that was made before the cut must hold.
 //!
-//! A node has several lives: the next begins with what a cut of the one before left, so recovery is cut as well.
+//! A node has several lives (see `life`). Each begins with what a cut of the previous one left, so recovery is cut too.
 //!
 //! scripts/powercut.sh starts this, and cleans up whatever happens.
 
@@ -155,7 +155,7 @@ impl Tally {
         let mean = self.inspecting.as_secs_f64() * 1000.0 / self.images.max(1) as f64;
         format!(
             "{} images of {} lives kept every promise; {mean:.0} ms per image; {} writes, {} flushes, {} snapshots of \
-             the log and {} in its place recorded",
+             the log and {} from a leader recorded",
             self.images, self.lives, self.writes, self.flushes, self.log_snapshots, self.installed_snapshots
         )
     }

@@ -5,31 +5,31 @@ use keva::raft::types::HardState;
 use crate::node::Found;
 use crate::note::Note;
 
-/// Everything that was ever promised and is still possible.
+/// The states that the storage may be in after a cut.
 #[derive(Clone, Debug)]
 pub(crate) struct Promises {
     /// Every state since the last one that is known to be durable. The first is durable, the last is what was written.
     states: Vec<State>,
     /// The last start that is known to be counted.
     incarnation: u64,
-    /// The directory's number, once it is fixed.
+    /// The node ID of the directory, once it is durable.
     number: Option<u64>,
 }
 
 /// What the storage holds.
 #[derive(Clone, Debug, Default)]
 struct State {
-    /// The digests of all entries from index 1 on, those included that a snapshot covers.
+    /// The digests of all entries from index 1 on, including those that a snapshot covers.
     log: Vec<u64>,
     /// How many entries the newest snapshot covers.
     covered: usize,
-    /// How many entries of the durable log nothing has removed since.
+    /// How many durable entries have not been removed since, and so must survive.
     floor: usize,
     hard_state: HardState,
 }
 
 impl Promises {
-    /// Of a node that was never started.
+    /// The promises of a node that was never started.
     pub(crate) fn none() -> Promises {
         Promises { states: vec![State::default()], incarnation: 0, number: None }
     }
@@ -59,7 +59,7 @@ impl Promises {
                     state.floor = covered.len();
                 }
             }),
-            // With all that was written before.
+            // Publishing also makes all earlier writes durable.
             Note::Published => self.states = vec![self.state().clone()],
             Note::Synced => {
                 let mut state = self.state().clone();
@@ -92,13 +92,13 @@ impl Promises {
             return Err(format!("the hard state is wrong: {}; {}", found.summary(), self.expected()));
         }
         if found.hard_state.commit_index.0 > found.last_index() {
-            return Err(format!("the commit index is behind the end of the log: {}", found.summary()));
+            return Err(format!("the commit index is beyond the end of the log: {}", found.summary()));
         }
         if found.incarnation <= self.incarnation {
             return Err(format!("start {} was counted already", found.incarnation));
         }
         if self.number.is_some_and(|number| number != found.number) {
-            return Err("the directory has another number than before".into());
+            return Err("the directory has a different node ID than before".into());
         }
         Ok(())
     }

@@ -177,7 +177,7 @@ impl Filesystem for Disk {
         reply.written(bytes.len() as u32);
     }
 
-    /// Not a flush of the disk: somebody closed the file.
+    /// Not a flush of the disk: a process has closed the file.
     fn flush(
         &self,
         _request: &Request,

@@ -1,5 +1,5 @@
-//! The workload: a process of its own that uses a storage in every way that the product does, and notes on its standard
-//! output what it is about to do and what has become certain. It waits after each line until that is recorded.
+//! The workload: a separate process that uses a storage in every way that the product does. It prints what it is about
+//! to do and what has become durable, and waits after each line until that is recorded.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, Write};
@@ -25,20 +25,20 @@ enum Step {
     Append,
     ChangeHardState,
     RemoveSuffix,
-    /// A snapshot is begun, or goes on.
+    /// Begins or continues a snapshot.
     Snapshot,
     Maintain,
-    /// The process dies and is started again; the kernel keeps what is in its cache. What the storage then shows is
-    /// promised, although no sync came after its writing.
+    /// The process dies and restarts; the kernel keeps its cache. What the storage then shows counts as promised,
+    /// although the workload has not synced it.
     Crash,
-    /// A stop in good order.
+    /// A clean stop and a start.
     Restart,
     /// The kernel writes back what it likes, and flushes nothing.
     WriteBack,
     Sync,
 }
 
-/// The steps with how often they come, in parts of their sum.
+/// The steps, with their relative frequencies.
 const STEPS: [(Step, u64); 9] = [
     (Step::Append, 10),
     (Step::ChangeHardState, 3),
@@ -60,7 +60,7 @@ pub(crate) struct Workload {
     node: Option<Node>,
     /// Entries that are durable and were not removed: the commit index may be as high.
     durable: u64,
-    /// The digests of all entries, those included that a snapshot covers.
+    /// The digests of all entries, including those that a snapshot covers.
     log: Vec<u64>,
     /// The snapshot that is being written.
     draft: Option<Draft>,
@@ -103,7 +103,7 @@ impl Workload {
         let (node, _) = node::open(&self.directory, self.segment_bytes, seed)?;
         let found = Found::read(&node)?;
         self.durable = found.last_index();
-        // With a gap, the note tells.
+        // If there is a gap, the note reports it.
         self.log = found.whole_log().unwrap_or_default();
         self.draft = None;
         self.node = Some(node);
@@ -133,7 +133,7 @@ impl Workload {
             Step::ChangeHardState => self.change_hard_state(),
             Step::RemoveSuffix => {
                 let last = self.node().last_index().0;
-                let floor = self.removable_behind();
+                let floor = self.removable_after();
                 let last_kept = self.rng.range(floor, last + 1);
                 say(&Note::Remove(last_kept));
                 self.durable = self.durable.min(last_kept);
@@ -147,7 +147,7 @@ impl Workload {
             }
             Step::Crash => {
                 if self.rng.range(0, 2) == 0 {
-                    // So much is written at once, without a sync.
+                    // A payload this large is written immediately, without a sync.
                     let payload = self.fill(LOG_BUFFER_BYTES_MAX);
                     self.append(vec![payload])?;
                 }
@@ -168,7 +168,7 @@ impl Workload {
     }
 
     /// Entries up to here must stay: committed ones, and those that a snapshot has or is about to have.
-    fn removable_behind(&mut self) -> u64 {
+    fn removable_after(&mut self) -> u64 {
         let node = self.node.as_mut().expect("the storage is open");
         let newest = node.snapshot().map_or(0, |meta| meta.last.index.0);
         let draft =
@@ -177,7 +177,7 @@ impl Workload {
     }
 
     fn append(&mut self, payloads: Vec<Vec<u8>>) -> Result<(), StorageError> {
-        // What the leader's snapshot covers has other entries than these under the same ids.
+        // The leader's snapshot covers other entries with the same IDs, so start a new term.
         let hard_state = self.node().hard_state();
         if self.draft.as_ref().is_some_and(|draft| draft.last().term == hard_state.term) {
             self.set_hard_state(HardState { term: Term(hard_state.term.0 + 1), ..hard_state })?;
@@ -206,7 +206,7 @@ impl Workload {
         self.node().set_hard_state(hard_state)
     }
 
-    /// Some slices of a snapshot. One that is whole becomes the newest, unless the process dies over it.
+    /// Writes some slices of a snapshot. A complete snapshot is published, unless the process dies meanwhile.
     fn snapshot(&mut self) -> Result<(), StorageError> {
         if self.draft.is_some() && self.rng.range(0, 12) == 0 {
             self.draft = None;
@@ -323,7 +323,7 @@ impl Workload {
         paths
     }
 
-    /// "I need this no longer" makes the kernel start to write it.
+    /// `POSIX_FADV_DONTNEED` makes the kernel start to write a file back.
     fn write_back(&mut self) {
         for path in self.files() {
             if self.rng.range(0, 2) == 0 {
