@@ -132,8 +132,11 @@ impl<S: NodeStorage> Replica<S> {
     /// process, means that its disk was replaced by an older copy.
     pub fn handle_peer_connected(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
         // Only the peer's own disk can tell whether its process succeeds the known one, or runs on an older copy.
-        let known = self.raft.last_met(peer).map(|member| member.process_id);
-        let known = self.membership.known_before.get(&peer).copied().or(known).unwrap_or_default();
+        let latest = self.raft.last_met(peer).map(|member| member.process_id).unwrap_or_default();
+        let earliest = self.membership.known_before.get(&peer).copied();
+        // A copy that was started often enough passes for a successor of the latest process, so the earliest one is the
+        // better test. But a copy may be newer than the earliest process, and then only the latest one exposes it.
+        let known = earliest.filter(|_| process_id.can_follow(latest)).unwrap_or(latest);
         self.raft.send(peer, Message::StartKnown { process_id: known });
         if !self.raft.has_peer(peer) {
             return;
