@@ -1,4 +1,4 @@
-//! Keva: a replicated, linearizable key-value store that people drive with curl.
+//! Keva: a replicated, linearizable key-value store that can be used with curl.
 //!
 //! Each node runs one thread with one poll loop. Helper threads without any state wait for the disk. The nodes agree on a
 //! log of writes with the [Raft](https://raft.github.io) protocol, and each applies that log to its keys, which are in memory.
@@ -45,6 +45,9 @@
 //! If the leader changes meanwhile, that node sends the command again, and the state machine skips commands that it has
 //! already applied. So a client sees a fail-over as a pause, not as an error.
 //!
+//! Each layer has its own word. [`api`] parses an HTTP request into an *action*. A connection passes the action on as a
+//! *call*, which adds an ID. The replica returns a *reply*, and [`api`] renders that as the HTTP *response*.
+//!
 //! # One read
 //!
 //! 1. All reads that arrive in one turn share one `ReadIndex` request to the leader.
@@ -62,23 +65,28 @@
 //! | process | one run of a node, from start to exit; its `ProcessId` shows when a disk was replaced by an older copy |
 //! | incarnation | how many times a node has been started on its working directory |
 //! | peer | another node, as seen from this one |
-//! | link | a TCP connection to or from a peer, after the greeting |
+//! | link | a TCP connection to or from a peer; it is *up* once both sides have sent their greeting |
+//! | greeting | the first message on a link, in which a node identifies itself |
 //! | member | a node that the configuration lists |
 //! | configuration | the members, as an entry of the Raft log; not to be confused with keva.toml |
 //! | voter | a member that counts towards a majority |
 //! | learner | a member without a vote; its public state is `copy` |
-//! | spare | a learner that is up to date, and gets a vote when the cluster needs one |
+//! | spare | a learner that is up to date, and gets a vote when the cluster needs one; a *spare file* is an unused log file |
 //! | read-only node | a learner with `votes = false`, which never gets a vote |
 //! | bootstrap | how a node without a cluster founds one or joins one |
 //! | transfer | the leader makes another voter the leader |
 //! | level | the version of the formats that all members know; new formats are used only from a new level on |
 //! | turn | one pass of the poll loop |
 //! | ticket | the number of a client's request within a node |
+//! | origin | the node that received a write from its client |
+//! | standstill | a time in which the process did not read its sockets, for example because it was suspended |
 //! | revision | the index of the entry that last changed a key |
 //! | logical time | the leader's time, recorded in the log; keys expire by it |
 //! | time to live, TTL | how long a key exists after its last write |
 //! | subscription | the keys that a watch or a waiting request follows |
 //! | read barrier | a linearizable read without a key: it proves that this node has missed no change |
+//! | hard state | the term, the vote and the commit index, as stored on disk |
+//! | helper | a thread that writes and syncs files for the poll loop |
 //! | maintenance | periodic work on the disk that no request waits for |
 //! | set aside | move damaged or outdated files out of use; the node then rejoins under a new ID |
 

@@ -10,7 +10,7 @@ use crate::raft::types::Index;
 use crate::replica::io::{Listing, Request};
 use crate::watch::Subscription;
 
-/// The body of a successful write, byte for byte as in the original Keva.
+/// The response body for a successful write. It is the same as in the first version of Keva, byte for byte.
 pub(super) const DONE: &str = "{\"done\":\"true\"}";
 
 /// What the node has to do for a request.
@@ -36,7 +36,7 @@ pub enum Action {
         /// See [`Action::Submit`].
         timeout_ms: Option<u64>,
     },
-    /// A response that does not depend on the node's state.
+    /// Send this response. It does not depend on the node's state.
     Answer(Response),
 }
 
@@ -100,7 +100,7 @@ impl Action {
 pub enum Render {
     /// The result of a write.
     Write {
-        /// The write sets the value of one key. The key's new revision becomes the `ETag`.
+        /// The write sets the value of one key: a put, an append or an add. The key's new revision becomes the `ETag`.
         is_put: bool,
         /// Kept for the error message if the condition fails. `None` for an unconditional write.
         wanted: Option<Box<Wanted>>,

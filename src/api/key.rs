@@ -48,7 +48,7 @@ fn read(head: &RequestHead<'_, '_>, key: String, query: &str) -> Result<Action, 
     follow_key(head, &query, key, missing.is_some())
 }
 
-fn parse_summand(text: &str) -> Result<i64, Problem> {
+fn parse_increment(text: &str) -> Result<i64, Problem> {
     // In `add=+5`, the plus was decoded as a space.
     let text = text.trim_start();
     text.parse().map_err(|_| {
@@ -76,7 +76,7 @@ fn write(
     if deletes && query.get("ttl").is_some() {
         return Err(bad_parameter("a key that is deleted has no time to live; leave ttl out"));
     }
-    let (add, key) = (add.map(parse_summand).transpose()?, parse_key(key)?);
+    let (add, key) = (add.map(parse_increment).transpose()?, parse_key(key)?);
     let (timeout_ms, ttl_ms) = (query.timeout_ms()?, query.ttl_ms()?);
     let idempotency_key = idempotency_key(head)?;
     let takes_body = !deletes && add.is_none();

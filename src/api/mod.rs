@@ -20,7 +20,7 @@
 //! A write that a transaction can express needs only a route that builds that transaction. For a new command:
 //!
 //! 1. `kv/command.rs`: add a variant to [`Command`](crate::kv::command::Command). Apply it in `kv/execute.rs`, and say in
-//!    `replica/growth.rs` whether it needs space.
+//!    `replica/needs_space.rs` whether it needs space.
 //! 2. `raft/members.rs`: raise [`LEVEL`](crate::raft::members::LEVEL), and refuse the command while the `level` of the
 //!    cluster's configuration is lower. Nodes of an older release cannot apply it, so it must not reach the log until
 //!    all members are upgraded.

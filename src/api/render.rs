@@ -25,7 +25,7 @@ pub fn describe(page: StatusPage, view: &NodeView<'_>) -> Response {
 }
 
 /// The response to an [`super::Action::Submit`] that reads or writes keys. `leader` is the leader's name, if known.
-/// `time` is the cluster time, from which the remaining TTLs are computed.
+/// `time` is the logical time, from which the remaining TTLs are computed.
 ///
 /// # Panics
 /// If the reply belongs to another kind of request.

@@ -23,7 +23,7 @@ const VERSION: &str = concat!("{\"version\":\"", env!("KEVA_VERSION"), "\"}\n");
 const OPENAPI: &str = include_str!("openapi.json");
 
 impl Action {
-    /// Whether the response is public. Probes get it under any host name.
+    /// Whether the response is public. It is served under any host name, for health checks.
     fn is_public(&self) -> bool {
         matches!(self, Action::Answer(_) | Action::Submit { render: Render::Ready { verbose: false }, .. })
     }
@@ -75,7 +75,7 @@ pub fn route(
     grant: &Grant,
 ) -> Result<Action, Problem> {
     let action = find(head, length, hosts);
-    // A foreign page cannot make a browser send a token, so a request with one is safe from DNS rebinding.
+    // A page of another web site cannot make a browser send a token, so a request with one is safe from DNS rebinding.
     if !grant.has_token() && !action.as_ref().is_ok_and(Action::is_public) {
         hosts.check(head)?;
     }
@@ -90,9 +90,9 @@ pub fn route(
     Ok(action)
 }
 
-/// The `https://` URL for a browser that requests, in plaintext, a page that needs a token. There the browser can
-/// safely prompt for one. Help needs no token, but users copy its commands into shells, so it is redirected too, unless
-/// anonymous clients have rights.
+/// The `https://` URL to redirect to, if a browser uses plaintext for a page that needs a token. Over HTTPS, the
+/// browser can safely prompt for the token. Help needs no token, but users copy its commands into shells, so it is
+/// redirected too, unless anonymous clients have rights.
 fn https_location(
     head: &RequestHead<'_, '_>,
     hosts: &HostNames,

@@ -24,7 +24,7 @@ pub struct BodyDecoder {
     extension_bytes: usize,
     trailer_bytes: usize,
     /// Whether to keep the bytes or to skip them.
-    keeps: bool,
+    keeps_bytes: bool,
     bytes: Vec<u8>,
 }
 
@@ -57,11 +57,11 @@ enum BodyState {
 }
 
 impl BodyDecoder {
-    /// A decoder for a body of at most `limit` bytes; `keeps` says whether the bytes are kept.
+    /// A decoder for a body of at most `limit` bytes; `keeps_bytes` says whether the bytes are kept.
     ///
     /// # Errors
     /// The announced length is above the limit.
-    pub fn new(length: BodyLength, limit: usize, keeps: bool) -> Result<BodyDecoder, Problem> {
+    pub fn new(length: BodyLength, limit: usize, keeps_bytes: bool) -> Result<BodyDecoder, Problem> {
         let limit = limit as u64;
         let (state, left) = match length {
             BodyLength::None | BodyLength::Bytes(0) => (BodyState::Done, 0),
@@ -71,7 +71,17 @@ impl BodyDecoder {
         };
         let (line, extension_bytes, trailer_bytes) = (0, 0, 0);
         let (total, bytes) = (left, Vec::new());
-        Ok(BodyDecoder { state, limit, total, left, line, extension_bytes, trailer_bytes, keeps, bytes })
+        Ok(BodyDecoder {
+            state,
+            limit,
+            total,
+            left,
+            line,
+            extension_bytes,
+            trailer_bytes,
+            keeps_bytes,
+            bytes,
+        })
     }
 
     /// Whether the whole body was read.
@@ -86,7 +96,7 @@ impl BodyDecoder {
         self.bytes.capacity()
     }
 
-    /// The body's bytes, if they were to be kept.
+    /// The body's bytes. Empty if the decoder skipped them.
     #[must_use]
     pub fn into_bytes(self) -> Vec<u8> {
         self.bytes
@@ -112,7 +122,7 @@ impl BodyDecoder {
     /// Consumes content bytes and returns their number.
     fn take(&mut self, input: &[u8]) -> usize {
         let count = usize::try_from(self.left).map_or(input.len(), |left| left.min(input.len()));
-        if self.keeps {
+        if self.keeps_bytes {
             self.reserve(count);
             self.bytes.extend_from_slice(&input[..count]);
         }

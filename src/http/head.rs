@@ -1,4 +1,5 @@
-//! Finds the end of a request head in a stream of bytes, and parses the head (RFC 9112, sections 2 to 5).
+//! Finds the end of a request's head (the request line and the headers) in a stream of bytes, and parses the head (RFC
+//! 9112, sections 2 to 5).
 
 use std::mem::MaybeUninit;
 
@@ -148,7 +149,7 @@ impl<'h, 'b> RequestHead<'h, 'b> {
             .map(|header| header.value)
     }
 
-    /// The members of a comma-separated list that may be spread over several lines, without empty members
+    /// The elements of a comma-separated list that may be spread over several lines, without empty elements
     /// (RFC 9110, section 5.6.1). Not for lists with quoted strings.
     pub fn members(&self, name: &'static str) -> impl Iterator<Item = &'b [u8]> {
         self.values(name)
@@ -177,7 +178,7 @@ pub fn malformed(detail: impl Into<std::borrow::Cow<'static, str>>) -> Problem {
     Problem::bad_request("malformed-request", detail)
 }
 
-/// Whether the byte may be part of a token (RFC 9110, section 5.6.2).
+/// Whether the byte may be part of an HTTP token, such as a method or a header name (RFC 9110, section 5.6.2).
 #[must_use]
 pub fn is_token_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)

@@ -11,8 +11,8 @@ pub const JSON: &str = "application/json; charset=utf-8";
 /// Text, and values that are UTF-8.
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
-/// `no-store`: a browser would revalidate a cached response with its tag, which makes a `?wait=` request block although
-/// the page sent no condition. `no-transform`: a proxy that compresses a stream delays its events.
+/// `no-store`: a browser would revalidate a cached response with its `ETag`. A `?wait=` request would then block,
+/// although the web page set no condition. `no-transform`: a proxy that compresses a stream delays its events.
 const CACHE_CONTROL: &[u8] = b"Cache-Control: no-store, no-transform\r\n";
 
 /// The authentication schemes, sent with 401 (RFC 9110, section 11.6.1). `Basic` makes browsers prompt for a password.

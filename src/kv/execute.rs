@@ -122,7 +122,7 @@ impl Store {
         }
     }
 
-    /// Records a change for watches, and passes the old item to the incremental readers.
+    /// Records a change for watches, and passes the old item to the snapshot, backup and count in progress.
     fn on_change(&mut self, revision: Index, key: Arc<str>, kind: ChangeKind, old: Option<&Item>) {
         self.views.on_change(&key, old, matches!(kind, ChangeKind::Put(_)));
         self.changes.push(Change { revision, key, kind, is_last: false });

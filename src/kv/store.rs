@@ -19,8 +19,8 @@ use crate::kv::views::Views;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
-/// The state machine. Its state is determined only by the log up to [`Store::applied_index`]. The incremental readers
-/// and the changes of the last entry are not part of that state, and equality ignores them.
+/// The state machine. Its state is determined only by the log up to [`Store::applied_index`]. The snapshot, backup and
+/// count in progress (`views`) and the changes of the last entry are not part of that state, and equality ignores them.
 ///
 /// An entry may be applied in several steps. Between the steps, the keys are in an intermediate state: see
 /// [`Store::is_settled`].
@@ -53,7 +53,7 @@ impl Store {
     /// entries, which is the same on every node.
     ///
     /// # Panics
-    /// When an entry is skipped or repeated.
+    /// When `index` does not directly follow the applied index.
     pub fn apply(&mut self, index: Index, payload: Payload) -> Applied {
         self.apply_some(index, payload, usize::MAX).expect("without a limit, an entry is applied in one step")
     }
@@ -62,7 +62,7 @@ impl Store {
     /// finished; repeat the call to continue.
     ///
     /// # Panics
-    /// When an entry is skipped or repeated.
+    /// When `index` does not directly follow the applied index.
     pub fn apply_some(&mut self, index: Index, payload: Payload, removals_max: usize) -> Option<Applied> {
         assert_eq!(index, self.applied_index.next(), "entries are applied in order, each once");
         let Payload { id, time, write } = payload;
@@ -83,8 +83,8 @@ impl Store {
         self.changes.clear();
         self.logical_time = self.logical_time.max(time);
         self.idempotency.evict(self.logical_time);
-        // Internal commands have no sequence number. Repeating one is harmless, because its effect depends only on the
-        // time.
+        // The leader's own commands have no sequence number. Repeating one is harmless, because its effect depends only
+        // on the time.
         id.seq == 0 || self.sessions.advance(id)
     }
 
@@ -162,13 +162,13 @@ impl Store {
     /// Applies an entry that has no command: only the applied index advances.
     ///
     /// # Panics
-    /// When an entry is skipped or repeated.
+    /// When `index` does not directly follow the applied index.
     pub fn pass(&mut self, index: Index) {
         assert_eq!(index, self.applied_index.next(), "entries are applied in order, each once");
         self.leap(index);
     }
 
-    /// Advances the applied index to `index` without applying any entries. Recovery uses this to skip revisions.
+    /// Advances the applied index to `index` without applying any entries. `keva recover` uses this to skip revisions.
     ///
     /// # Panics
     /// When `index` is not above the applied index, or an entry is partly applied.

@@ -101,7 +101,7 @@ impl Peers {
         let refusal =
             |peer: &Peer| Some((peer.id, self.identity.check_membership(&peer.name, peer.membership).err()?));
         for (id, reason) in self.peers.iter().filter_map(refusal).collect::<Vec<_>>() {
-            self.close_links(now, id, || LinkError::Unwanted(reason.clone()));
+            self.close_links(now, id, || LinkError::RefusedHere(reason.clone()));
         }
     }
 
@@ -128,7 +128,7 @@ impl Peers {
             self.close_links(now, earlier.id, || LinkError::Replaced);
         }
         if self.peers.iter().filter(|peer| !peer.is_wanted() && !peer.is_removable()).count() >= NODES_MAX {
-            return Err(LinkError::Unwanted("too many unknown nodes are connected".into()));
+            return Err(LinkError::RefusedHere("too many unknown nodes are connected".into()));
         }
         let mut peer = Peer { is_id_known: true, ..self.new_peer(member) };
         peer.set_wanted(false);
@@ -322,8 +322,11 @@ impl Peers {
         }
         let should_warn = error.is_permanent() || peer.is_wanted() && now.0 >= PEER_OUTAGE_GRACE_MS;
         // Each search creates new contacts, so their own throttles would let every warning through.
-        let warnings =
-            if is_search { &mut self.stranger_warnings } else { &mut self.peer_mut(id).attempts.warnings };
+        let warnings = if is_search {
+            &mut self.unknown_sender_warnings
+        } else {
+            &mut self.peer_mut(id).attempts.warnings
+        };
         if should_warn && warnings.permits(now) {
             log::warn!("cannot reach {name} at {remote}: {reason}; retrying");
         }
@@ -339,7 +342,7 @@ impl Peers {
             PEER_REDIAL_MS_MAX
         } else {
             peer.attempts.failures += 1;
-            redial_pause(peer.attempts.failures, self.redial_pause_max, &mut self.rng)
+            redial_pause(peer.attempts.failures, self.redial_backoff_ms_max, &mut self.rng)
         };
         // A closed port shows that the host is up and the process is not, unless the process listened at the other address.
         let is_refused = !peer.addresses.is_current_unlikely()
@@ -386,7 +389,7 @@ impl Peers {
             _ => true,
         });
         let peer = self.peer_mut(id);
-        if matches!(error, LinkError::Frame(_) | LinkError::Unwanted(_)) {
+        if matches!(error, LinkError::Frame(_) | LinkError::RefusedHere(_)) {
             log::warn!("closed the link from {}: {error}", peer.name);
         } else {
             log::debug!("the link from {} ended: {error}", peer.name);

@@ -73,7 +73,7 @@ impl Peers {
         let named = |id: String| if id.is_empty() { "no secret".into() } else { format!("secret {id}") };
         let (ours, theirs) =
             (self.identity.secrets.to_string(), theirs.map_or_else(String::new, |id| id.to_string()));
-        LinkError::Unwanted(format!(
+        LinkError::RefusedHere(format!(
             "{} has {}, the other side has {}; unless you are replacing the secret, copy secret_file from one node to \
              all others",
             self.identity.own.name,
@@ -123,7 +123,7 @@ impl Peers {
             }
             self.record_refusal(&hello.member.name, &reason);
             self.call_back(now, hello);
-            return Err(LinkError::Unwanted(reason));
+            return Err(LinkError::RefusedHere(reason));
         }
         self.admit(now, &hello.member)?;
         self.peer_mut(id).addresses.add_reported(&hello.member.address, hello.member.keva_port, remote);
@@ -171,7 +171,7 @@ impl Peers {
         if peer.outgoing_link().is_none() {
             peer.dial_at(now);
         }
-        Err(LinkError::Unwanted(
+        Err(LinkError::RefusedHere(
             "a later process of the same node is already known; this node will dial back to check".into(),
         ))
     }
@@ -229,7 +229,7 @@ impl Peers {
             return Err(LinkError::Replaced);
         }
         if is_self {
-            return Err(LinkError::Unwanted("the address leads back to this node; correct it".into()));
+            return Err(LinkError::RefusedHere("the address leads back to this node; correct it".into()));
         }
         if let Err(reason) = self.identity.check(&hello) {
             if self.record_if_related(now, &hello) {
@@ -239,7 +239,7 @@ impl Peers {
                 }
                 self.handle_separation(dialled, hello.membership);
             }
-            return Err(LinkError::Unwanted(reason));
+            return Err(LinkError::RefusedHere(reason));
         }
         if is_contact {
             self.peer_mut(dialled).set_name(&hello.member.name);
@@ -248,7 +248,7 @@ impl Peers {
         let peer = self.peer_mut(dialled);
         let is_other = peer.is_id_known && has_cluster && hello.member.id != dialled;
         if peer.name != hello.member.name || is_other {
-            return Err(LinkError::Unwanted(format!(
+            return Err(LinkError::RefusedHere(format!(
                 "{} answers at this address instead",
                 hello.member.name
             )));
@@ -291,7 +291,7 @@ impl Peers {
     }
 
     /// An incoming connection ended before it was up. If it was refused, sends the reason, as far as the socket accepts it.
-    pub(super) fn refuse_stranger(&mut self, now: Millis, mut link: Link, error: &LinkError) {
+    pub(super) fn refuse_unknown_sender(&mut self, now: Millis, mut link: Link, error: &LinkError) {
         let remote = link.remote;
         if !error.is_permanent() {
             return log::debug!("a connection from {remote} ended before its greeting: {error}");
@@ -311,7 +311,7 @@ impl Peers {
         if let Err(error) = link.flush() {
             log::debug!("cannot send the refusal to {remote}: {error}");
         }
-        if self.stranger_warnings.permits(now) {
+        if self.unknown_sender_warnings.permits(now) {
             log::warn!("refused a connection from {remote} to keva_port: {error}");
         }
     }

@@ -64,7 +64,7 @@ pub(super) enum LinkError {
     Seal,
     /// This node refused the other side, for this reason.
     #[error("{0}")]
-    Unwanted(String),
+    RefusedHere(String),
     /// The connection was established, but no greeting arrived in time.
     #[error("no greeting arrived in time; check that the port is the node's keva_port, not its user_port")]
     Timeout,
@@ -83,9 +83,9 @@ impl From<io::Error> for LinkError {
 }
 
 impl LinkError {
-    /// Whether a quick retry is pointless, because the operator probably has to change a configuration first.
+    /// Whether a quick retry is pointless, because the operator probably has to change a setting first.
     pub(super) fn is_permanent(&self) -> bool {
-        matches!(self, LinkError::Refused(_) | LinkError::Unwanted(_) | LinkError::Greeting(_))
+        matches!(self, LinkError::Refused(_) | LinkError::RefusedHere(_) | LinkError::Greeting(_))
     }
 }
 
@@ -101,6 +101,7 @@ pub(super) struct Link {
     up_since: Option<Millis>,
     /// Received plaintext: greetings, then frames.
     pub(super) input: Buffer,
+    /// The state of the link's encryption. An encrypted link is called *sealed*.
     seal: Seal,
     /// Plaintext that waits to be sent.
     pub(super) output: Buffer,
@@ -186,8 +187,8 @@ impl Link {
         self.flush()
     }
 
-    /// Reads up to about `budget` bytes, and returns whether there may be more. After an error the link is over, but the
-    /// bytes read before it are still in `input`.
+    /// Reads up to about `budget` bytes, and returns whether there may be more. After an error the link cannot be used,
+    /// but the bytes read before it are still in `input`.
     pub(super) fn read(&mut self, scratch: &mut [u8], budget: usize) -> Result<bool, LinkError> {
         let mut total = 0;
         while total < budget {
@@ -227,7 +228,7 @@ impl Link {
         matches!(self.seal, Seal::Closed(_))
     }
 
-    /// On the dialling side: queues the opening.
+    /// On the dialling side: queues the opening, which is the first message of the encryption handshake.
     pub(super) fn begin_seal(&mut self, secret: &Secret) {
         let (seal, opening) = Seal::open(secret);
         self.seal = seal;
@@ -238,17 +239,17 @@ impl Link {
     pub(super) fn accept_seal(&mut self, secrets: &Keyring, opening: &[u8]) -> Result<(), SealError> {
         let (seal, answer) = Seal::accept(secrets, opening)?;
         Greeting::Answer(answer).encode(self.wire.tail());
-        self.close_seal(seal)
+        self.start_encryption(seal)
     }
 
     /// On the dialling side: checks the answer.
     pub(super) fn finish_seal(&mut self, answer: &[u8]) -> Result<(), SealError> {
         let seal = std::mem::take(&mut self.seal).finish(answer)?;
-        self.close_seal(seal)
+        self.start_encryption(seal)
     }
 
     /// Turns encryption on. Bytes that were received but not yet consumed are ciphertext too.
-    fn close_seal(&mut self, seal: Seal) -> Result<(), SealError> {
+    fn start_encryption(&mut self, seal: Seal) -> Result<(), SealError> {
         self.seal = seal;
         let received = std::mem::take(&mut self.input);
         self.push(received.as_slice()).map_err(|_| SealError::Broken)

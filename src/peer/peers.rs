@@ -45,10 +45,10 @@ pub enum PeerEvent {
     Met(Box<PeerInfo>),
     /// A configured node answers with another protocol version.
     OtherVersion {
-        /// Its name in this node's configuration file.
+        /// Its name in this node's keva.toml.
         name: String,
     },
-    /// At a member's address, a new cluster answers that `keva recover` created from this cluster's data.
+    /// The node at a member's address belongs to a new cluster, which `keva recover` created from this cluster's data.
     Separated {
         /// The member.
         peer: NodeId,
@@ -77,20 +77,20 @@ pub struct Peers {
     pub events: VecDeque<PeerEvent>,
     /// The address at which a peer last reached this node, if it differs from the configured one.
     pub(super) own_address: Option<String>,
-    /// The other nodes and the addresses to join, from this node's configuration. These addresses are tried first,
+    /// The other nodes and the addresses to join, from this node's keva.toml or flags. These addresses are tried first,
     /// because a node may have a different address as seen from here.
     pub(super) configured: Vec<Member>,
     /// The longest backoff between attempts to reach a peer, in milliseconds.
-    pub(super) redial_pause_max: u64,
+    pub(super) redial_backoff_ms_max: u64,
     /// A link is closed if the peer's host acknowledges nothing for this many milliseconds.
     silence_ms: u64,
-    /// The earliest time at which contacts may be added again.
+    /// The earliest time at which more nodes to contact may be added.
     pub(super) next_search_at: Millis,
     pub(super) rng: Rng,
-    pub(super) stranger_warnings: Throttle,
+    pub(super) unknown_sender_warnings: Throttle,
     /// By node name: why that node refused this one, or was refused. Cleared when a link comes up.
     pub(super) refusals: BTreeMap<String, String>,
-    /// By node name: when a node of a related cluster was last seen.
+    /// By node name: when a node of a related cluster (one that began with the same data) was last seen.
     pub(super) related_nodes: BTreeMap<String, Millis>,
     scratch: Vec<u8>,
     /// Bytes received and sent on all links.
@@ -120,12 +120,12 @@ impl Peers {
             events: VecDeque::new(),
             own_address: None,
             configured: configured.to_vec(),
-            redial_pause_max: heartbeat_ms.clamp(PEER_REDIAL_MS_MIN, PEER_REDIAL_MS_MAX),
+            redial_backoff_ms_max: heartbeat_ms.clamp(PEER_REDIAL_MS_MIN, PEER_REDIAL_MS_MAX),
             silence_ms: (PEER_SILENCE_HEARTBEATS * heartbeat_ms)
                 .clamp(PEER_SILENCE_MS_MIN, PEER_SILENCE_MS_MAX),
             next_search_at: Millis(0),
             rng: Rng::new(seed),
-            stranger_warnings: Throttle::default(),
+            unknown_sender_warnings: Throttle::default(),
             refusals: BTreeMap::new(),
             related_nodes: BTreeMap::new(),
             scratch: vec![0; READ_BYTES_MAX],
@@ -143,8 +143,8 @@ impl Peers {
         }
     }
 
-    /// Keeps silent connections from locking members out. At the limit, closes the oldest connection that has not greeted
-    /// yet, preferably one that does not come from a peer's address.
+    /// Prevents silent connections from blocking the connections of members. At the limit, closes the oldest connection
+    /// that has not greeted yet, preferably one that does not come from a peer's address.
     fn limit_greetings(&mut self, now: Millis) {
         let is_silent =
             |link: &Link| link.direction == Direction::Incoming && link.stage == LinkStage::Greeting;
@@ -251,7 +251,7 @@ impl Peers {
                 }
                 LinkStage::Up(..) if link.input.is_empty() => break,
                 LinkStage::Up(..) => {
-                    return Err(LinkError::Unwanted("it sent data on a one-way link".into()));
+                    return Err(LinkError::RefusedHere("it sent data on a one-way link".into()));
                 }
             }
         }
@@ -260,7 +260,7 @@ impl Peers {
 
     fn handle_envelope(&mut self, now: Millis, peer: NodeId, envelope: Envelope) -> Result<(), LinkError> {
         if envelope.from != peer || envelope.to != self.identity.own.id {
-            return Err(LinkError::Unwanted(format!(
+            return Err(LinkError::RefusedHere(format!(
                 "{peer} sent a message from {} to {} on its own link to {}",
                 envelope.from, envelope.to, self.identity.own.id
             )));
@@ -324,7 +324,7 @@ impl Peers {
             }
             (Direction::Outgoing(peer), _) => self.dial_failed(now, peer, link.remote, error),
             (Direction::Incoming, LinkStage::Up(peer, _)) => self.incoming_closed(now, key, peer, error),
-            (Direction::Incoming, _) => self.refuse_stranger(now, link, &error),
+            (Direction::Incoming, _) => self.refuse_unknown_sender(now, link, &error),
         }
     }
 

@@ -121,9 +121,9 @@ impl<S: Storage> Raft<S> {
         )))
     }
 
-    /// Compares a committed configuration entry with the peer's. `listed` is its index, and `crc` the CRC-32C of its
-    /// payload on the peer. Returns `false` if the comparison must wait: the entry is not yet committed here, or the
-    /// two nodes are not leader and follower.
+    /// Compares a committed configuration entry with the peer's. `config_index` is its index, and `crc` the CRC-32C of
+    /// its payload on the peer. Returns `false` if the comparison must wait: the entry is not yet committed here, or
+    /// the two nodes are not leader and follower.
     ///
     /// A node whose disk was rolled back unnoticed may have voted twice in one term. Two logs can then hold different
     /// entries with the same index and term, which Raft itself cannot detect. Configuration entries reveal it, because
@@ -131,18 +131,18 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// On the follower, when its committed entry differs.
-    pub fn compare_configuration(&mut self, peer: NodeId, listed: Index, crc: u32) -> Result<bool> {
+    pub fn compare_configuration(&mut self, peer: NodeId, config_index: Index, crc: u32) -> Result<bool> {
         let is_pair = if self.is_leader() { self.has_peer(peer) } else { self.leader() == Some(peer) };
-        if listed > self.commit_index || !is_pair {
+        if config_index > self.commit_index || !is_pair {
             return Ok(false);
         }
         // 0 means that the peer's handshake had no checksum.
-        if crc != 0 && list_crc(&self.storage, listed)?.is_some_and(|own| own != crc) {
+        if crc != 0 && list_crc(&self.storage, config_index)?.is_some_and(|own| own != crc) {
             if !self.is_leader() {
-                self.check_uncommitted(listed)?;
+                self.check_uncommitted(config_index)?;
             }
             // No entry has term 0, so a follower of any version sees a conflict with a committed entry and stops.
-            let (prev, entries) = (EntryId::new(Term(0), listed), Entries::default());
+            let (prev, entries) = (EntryId::new(Term(0), config_index), Entries::default());
             self.send(peer, Message::AppendEntries { prev, entries, commit_index: Index(0) });
         }
         Ok(true)

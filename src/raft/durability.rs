@@ -1,4 +1,5 @@
-//! Tracks which writes are durable, and holds back the messages that depend on them (paper, section 5.1).
+//! Tracks how much of the log and the hard state is durable, and holds back the messages that depend on them (paper,
+//! section 5.1).
 //!
 //! A sync runs in the background while the node keeps writing. It covers only what was written before it began.
 

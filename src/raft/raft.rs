@@ -62,14 +62,15 @@ pub enum ProposeError {
 pub struct Synced {
     /// Messages that had to wait for the sync: vote requests, votes and acknowledgements. All are of the current term.
     pub messages: Vec<Envelope>,
-    /// Confirmed reads. The reads of a context may be answered once its index is applied.
+    /// Confirmed reads. A context identifies one `ReadIndex` request. Its reads may be answered once the index is
+    /// applied.
     pub reads: Vec<(ReadContext, Index)>,
     /// Set when a snapshot from the leader was installed: the caller must reload the state machine from it. It is the
     /// storage's newest snapshot, and its last entry is committed.
     pub restore: Option<SnapshotMeta>,
 }
 
-/// The Raft state machine of one node. It owns its storage and acts only when it is called:
+/// The Raft protocol of one node. It owns its storage and acts only when it is called:
 ///
 /// - Input: [`step`](Raft::step), [`propose`](Raft::propose), [`read_index`](Raft::read_index),
 ///   [`handle_deadline`](Raft::handle_deadline), and the `handle_peer_*` notifications.
@@ -89,8 +90,8 @@ pub struct Raft<S: Storage> {
     /// The highest index known to be committed. It never decreases, and lies between the start and the end of the log. It
     /// may be ahead of what is durable on this node, and of the copy in `hard_state`.
     pub(super) commit_index: Index,
-    /// On a follower: up to here, this process has found its log to match that of the current leader. Reset to 0 in each
-    /// new term. A heartbeat cannot advance `commit_index` beyond it.
+    /// On a follower: this process has verified that its log matches the current leader's up to this index. Reset to 0
+    /// in each new term. A heartbeat cannot advance `commit_index` beyond it.
     pub(super) verified_index: Index,
     /// The role in the current term, with the state that belongs to it.
     pub(super) role: Role,
@@ -98,7 +99,8 @@ pub struct Raft<S: Storage> {
     pub(super) members: MemberTracker,
     pub(super) durability: Durability,
     pub(super) incoming: IncomingSnapshot,
-    /// The peers whose disks were rolled back. Their messages are ignored for as long as this process runs.
+    /// The peers whose disks were rolled back, that is, replaced by an older copy. Their messages are ignored for as
+    /// long as this process runs.
     pub(super) rolled_back: BTreeSet<NodeId>,
     /// What the leader last sent, if it did not fit on the disk. Always `None` on a leader.
     pub(super) out_of_space: Option<OutOfSpace>,
@@ -235,7 +237,7 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Steps down into the message's term if that is newer. Returns whether the message is to be processed.
+    /// Becomes a follower in the message's term if that term is newer. Returns whether the message is to be processed.
     fn enter_term(&mut self, now: Millis, from: NodeId, term: Term, message: &Message) -> Result<bool> {
         if term < self.term() {
             self.handle_stale(from, message);
@@ -279,7 +281,8 @@ impl<S: Storage> Raft<S> {
         self.append_own(EntryKind::Command, payload).map_err(ProposeError::Storage)
     }
 
-    /// Runs the timers that are due at `now`: the node campaigns, sends heartbeats, or steps down without a quorum.
+    /// Runs the timers that are due at `now`: the node campaigns, sends heartbeats, or steps down because no majority
+    /// responds.
     ///
     /// # Errors
     /// When storage fails.
@@ -363,7 +366,7 @@ impl<S: Storage> Raft<S> {
         self.storage.sync()
     }
 
-    // ---- helpers --------------------------------------------------------------------------------
+    // ---- internals ------------------------------------------------------------------------------
 
     /// Queues a message. All outgoing messages pass through here, including those of `Replica`. A message that depends
     /// on durable state is held until the next sync completes (paper, section 5.1).

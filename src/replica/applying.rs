@@ -22,7 +22,7 @@ impl<S: NodeStorage> Replica<S> {
             bytes += applied.max(APPLY_BYTES_PER_ENTRY_MIN);
         }
         let applied = self.store.applied_index();
-        while self.leadership.named_writes.pop_front_if(|(index, _)| *index <= applied).is_some() {}
+        while self.leadership.idempotency_keys.pop_front_if(|(index, _)| *index <= applied).is_some() {}
         Ok(())
     }
 
@@ -71,7 +71,7 @@ impl<S: NodeStorage> Replica<S> {
     pub(super) fn advance_restore(&mut self, now: Millis) -> Result<(), StorageError> {
         let Some(restoring) = &mut self.restoring else { return Ok(()) };
         let is_read = restoring.advance(self.raft.storage(), &self.store, self.keys_per_turn)?;
-        // Done a little in each turn, because it takes a second for a million keys.
+        // The new state is built in parts, one in each turn, because a million keys take a second.
         restoring.build();
         if is_read {
             let restoring = self.restoring.take().expect("checked above");

@@ -57,8 +57,8 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Proposes the expiries or the time entry that are due. Called after the turn's client writes, so that a TTL
     /// renewal that has arrived comes first.
-    pub(super) fn propose_upkeep(&mut self, now: Millis) -> Result<(), StorageError> {
-        if self.upkeep_deadline() > now {
+    pub(super) fn propose_leader_commands(&mut self, now: Millis) -> Result<(), StorageError> {
+        if self.leader_commands_deadline() > now {
             return Ok(());
         }
         let time = self.clock.read(now);
@@ -92,8 +92,8 @@ impl<S: NodeStorage> Replica<S> {
         Ok(None)
     }
 
-    /// When [`Replica::propose_upkeep`] is next due. Never on a follower.
-    pub(super) fn upkeep_deadline(&self) -> Millis {
+    /// When [`Replica::propose_leader_commands`] is next due. Never on a follower.
+    pub(super) fn leader_commands_deadline(&self) -> Millis {
         if !self.is_leading() || self.raft.is_transferring() {
             return Millis::NEVER;
         }

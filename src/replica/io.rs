@@ -42,7 +42,7 @@ pub enum Request {
         /// How fresh the answer must be.
         consistency: Consistency,
     },
-    /// Answer as soon as a linearizable read would be answered.
+    /// A read barrier: answer as soon as a linearizable read would be answered.
     Barrier,
     /// A barrier for the node's own use. It is never refused because too many reads wait.
     OwnBarrier,
@@ -89,16 +89,16 @@ pub enum Consistency {
     /// The read sees every write that was answered before the read began.
     #[default]
     Linearizable,
-    /// The read sees what this node has applied. No other node is asked, so it works without a quorum.
+    /// The read sees what this node has applied. No other node is asked, so it works without a majority.
     Stale,
 }
 
-/// The answer to a request.
+/// The replica's reply to a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reply {
     /// The request that is answered.
     pub ticket: Ticket,
-    /// The index that the answer reflects; for a write, the write's own.
+    /// For a write: the index of its entry. Otherwise: the applied index of the state that was read.
     pub revision: Index,
     /// The answer itself.
     pub outcome: Outcome,
@@ -156,13 +156,13 @@ pub enum NotApplied {
     GivenUp,
 }
 
-/// Everything that may leave the node only after the turn's sync.
+/// The output of [`Replica::sync`](crate::replica::replica::Replica::sync).
 #[must_use]
 #[derive(Default, Debug)]
 pub struct TurnOutput {
-    /// Messages to peers that promise durability.
+    /// Messages to peers that had to wait until this node's writes were durable.
     pub messages: Vec<Envelope>,
-    /// Answers to clients.
+    /// Replies to the requests of clients.
     pub replies: Vec<Reply>,
 }
 
@@ -199,7 +199,7 @@ pub struct ReplicaStatus {
     pub applied_index: Index,
     /// The last entry of the log.
     pub last_index: Index,
-    /// The entry before the first one in the log. `0@0` if the log was never compacted.
+    /// The entry before the first one in the log. Term 0 and index 0 if the log was never compacted.
     pub log_start: EntryId,
     /// The newest complete snapshot.
     pub snapshot: Option<SnapshotMeta>,
@@ -219,7 +219,7 @@ pub struct ReplicaStatus {
     pub join_error: Option<JoinError>,
     /// The members from whose data new clusters were made (`keva recover`).
     pub separated: Vec<NodeId>,
-    /// Neither this node nor any node that it has met belongs to a cluster.
+    /// Neither this node nor any node that has greeted it belongs to a cluster.
     pub is_among_new: bool,
     /// The hosts of keva.toml that a new node waits for before it founds a cluster. Empty on a member.
     pub awaits: Vec<String>,

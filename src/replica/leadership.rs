@@ -27,7 +27,7 @@ pub(crate) struct Leadership {
     /// Entries proposed in this leadership and not yet committed, with their payload bytes.
     pub(super) uncommitted: InFlight,
     /// The index and idempotency key of each proposed entry that has one and is not applied yet, oldest first.
-    pub(super) named_writes: VecDeque<(Index, Box<[u8]>)>,
+    pub(super) idempotency_keys: VecDeque<(Index, Box<[u8]>)>,
     /// The newest time in the log.
     pub(super) logged_time: LogicalTime,
     /// The index of the last proposed expiry entry. Further expiries wait until it is applied, because until then the

@@ -25,7 +25,7 @@ impl<S: NodeStorage> Replica<S> {
     /// Accepts writes that another node has forwarded. A follower drops them, because forwarding them again could
     /// create a loop. Their origin offers them again to the next leader that it learns of.
     pub(super) fn on_forward(&mut self, now: Millis, from: NodeId, payloads: Vec<Vec<u8>>) {
-        if !self.raft.is_leader() || !self.raft.has_peer(from) || self.is_given_up() {
+        if !self.raft.is_leader() || !self.raft.has_peer(from) || self.is_cluster_given_up() {
             return;
         }
         self.raft.handle_forwarded_request(now, from);
@@ -49,8 +49,8 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Proposes waiting writes, alternating between forwarded and own ones, up to the limit for uncommitted bytes.
     ///
-    /// A new leader first waits until all inherited entries are committed and applied. So the uncommitted log stays
-    /// bounded over any number of elections, and the leader's time is not earlier than any time in the log.
+    /// A new leader first waits until all entries of earlier terms are committed and applied. So the uncommitted log
+    /// stays bounded over any number of elections, and the leader's time is not earlier than any time in the log.
     pub(super) fn propose_waiting(&mut self, now: Millis) -> Result<(), StorageError> {
         let time = self.clock.read(now);
         while self.is_leading() && !self.raft.is_transferring() {
@@ -112,8 +112,8 @@ impl<S: NodeStorage> Replica<S> {
         self.propose(payload, time)
     }
 
-    /// Appends placeholders for the writes that found no disk space, unless another voter with space can take over as
-    /// leader.
+    /// Appends placeholders for the writes that did not fit on the disk, unless another voter with space can take over
+    /// as leader.
     ///
     /// Such writes may be in an earlier leader's log, so they cannot simply be refused. Once the placeholder is
     /// applied, they can never take effect, and their origin reports the refusal.
@@ -154,7 +154,7 @@ impl<S: NodeStorage> Replica<S> {
             Ok(EntryId { index, .. }) => {
                 self.leadership.on_proposed(index, payload.len(), time);
                 let key = Some(idempotency_key_of(payload)).filter(|key| !key.is_empty());
-                self.leadership.named_writes.extend(key.map(|key| (index, key.into())));
+                self.leadership.idempotency_keys.extend(key.map(|key| (index, key.into())));
                 Ok(Proposal::Appended(index))
             }
             Err(ProposeError::NotLeader | ProposeError::Transferring) => Ok(Proposal::NotNow),
@@ -187,11 +187,11 @@ impl<S: NodeStorage> Replica<S> {
         (self.raft.leader_is_full() || self.raft.storage().is_full()) && self.grows(write)
     }
 
-    /// See [`grows`]. A retry is never refused, even if the first attempt is only proposed so far: its client would
-    /// conclude that nothing was written.
+    /// See [`grows`]. A retry with the same idempotency key is never refused, even if the first attempt is not applied
+    /// yet. After a refusal, the client would conclude that nothing was written.
     fn grows(&self, write: &Write) -> bool {
         let is_proposed = |key: &String| {
-            self.leadership.named_writes.iter().any(|(_, named_writes)| **named_writes == *key.as_bytes())
+            self.leadership.idempotency_keys.iter().any(|(_, proposed)| **proposed == *key.as_bytes())
         };
         !write.idempotency_key.as_ref().is_some_and(is_proposed) && grows(&self.store, write)
     }

@@ -1,6 +1,6 @@
-//! The replica: Raft, the state machine and the waiting requests of one node, as one deterministic machine.
+//! The replica: Raft, the state machine and the waiting requests of one node, combined. It is deterministic.
 //!
-//! In each turn, the owner calls `handle_*`, `submit` and `cancel` any number of times, then
+//! In each turn, the server calls `handle_*`, `submit` and `cancel` any number of times, then
 //! [`Replica::handle_deadline`], [`Replica::drain_immediate`], [`Replica::sync`], and `drain_immediate` again.
 
 use crate::kv::history::History;
@@ -65,16 +65,16 @@ pub struct Replica<S: NodeStorage> {
     pub(super) writes: Writes,
     /// All other client requests, while they wait for their read index.
     pub(super) reads: Reads,
-    /// Transfers and removals that have left `reads`, and wait for the change itself.
+    /// Transfers and removals that have left `reads`, and wait until the leader or the configuration has changed.
     pub(super) cluster_requests: ClusterRequests,
     /// Replies that the next [`Replica::sync`] returns.
     pub(super) replies: Vec<Reply>,
 
-    /// The term and leader that the offered writes and read queries were sent to. See [`Replica::refresh_view`].
-    view: (Term, Option<NodeId>),
-    /// What this node tracks as the leader of `view`. Reset when `view` changes.
+    /// The term and leader that the offered writes and read queries were sent to. See [`Replica::check_leader_change`].
+    term_and_leader: (Term, Option<NodeId>),
+    /// What this node tracks while it is the leader. Reset when `term_and_leader` changes.
     pub(super) leadership: Leadership,
-    /// The unhealthy members, from the last heartbeat of the leader of `view`. Cleared when `view` changes.
+    /// The unhealthy members, from the leader's last heartbeat. Cleared when `term_and_leader` changes.
     pub(super) leader_troubles: Vec<Trouble>,
 
     /// This node's own description, and its search for a cluster while it is new.
@@ -83,7 +83,7 @@ pub struct Replica<S: NodeStorage> {
     pub(super) membership: MembershipState,
     /// The cluster has removed this node. Never reset: the node stops once `replies` is empty.
     pub(super) is_removed: bool,
-    /// A clean stop has begun. Never reset.
+    /// A clean shutdown has begun. Never reset.
     stopping: bool,
     /// The last term in which this node, while stopping, began to transfer its leadership. It tries once per term.
     transferred_in: Option<Term>,
@@ -110,8 +110,8 @@ impl<S: NodeStorage> Replica<S> {
         raft.learn(now, config.beginning.own.clone())?;
         let incarnation = config.beginning.own.process_id.incarnation;
         let mut replica = Replica {
-            // Sequence numbers start at a random value: after a disk was rolled back, an incarnation may be used twice,
-            // but a write ID must not.
+            // Sequence numbers start at a random value: after a disk was replaced by an older copy, an incarnation may
+            // be used twice, but a write ID must not.
             writes: Writes::new(id, incarnation, seed >> (u64::BITS - WRITE_SEQ_START_BITS)),
             // After an election timeout without a response, this node would give up on the leader anyway.
             reads: Reads::new(before_first, election_timeout_ms),
@@ -123,7 +123,7 @@ impl<S: NodeStorage> Replica<S> {
             clock: Clock::starting_at(store.logical_time(), now),
             history: History::new(store.applied_index(), config.history_bytes),
             keys_per_turn: config.keys_per_turn,
-            view: (raft.term(), raft.leader()),
+            term_and_leader: (raft.term(), raft.leader()),
             leader_troubles: Vec::new(),
             state_bytes_max: None,
             snapshots: Snapshots::new(config.snapshot_log_bytes),
@@ -176,8 +176,8 @@ impl<S: NodeStorage> Replica<S> {
         };
         self.raft.step(now, envelope)?;
         self.compare_configuration(from)?;
-        self.refresh_view();
-        let is_from_leader = to == self.raft.id() && self.view == (term, Some(from));
+        self.check_leader_change();
+        let is_from_leader = to == self.raft.id() && self.term_and_leader == (term, Some(from));
         if is_from_leader && let Some((time, troubles)) = heartbeat {
             self.leader_troubles = troubles;
             if time > LogicalTime::default() {
@@ -196,14 +196,14 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Whether this node knows that a recovered cluster has replaced this one. Clients may be using the other cluster now.
-    pub(super) fn is_given_up(&self) -> bool {
+    pub(super) fn is_cluster_given_up(&self) -> bool {
         self.raft.separated().next().is_some()
     }
 
     /// The peer's process is known to have ended: its link broke and a new connection was refused.
     pub fn handle_peer_lost(&mut self, now: Millis, peer: NodeId) {
         self.raft.handle_peer_lost(now, peer);
-        self.refresh_view();
+        self.check_leader_change();
     }
 
     /// Accepts a client's request. Each ticket gets exactly one reply, unless it is cancelled. The reply comes in a
@@ -236,7 +236,9 @@ impl<S: NodeStorage> Replica<S> {
             _ if self.stopping && is_transfer => Some(NotApplied::Stopping),
             _ if deadline <= now && !request.is_stale() => Some(NotApplied::NoLeader),
             _ if !self.raft.is_member() => Some(NotApplied::NotReady),
-            _ if !request.is_stale() && !is_about_members && self.is_given_up() => Some(NotApplied::GivenUp),
+            _ if !request.is_stale() && !is_about_members && self.is_cluster_given_up() => {
+                Some(NotApplied::GivenUp)
+            }
             Request::Write(write) if self.has_no_space_for(write) => Some(NotApplied::DiskFull),
             _ => None,
         }
@@ -265,7 +267,7 @@ impl<S: NodeStorage> Replica<S> {
         }
         self.on_bootstrap_deadline(now)?;
         self.raft.handle_deadline(now)?;
-        self.refresh_view();
+        self.check_leader_change();
         self.reads.maybe_ask_again(now);
         Ok(())
     }
@@ -284,12 +286,12 @@ impl<S: NodeStorage> Replica<S> {
         }
         let waiting = self.writes.next_deadline().min(self.reads.next_deadline());
         let waiting = waiting.min(self.cluster_requests.next_deadline()).min(self.bootstrap_deadline());
-        self.raft.next_deadline().min(waiting).min(self.upkeep_deadline())
+        self.raft.next_deadline().min(waiting).min(self.leader_commands_deadline())
     }
 
-    /// Offers the waiting writes, sends a query for the waiting reads, and returns the messages that may leave before
-    /// the turn's sync. Called twice per turn: the call after the sync announces a new commit index and starts the work
-    /// that the sync has enabled.
+    /// Proposes or forwards the waiting writes, requests a read index for the waiting reads, and appends to `out` the
+    /// messages that need no sync. Called twice per turn: the call after the sync announces a new commit index and
+    /// starts the work that the sync has enabled.
     ///
     /// `now` must have been read after the turn's input. It becomes the time of the entries proposed here, and a TTL
     /// must not start before the client has sent its request. The same holds for [`Replica::sync`].
@@ -303,7 +305,7 @@ impl<S: NodeStorage> Replica<S> {
         match self.raft.leader() {
             Some(leader) if leader == self.raft.id() => {
                 self.propose_waiting(now)?;
-                self.propose_upkeep(now)?;
+                self.propose_leader_commands(now)?;
             }
             Some(leader) => self.forward_waiting(now, leader)?,
             None => {}
@@ -315,8 +317,8 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// Makes the turn's changes durable, applies the committed entries, and returns the messages and replies that
-    /// waited for that.
+    /// Starts a sync unless one is running, and does not wait for it. Applies the committed entries. Returns the
+    /// replies that are ready, and the messages that finished syncs have released.
     ///
     /// # Errors
     /// When the storage fails, or when this version of Keva cannot read a committed entry.
@@ -329,7 +331,7 @@ impl<S: NodeStorage> Replica<S> {
         for (context, index) in synced.reads {
             self.reads.confirm(context, index);
         }
-        self.refresh_view();
+        self.check_leader_change();
         self.maybe_transfer(now);
         self.leadership.uncommitted.free_to(self.raft.commit_index());
         self.apply_committed(now)?;
@@ -347,13 +349,14 @@ impl<S: NodeStorage> Replica<S> {
         Ok(TurnOutput { messages: synced.messages, replies: std::mem::take(&mut self.replies) })
     }
 
-    /// Begins a clean stop: transfers leadership, and lets the waiting requests finish, including those still in transit.
+    /// Begins a clean shutdown: transfers leadership, and lets the waiting requests finish, including those still in
+    /// transit.
     pub fn start_shutdown(&mut self, now: Millis) {
         self.stopping = true;
         self.maybe_transfer(now);
     }
 
-    /// Whether the stop is complete: no client waits, and the transfer of leadership has succeeded or failed.
+    /// Whether the shutdown is complete: no client waits, and the transfer of leadership has succeeded or failed.
     #[must_use]
     pub fn is_shut_down(&self) -> bool {
         let waits = self.writes.has_clients() || self.reads.in_flight() > 0 || !self.replies.is_empty();
@@ -363,7 +366,7 @@ impl<S: NodeStorage> Replica<S> {
         self.stopping && !waits && !keeps_leadership
     }
 
-    /// The last step of a clean stop: makes the commit index durable.
+    /// The last step of a clean shutdown: makes the commit index durable.
     ///
     /// # Errors
     /// When the storage fails.
@@ -378,10 +381,10 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Begins a backup of the current state, which the client reads piece by piece while later entries are applied. Drops
-    /// any earlier backup. Call it right after a read was answered: the state is settled then.
+    /// any earlier backup. Call it right after a read was answered: no entry is partly applied then.
     ///
     /// # Panics
-    /// When the state is not settled.
+    /// When an entry is partly applied.
     pub fn begin_backup(&mut self) {
         self.store.begin_backup();
     }
@@ -402,7 +405,7 @@ impl<S: NodeStorage> Replica<S> {
         &self.history
     }
 
-    /// The protocol core, for checks in simulators and tests.
+    /// Read access to Raft, for the server, the simulator and tests.
     #[must_use]
     pub fn raft(&self) -> &Raft<S> {
         &self.raft
@@ -416,12 +419,12 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Must be called after anything that may change the term or the leader. Writes and queries sent to an earlier
     /// leader may be lost, and [`Leadership`] is valid for one leadership only.
-    pub(super) fn refresh_view(&mut self) {
-        let view = (self.raft.term(), self.raft.leader());
-        if view == self.view {
+    pub(super) fn check_leader_change(&mut self) {
+        let term_and_leader = (self.raft.term(), self.raft.leader());
+        if term_and_leader == self.term_and_leader {
             return;
         }
-        self.view = view;
+        self.term_and_leader = term_and_leader;
         self.leader_troubles.clear();
         self.writes.offer_again();
         self.reads.ask_again();

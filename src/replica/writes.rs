@@ -1,9 +1,9 @@
 //! The writes of this node's clients that wait for their entry to be applied.
 //!
-//! Every write gets the next sequence number of this process and keeps it. Waiting writes are offered to the leader in
-//! that order, and all of them again whenever the leader may have lost them. The state machine ensures that none is
-//! applied twice, and none after a later write of the same node. So applying number 7 also decides every waiting write
-//! below 7: those can never take effect.
+//! Every write gets the next sequence number of this process and keeps it. Waiting writes are *offered* in that order:
+//! a leader proposes them, and any other node forwards them. All of them are offered again whenever the leader may have
+//! lost them. The state machine ensures that none is applied twice, and none after a later write of the same node. So
+//! once write 7 is applied, no waiting write below 7 can ever take effect.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +31,7 @@ pub(crate) struct Writes {
     waiting: BTreeMap<u64, PendingWrite>,
     /// Exactly one element for each write in `waiting`.
     by_deadline: BTreeSet<(Millis, u64)>,
-    /// One element for each write in `waiting` whose client is still there.
+    /// One element for each write in `waiting` whose client is still connected.
     by_ticket: BTreeMap<Ticket, u64>,
     /// The payload bytes of `waiting`. At most [`WRITES_IN_FLIGHT_BYTES_MAX`].
     bytes: usize,
@@ -39,7 +39,7 @@ pub(crate) struct Writes {
 
 #[derive(Debug)]
 struct PendingWrite {
-    /// `None`: the client has gone.
+    /// `None`: the client has disconnected.
     ticket: Option<Ticket>,
     /// When the write ends without a result.
     deadline: Millis,
@@ -49,8 +49,9 @@ struct PendingWrite {
     may_be_in_log: bool,
 }
 
-/// The command that a leader appends under the ID of a write that it refuses: an empty transaction. Its form tells the
-/// origin the reason, and nodes of every version can apply it.
+/// The command that a leader appends under the ID of a write that it refuses: an empty transaction. Nodes of every
+/// version can apply it. It tells the origin the reason: `otherwise` is set for out of memory, and absent for a full
+/// disk.
 pub(crate) fn placeholder(reason: NotApplied) -> Command {
     let otherwise = (reason == NotApplied::OutOfMemory).then(Vec::new);
     Command::Transaction(Transaction { otherwise, ..Transaction::default() })
@@ -141,7 +142,7 @@ impl Writes {
     }
 
     /// The payloads for the next `Forward` message: at most [`FORWARD_BYTES_MAX`] bytes, but at least one payload if
-    /// any is waiting. `time` is the leader's time, if known. Each payload carries its client's deadline, because the
+    /// any is waiting. `time` is the logical time, if known. Each payload carries its client's deadline, because the
     /// message may be delayed.
     pub(crate) fn take_forward(&mut self, now: Millis, time: Option<LogicalTime>) -> Vec<Vec<u8>> {
         let (mut payloads, mut bytes) = (Vec::new(), 0);
@@ -228,7 +229,7 @@ impl Writes {
         replies.extend(ticket.map(|ticket| Reply { ticket, revision, outcome }));
     }
 
-    /// Handles a client that has gone. Returns whether the ticket belonged to a write.
+    /// Handles a client that has disconnected. Returns whether the ticket belonged to a write.
     ///
     /// A write that no other node has seen is dropped; the gap is harmless, because only the order of sequence numbers
     /// matters. A write that may be in a log is still offered, and ends like any other.

@@ -30,7 +30,8 @@ use crate::watch::Outlets;
 /// until it returns `None`, [`Clients::handle_deadline`], [`Clients::respond`] for each response, [`Clients::write`].
 /// Then the caller empties `cancelled` and `drained`.
 ///
-/// The work lists may contain duplicates and closed connections. Such entries have no effect.
+/// A [`Key`] in this file is a connection's position in the table, not a key of the store. The work lists may contain
+/// duplicates and closed connections. These have no effect.
 #[derive(Debug)]
 pub struct Clients {
     context: Rc<ClientContext>,
@@ -38,22 +39,22 @@ pub struct Clients {
     table: Slab<ClientSocket>,
     /// Connections that want input and whose sockets may have some.
     readable: Vec<Key>,
-    /// Connections to service at the end of the turn.
+    /// Connections that were active in this turn. [`Clients::write`] sends their output and updates their state.
     touched: Vec<Key>,
     /// Streams with new events, each listed once. One change may go to thousands of streams, so this can take several
     /// turns.
     streams: VecDeque<Key>,
     /// Connections with a request that is ready to start.
-    callers: VecDeque<Key>,
+    with_calls: VecDeque<Key>,
     pub(super) waiting: FxHashMap<Ticket, PendingRequest>,
     next_ticket: u64,
     /// Tickets whose clients have disconnected.
     pub(super) cancelled: Vec<Ticket>,
     /// Streams that have buffer space again.
     pub(super) drained: Vec<Ticket>,
-    /// The next deadline of each connection. Each request moves a deadline, usually to a later time. To save work, an
-    /// entry is only moved to an earlier time, and an entry that fires too early is inserted again. Idle connections cost
-    /// nothing in a turn.
+    /// The next deadline of each connection. Each request moves a deadline, usually to a later time. To save work, a
+    /// stored deadline is only moved to an earlier time, and one that fires too early is inserted again. Idle
+    /// connections cost nothing in a turn.
     deadlines: BTreeSet<(Millis, Key)>,
     memory_bytes: usize,
     warnings: Throttle,
@@ -66,6 +67,7 @@ pub struct Clients {
 pub(super) struct PendingRequest {
     client: Key,
     call: CallId,
+    /// How long the request may have waited unread during a standstill.
     pub(super) lost_ms: u64,
     /// How to render the replica's reply. `None`: the replica was not asked, or the stream has started.
     render: Option<Render>,
@@ -82,7 +84,7 @@ impl Clients {
             readable: Vec::new(),
             touched: Vec::new(),
             streams: VecDeque::new(),
-            callers: VecDeque::new(),
+            with_calls: VecDeque::new(),
             waiting: FxHashMap::default(),
             next_ticket: 1,
             cancelled: Vec::new(),
@@ -100,7 +102,7 @@ impl Clients {
     pub fn can_accept(&mut self, now: Millis) -> bool {
         let most = self.connections_max + CLIENTS_REFUSED_MAX;
         if self.table.count() >= most {
-            self.close_idlest(now);
+            self.close_least_valuable(now);
         }
         if self.table.count() >= most {
             // Otherwise thousands of refused clients that never disconnect would keep a health check waiting in the
@@ -119,16 +121,17 @@ impl Clients {
     /// - idle connections, longest idle first;
     /// - new connections that have not sent their token yet. These join the first group if more than half of the allowed
     ///   connections have no token.
-    fn close_idlest(&mut self, now: Millis) {
+    fn close_least_valuable(&mut self, now: Millis) {
         let without_token =
             self.table.iter().filter(|(_, it)| it.connection.unauthenticated_since().is_some()).count();
-        let newcomer = if 2 * without_token > self.connections_max { 0 } else { 2 };
+        let new_rank = if 2 * without_token > self.connections_max { 0 } else { 2 };
         let order = |(key, socket): (Key, &ClientSocket)| {
             let is_old = |since: &Millis| now - *since >= CLIENT_IDLE_MS_MIN;
             let idle = socket.connection.idle_since().filter(|since| !socket.wants_read() && is_old(since));
-            let stranger = socket.connection.unauthenticated_since();
-            let stranger = stranger.map(|since| (if is_old(&since) { 0 } else { newcomer }, since, key));
-            stranger.or_else(|| Some((1, idle?, key)))
+            let unauthenticated = socket.connection.unauthenticated_since();
+            let unauthenticated =
+                unauthenticated.map(|since| (if is_old(&since) { 0 } else { new_rank }, since, key));
+            unauthenticated.or_else(|| Some((1, idle?, key)))
         };
         let mut closable: Vec<(u8, Millis, Key)> = self.table.iter().filter_map(order).collect();
         closable.sort_unstable();
@@ -142,7 +145,7 @@ impl Clients {
     pub fn accept(&mut self, now: Millis, socket: Box<dyn Socket>) {
         let context = Rc::clone(&self.context);
         if self.table.count() >= self.connections_max {
-            self.close_idlest(now);
+            self.close_least_valuable(now);
         }
         let is_too_many = self.table.count() >= self.connections_max;
         if is_too_many && self.warnings.permits(now) {
@@ -202,14 +205,14 @@ impl Clients {
                 continue;
             }
             self.list_if_readable(key);
-            self.list_if_calling(key);
+            self.list_if_has_call(key);
             self.touch(key);
         }
     }
 
-    /// The next request to start, with its ticket. Connections take turns.
+    /// The next request to start, with its ticket. Connections are served round-robin.
     pub fn take_call(&mut self) -> Option<(Ticket, Action)> {
-        while let Some(key) = self.callers.pop_front() {
+        while let Some(key) = self.with_calls.pop_front() {
             let Some(client) = self.table.get_mut(key) else { continue };
             let Some((read_at, Call { id: call, action })) = client.take_call() else { continue };
             let ticket = Ticket(self.next_ticket);
@@ -233,10 +236,11 @@ impl Clients {
         let waiting = self.waiting.get_mut(&ticket).expect("the request is pending");
         waiting.render = Some(render);
         let key = waiting.client;
-        self.list_if_calling(key);
+        self.list_if_has_call(key);
     }
 
-    /// Takes the way to render the reply to a request. `None` if the client has disconnected or is receiving a stream.
+    /// Takes the [`Render`] that was recorded for a request. `None` if the client has disconnected or is receiving a
+    /// stream.
     pub fn take_render(&mut self, ticket: Ticket) -> Option<Render> {
         self.waiting.get_mut(&ticket)?.render.take()
     }
@@ -316,7 +320,7 @@ impl Clients {
             self.touch(key);
         }
         self.list_if_readable(key);
-        self.list_if_calling(key);
+        self.list_if_has_call(key);
     }
 
     /// Closes the largest connections until the total memory is within its limit. They usually belong to clients that do
@@ -356,7 +360,7 @@ impl Clients {
         !(self.readable.is_empty()
             && self.touched.is_empty()
             && self.streams.is_empty()
-            && self.callers.is_empty())
+            && self.with_calls.is_empty())
     }
 
     /// Makes each connection answer the requests that it has received, and then close.
@@ -376,13 +380,13 @@ impl Clients {
     /// Call this after a connection's state has changed: it may have new complete requests or new output.
     fn collect_calls(&mut self, now: Millis, key: Key) {
         self.table.get_mut(key).expect("the connection is open").collect_calls(now);
-        self.list_if_calling(key);
+        self.list_if_has_call(key);
         self.touch(key);
     }
 
-    fn list_if_calling(&mut self, key: Key) {
+    fn list_if_has_call(&mut self, key: Key) {
         if self.table.get(key).is_some_and(ClientSocket::has_call) {
-            self.callers.push_back(key);
+            self.with_calls.push_back(key);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The event loop: one thread, one poll, one replica.
+//! The poll loop (also called the event loop), which runs one replica on one thread.
 //!
 //! [`Step`] describes one turn of the loop. This file connects the [`Node`] to the operating system: the poll, the clock,
 //! the signals and the listening sockets. `requests.rs` follows a client's request from its arrival to its response.
@@ -118,7 +118,8 @@ impl<S: NodeStorage> EventLoop<S> {
         let is_making_snapshot = self.node.replica.raft().storage().snapshot_draft().is_some();
         self.node.turns.end(self.clock.elapsed(), is_making_snapshot);
         // If clients and peers share this processor, yielding lets more requests arrive. Otherwise each turn would find
-        // only one or two, and pay for a whole round of messages. On an idle processor this returns at once.
+        // only one or two requests, and send a whole round of messages for them. On an idle processor this returns at
+        // once.
         if self.node.is_busy() {
             std::thread::yield_now();
         }

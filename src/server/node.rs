@@ -28,28 +28,30 @@ use crate::watch::Hub;
 
 /// One turn of the event loop, in order.
 ///
-/// One thread runs all steps and never waits for the disk. Between turns it polls the sockets until an event arrives or
-/// the next deadline is due; if work is left, the poll returns at once. Helper threads do the slow disk work, and wake
-/// the poll when they finish.
+/// One thread runs all steps. It waits for the disk only in rare cases: for example when the disk is full, when too
+/// many writes are queued, or to install the leader's snapshot. Between turns it polls the sockets until an event
+/// arrives or the next deadline is due; if work is left, the poll returns at once. Helper threads do the slow disk
+/// work, and wake the poll when they finish.
 ///
 /// Correctness and speed both depend on the order:
 ///
 /// - Input comes before deadlines. A heartbeat that waited in a socket during a slow turn is handled before the election
-///   timer is checked, so a slow turn does not depose a live leader.
+///   timer is checked, so a slow turn does not start an election against a live leader.
 /// - Sending comes before the sync. The followers write the leader's entries while the leader's own disk writes them.
-/// - Votes and acknowledgements are created only after the sync that covers them has finished, so they cannot be sent
+/// - Raft holds votes and acknowledgements back until the sync that covers them has finished, so they cannot be sent
 ///   early.
 /// - A storage error ends the turn at once, and nothing more is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Reads from the sockets of peers and clients, up to a byte limit.
     Read,
-    /// Handles one input, and repeats until none is left: peers' events first, then clients' requests. It appends to the
-    /// log and queues output, but never blocks.
+    /// Handles one input, and repeats until none is left: peers' events first, then clients' requests. It appends to
+    /// the log and queues output, but does not write to sockets.
     Input,
-    /// Handles the timers that are due: elections, heartbeats, timeouts and dialling.
+    /// Handles the timers that are due: elections, heartbeats, timeouts and new connections to peers.
     Deadlines,
-    /// Collects the messages that need no sync, such as the leader's new entries.
+    /// Proposes or forwards the waiting writes. Collects the messages that need no sync, such as the leader's new
+    /// entries.
     Gather,
     /// Sends those messages.
     Send,
@@ -82,7 +84,7 @@ pub struct Node<S: NodeStorage> {
     pub context: Rc<ClientContext>,
     /// Durations of turns, measured by the event loop.
     pub turns: TurnTimes,
-    /// Subscriptions to keys.
+    /// The hub holds all subscriptions, and sends them the changes of their keys.
     pub hub: Hub,
     /// The backup that is being sent to a client.
     pub backups: Backups,
@@ -186,8 +188,8 @@ impl<S: NodeStorage> Node<S> {
                 Step::Gather
             }
             Step::Gather => {
-                // The process may have been suspended since it read the clock. Read it again, so that the input is not
-                // taken for older than it is:
+                // The process may have been suspended since it read the clock. Read it again, so that the input does
+                // not seem older than it is:
                 // a key's TTL starts at this time.
                 self.now = clock();
                 self.replica.drain_immediate(self.now, &mut self.messages)?;
@@ -276,7 +278,7 @@ impl<S: NodeStorage> Node<S> {
         Ok(())
     }
 
-    /// Passes changes of membership and leadership on to the peers, the log and the response headers.
+    /// Passes changes of membership and leadership on to the peers and the response headers, and logs them.
     fn publish_status(&mut self) {
         let raft = self.replica.raft();
         let (index, configuration) = (raft.configuration_index(), raft.configuration());
@@ -318,7 +320,7 @@ impl<S: NodeStorage> Node<S> {
         has_input || self.backups.has_work() || self.hub.has_work(self.replica.history())
     }
 
-    /// Whether so many requests are pending that a larger batch is worth a later turn.
+    /// Whether so many requests are pending that it is better to delay the turn and collect a larger batch.
     pub(super) fn is_busy(&self) -> bool {
         let (waiting, raft) = (self.replica.in_flight(), self.replica.raft());
         waiting.writes + waiting.reads >= BUSY_REQUESTS_MIN

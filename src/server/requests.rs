@@ -1,5 +1,5 @@
 //! From a client's request to its response. The request goes to the replica with a ticket. The reply becomes a response,
-//! or starts a watch, a wait or a backup.
+//! or starts a watch, a long poll (`?wait=`, here called a wait) or a backup.
 
 use crate::api::action::{Stream, Wait, WaitTarget, Watch};
 use crate::api::{
@@ -21,7 +21,7 @@ use crate::watch::{Outlets, WaitOutcome};
 pub(super) const HUB_TICKET: Ticket = Ticket(0);
 
 impl<S: NodeStorage> Node<S> {
-    /// Starts a complete request.
+    /// Starts a request that has been received completely.
     pub(super) fn start_request(&mut self, ticket: Ticket, action: Action) {
         match action {
             Action::Submit { request, timeout_ms, render } => {
@@ -44,13 +44,13 @@ impl<S: NodeStorage> Node<S> {
         let lost_ms = if is_change { self.clients.waiting[&ticket].lost_ms } else { 0 };
         let deadline = self.deadline(timeout_ms, lost_ms);
         let revision = self.replica.store().applied_index();
-        let serves = self.replica.raft().is_member() && self.stop_by.is_none();
-        let known = match &render {
+        let can_serve = self.replica.raft().is_member() && self.stop_by.is_none();
+        let immediate_outcome = match &render {
             // The request timed out during a standstill. The client has given up, and may have sent newer requests since.
             _ if deadline <= self.now => Some(Outcome::NotApplied(NotApplied::TooLate)),
             Render::Ready { .. } if self.stop_by.is_some() => Some(Outcome::NotApplied(NotApplied::Stopping)),
             render
-                if serves
+                if can_serve
                     && render
                         .subscription()
                         .is_some_and(|subscription| subscription.begins_at_once(revision)) =>
@@ -60,7 +60,7 @@ impl<S: NodeStorage> Node<S> {
             _ => None,
         };
         self.clients.expect_reply(ticket, render);
-        match known {
+        match immediate_outcome {
             Some(outcome) => self.answer(Reply { ticket, revision, outcome }),
             None => self.replica.submit(self.now, ticket, request, deadline),
         }
@@ -71,7 +71,7 @@ impl<S: NodeStorage> Node<S> {
         self.now.after(timeout_ms.saturating_sub(lost_ms))
     }
 
-    /// `to` is the identity of the new leader, if the client chose one.
+    /// `to` is the name of the new leader, if the client chose one.
     fn transfer_leader(&mut self, ticket: Ticket, to: Option<&str>, timeout_ms: Option<u64>) {
         let member = to.and_then(|name| self.tracker.members().iter().find(|node| node.name == name));
         let request = Request::TransferLeader { to: member.map(|node| node.id) };
@@ -130,12 +130,12 @@ impl<S: NodeStorage> Node<S> {
         }
         // The connection may have closed in this turn.
         let Some(how) = self.clients.take_render(reply.ticket) else { return };
-        let (ticket, has_begun) =
+        let (ticket, can_begin) =
             (reply.ticket, matches!(reply.outcome, Outcome::Reached | Outcome::Value(_)));
         let response = match how {
-            Render::Watch(watch) if has_begun => return self.begin_stream(*watch, ticket),
-            Render::Wait(wait) if has_begun => return self.begin_wait(wait, reply),
-            Render::Backup(stream) if has_begun => return self.begin_backup(&stream, ticket),
+            Render::Watch(watch) if can_begin => return self.begin_stream(*watch, ticket),
+            Render::Wait(wait) if can_begin => return self.begin_wait(wait, reply),
+            Render::Backup(stream) if can_begin => return self.begin_backup(&stream, ticket),
             Render::Ready { verbose } => render_ready(verbose, &reply, &self.view()),
             _ if reply.outcome == Outcome::NotApplied(NotApplied::GivenUp) => given_up(&self.view()),
             Render::TransferLeader => render_transfer(reply.outcome, &self.view()),

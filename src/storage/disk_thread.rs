@@ -1,4 +1,4 @@
-//! The thread that waits for the disk. It has no state, and executes one batch at a time.
+//! A helper: a thread that writes and syncs files. It has no state, and executes one batch of changes at a time.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
@@ -11,6 +11,7 @@ use crate::storage::directory::{Directory, DiskChange, Helper};
 pub(crate) struct DiskThread<D: Directory> {
     /// `None` only during `drop`.
     batches: Option<Sender<Vec<DiskChange<D>>>>,
+    /// For each batch: whether all checks in it passed.
     results: Receiver<io::Result<bool>>,
     thread: Option<JoinHandle<()>>,
 }

@@ -1,7 +1,7 @@
 //! The log: its segments in order, and how a new segment is started.
 //!
 //! In memory there is one `u32` per entry and one pair per run of equal terms; the entries themselves are read from
-//! the segments' maps.
+//! the segments' memory maps.
 
 use crate::raft::entry::Entry;
 use crate::raft::storage::{Purpose, SnapshotMeta, StorageError};
@@ -18,7 +18,7 @@ use crate::util::rng::Rng;
 /// The settings for creating segments.
 #[derive(Debug)]
 pub(crate) struct SegmentMaker {
-    /// The node ID in the stamp of each segment.
+    /// The node ID in the header of each segment.
     pub(crate) owner: NodeId,
     pub(crate) incarnation: Incarnation,
     /// Size of a usual segment.
@@ -194,7 +194,8 @@ impl<D: Directory> Log<D> {
         if self.active().has_much_unwritten() { self.active_mut().write() } else { Ok(()) }
     }
 
-    /// Makes everything appended durable: one write, one sync.
+    /// Queues one write and one sync for everything appended. The entries are durable once the helper has executed
+    /// them.
     pub(crate) fn sync(&mut self) -> Result<(), StorageError> {
         if self.is_dirty() {
             let active = self.active_mut();
@@ -206,8 +207,8 @@ impl<D: Directory> Log<D> {
     }
 
     /// Frees the buffers of writes that the helper has finished. The newest segments may still have pending writes.
-    pub(crate) fn catch_up(&mut self) {
-        self.segments.iter_mut().for_each(|segment| segment.file.catch_up());
+    pub(crate) fn free_written_buffers(&mut self) {
+        self.segments.iter_mut().for_each(|segment| segment.file.free_written_buffers());
     }
 
     /// Removes every entry after `last_kept`, durably. Nothing is overwritten: a new segment invalidates them. So after
@@ -217,7 +218,8 @@ impl<D: Directory> Log<D> {
         if last_kept >= self.last_index() {
             return Ok(());
         }
-        // The new segment must not chain to a damaged record. So the record is read and checked, and must be in the file.
+        // The new segment's header stores the checksum of the last kept record. That record must be intact, so it is
+        // written to the file first, then read and checked.
         self.sync()?;
         let chain_crc = self.chain_crc(last_kept)?;
         let last_term = self.term(last_kept).expect("kept entries have a term");
@@ -227,7 +229,7 @@ impl<D: Directory> Log<D> {
         Ok(())
     }
 
-    /// The crc of the record of an entry, or of the one before the first.
+    /// The checksum of the record of `last_kept`, which may be the entry before the first one in the log.
     fn chain_crc(&self, last_kept: Index) -> Result<u32, StorageError> {
         if last_kept == self.start().index {
             return Ok(self.segments[0].header.chain_crc);
@@ -258,7 +260,7 @@ impl<D: Directory> Log<D> {
             older.forget_after(last.index);
         }
         self.active_mut().seal();
-        // Two segments, because the previous one may have been read since it was sealed.
+        // Release the memory of two segments, because the previous one may have been read since its last append.
         self.segments.iter().rev().take(2).for_each(|segment| segment.file.release());
         while let Some(empty) = self.segments.pop_if(|segment| segment.is_empty()) {
             // Not synced: if the file reappears after a crash, the new segment invalidates it.

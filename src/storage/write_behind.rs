@@ -339,7 +339,7 @@ impl<D: Directory> OpenFile<D> {
     /// Like [`OpenFile::write_at`], without a copy.
     pub(crate) fn write_owned(&mut self, offset: usize, bytes: Vec<u8>) -> Result<(), StorageError> {
         assert!(!self.is_sealed && offset + bytes.len() <= self.size(), "a write stays in an open file");
-        self.catch_up();
+        self.free_written_buffers();
         let bytes = Arc::new(bytes);
         self.change("write", |file| DiskChange::Write(file, offset, Arc::clone(&bytes)))?;
         let queue = self.queue.borrow();
@@ -379,11 +379,11 @@ impl<D: Directory> OpenFile<D> {
     /// Declares that no write follows, and releases the resources for writing.
     pub(crate) fn seal(&mut self) {
         self.is_sealed = true;
-        self.catch_up();
+        self.free_written_buffers();
     }
 
     /// Frees the buffers of the writes that the helper has finished.
-    pub(crate) fn catch_up(&mut self) {
+    pub(crate) fn free_written_buffers(&mut self) {
         let done = self.queue.borrow().done();
         let finished = self.written.partition_point(|(batch, ..)| *batch <= done);
         for (_, offset, bytes) in self.written.drain(..finished) {

@@ -147,7 +147,7 @@ impl<S: NodeStorage> Replica<S> {
             self.raft.handle_peer_rolled_back(now, peer);
         }
         self.raft.handle_peer_connected(peer);
-        self.refresh_view();
+        self.check_leader_change();
         if self.raft.leader() == Some(peer) {
             self.writes.offer_again();
             self.reads.ask_again();

@@ -1,4 +1,4 @@
-//! The state machine of a connection: reading, responding and closing.
+//! The states of a client's connection: reading, responding and closing.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ pub struct Call {
     pub action: Action,
 }
 
-/// One client's connection as a state machine over bytes.
+/// One client's connection without its socket: it takes bytes and returns bytes.
 ///
 /// Calling order:
-/// 1. `receive`, `receive_end`, `respond`, `sent`, `handle_deadline`, `start_shutdown`, as things happen;
+/// 1. `receive`, `receive_end`, `respond`, `sent`, `handle_deadline`, `start_shutdown`, whenever the event occurs;
 /// 2. after any of them, `next_call` until it returns `None`;
 /// 3. write `output` to the socket and report with `sent`, until it is empty or the socket is full;
 /// 4. look at `is_finished`, `wants_shutdown_write`, `wants_input` and `next_deadline`.
@@ -54,14 +54,14 @@ pub struct ClientConnection {
     stage: ConnectionStage,
 }
 
-/// How far a connection is from being closed.
+/// The stages of closing a connection.
 #[derive(Debug)]
 enum ConnectionStage {
     Open,
     /// The node is shutting down, and answers the requests that it has received. If there are none, one may still arrive
-    /// until `last_call_by`.
+    /// until `grace_until`.
     Stopping {
-        last_call_by: Option<Millis>,
+        grace_until: Option<Millis>,
     },
     /// All output is sent, and input is discarded.
     Lingering {
@@ -89,8 +89,9 @@ impl ClientConnection {
         }
     }
 
-    /// A connection over the limit. It gets one response: 503, unless the request is a health probe. The response waits
-    /// for the request, because many clients treat an earlier response as a broken connection.
+    /// A connection over the limit for the number of connections. It gets one response: 503, unless the request is a
+    /// health check. The response waits for the request, because many clients treat an earlier response as a broken
+    /// connection.
     #[must_use]
     pub fn surplus(now: Millis, context: Rc<ClientContext>) -> ClientConnection {
         ClientConnection { is_surplus: true, ..ClientConnection::new(now, context) }
@@ -124,13 +125,13 @@ impl ClientConnection {
         if self.outbox.is_endless() {
             self.stage = ConnectionStage::Finished;
         }
-        self.settle(now);
+        self.advance_output(now);
     }
 
     /// The next complete request that needs the node.
     pub fn next_call(&mut self, now: Millis) -> Option<Call> {
         let call = self.find_call(now);
-        self.settle(now);
+        self.advance_output(now);
         call
     }
 
@@ -151,8 +152,8 @@ impl ClientConnection {
     /// Returns the request if the node must execute it. Otherwise answers it here.
     fn take_request(&mut self, request: Incoming) -> Option<Call> {
         let Incoming { action: Some(action), mut persistence, is_head } = request else { return None };
-        if let ConnectionStage::Stopping { last_call_by } = &mut self.stage {
-            *last_call_by = None;
+        if let ConnectionStage::Stopping { grace_until } = &mut self.stage {
+            *grace_until = None;
         }
         let options = action.options();
         if options.is_streamed || self.is_surplus {
@@ -177,7 +178,7 @@ impl ClientConnection {
     pub fn respond(&mut self, now: Millis, id: CallId, response: Response) {
         if !self.is_finished() {
             self.outbox.answer(id, response, &self.context.responses);
-            self.settle(now);
+            self.advance_output(now);
         }
     }
 
@@ -199,7 +200,7 @@ impl ClientConnection {
     /// Ends the stream normally.
     pub fn end_stream(&mut self, now: Millis) {
         self.outbox.end_stream(now);
-        self.settle(now);
+        self.advance_output(now);
     }
 
     /// Aborts the stream, so that the client can see that it is incomplete.
@@ -221,7 +222,7 @@ impl ClientConnection {
         self.last_activity = now;
         self.context.traffic.sent.update(|total| total + count as u64);
         self.outbox.sent(now, count);
-        self.settle(now);
+        self.advance_output(now);
     }
 
     /// The time of the last activity, if the connection is idle between requests.
@@ -231,7 +232,7 @@ impl ClientConnection {
         (!is_busy && !self.wants_shutdown_write()).then_some(self.last_activity)
     }
 
-    /// Whether the connection is over the limit, and has received its response or sent no request in time.
+    /// Whether a connection over the limit can be closed: its response was sent, or no request arrived in time.
     #[must_use]
     pub fn is_spent_surplus(&self, now: Millis) -> bool {
         let is_late = now - self.began >= SURPLUS_TIMEOUT_MS && !self.outbox.had_request();
@@ -241,8 +242,8 @@ impl ClientConnection {
     /// When the connection was accepted, if the node uses tokens and the client has not sent a valid one.
     #[must_use]
     pub fn unauthenticated_since(&self) -> Option<Millis> {
-        let is_stranger = self.context.access.asks_for_tokens() && !self.inbox.has_shown_token;
-        is_stranger.then_some(self.began)
+        let is_unauthenticated = self.context.access.asks_for_tokens() && !self.inbox.has_sent_token;
+        is_unauthenticated.then_some(self.began)
     }
 
     /// Whether to read from the socket. If too much is pending, this is false; check again after `respond` or `sent`.
@@ -254,7 +255,7 @@ impl ClientConnection {
             // While lingering or streaming, input is read only to detect its end, and is discarded.
             ConnectionStage::Lingering { .. } => true,
             _ if self.inbox.has_body() || self.outbox.is_streaming() => true,
-            ConnectionStage::Stopping { last_call_by: None } => false,
+            ConnectionStage::Stopping { grace_until: None } => false,
             ConnectionStage::Open | ConnectionStage::Stopping { .. } => {
                 !self.inbox.is_ended() && !self.outbox.is_full()
             }
@@ -277,13 +278,13 @@ impl ClientConnection {
     /// When `handle_deadline` is due.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
-        let last_call = match &self.stage {
+        let grace_end = match &self.stage {
             ConnectionStage::Finished => return Millis::NEVER,
             ConnectionStage::Lingering { until, pace } => return pace.deadline(LINGER_MS).min(*until),
-            ConnectionStage::Stopping { last_call_by: Some(by) } if !self.inbox.has_body() => *by,
+            ConnectionStage::Stopping { grace_until: Some(by) } if !self.inbox.has_body() => *by,
             ConnectionStage::Open | ConnectionStage::Stopping { .. } => Millis::NEVER,
         };
-        self.outbox.deadline(self.context.limits.stall_timeout_ms).min(self.input_deadline()).min(last_call)
+        self.outbox.deadline(self.context.limits.stall_timeout_ms).min(self.input_deadline()).min(grace_end)
     }
 
     /// The deadline for the client's input. There is none while the client waits for a response or for `100 Continue`, or
@@ -313,7 +314,7 @@ impl ClientConnection {
             return;
         }
         let is_too_late =
-            matches!(self.stage, ConnectionStage::Stopping { last_call_by: Some(by) } if by <= now);
+            matches!(self.stage, ConnectionStage::Stopping { grace_until: Some(by) } if by <= now);
         let is_reading = self.inbox.has_body() || self.inbox.has_partial_head() && !is_too_late;
         if self.outbox.deadline(self.context.limits.stall_timeout_ms) <= now || !is_reading {
             // The client does not read, or is idle. Close without a response.
@@ -325,7 +326,7 @@ impl ClientConnection {
             "request-timeout",
             "the request arrived too slowly and was dropped; send it again",
         ));
-        self.settle(now);
+        self.advance_output(now);
     }
 
     /// Answers the complete requests, refuses a partly received one, and then closes.
@@ -339,14 +340,14 @@ impl ClientConnection {
             ConnectionStage::Lingering { until, .. } => *until = now.after(LINGER_MS).min(*until),
             ConnectionStage::Open | ConnectionStage::Stopping { .. } => {
                 let is_idle = self.outbox.is_empty() && !self.inbox.has_body();
-                let last_call_by = is_idle.then(|| now.after(SHUTDOWN_LAST_CALL_MS));
-                self.stage = ConnectionStage::Stopping { last_call_by };
+                let grace_until = is_idle.then(|| now.after(SHUTDOWN_LAST_CALL_MS));
+                self.stage = ConnectionStage::Stopping { grace_until };
             }
         }
         if self.inbox.has_body() {
             self.fail(&not_applied(NotApplied::Stopping));
         }
-        self.settle(now);
+        self.advance_output(now);
     }
 
     /// The memory of this connection's buffers, requests and unsent responses, in bytes. A value that is shared with the
@@ -363,12 +364,12 @@ impl ClientConnection {
     }
 
     /// Encodes the responses that are next in order, and advances the closing stages.
-    fn settle(&mut self, now: Millis) {
+    fn advance_output(&mut self, now: Millis) {
         let is_stopping = matches!(self.stage, ConnectionStage::Stopping { .. });
         // During a shutdown, the connection closes after the last request that was read.
         let is_last =
-            matches!(self.stage, ConnectionStage::Stopping { last_call_by: None }) && !self.inbox.has_body();
-        self.outbox.pump(now, &self.context, is_last);
+            matches!(self.stage, ConnectionStage::Stopping { grace_until: None }) && !self.inbox.has_body();
+        self.outbox.encode_responses(now, &self.context, is_last);
         if self.inbox.expects_continue() && self.outbox.send_continue(now) {
             self.inbox.start_body(now);
         }
@@ -383,9 +384,9 @@ impl ClientConnection {
             let timeout_ms = if is_stopping { LINGER_MS } else { LINGER_MS_MAX };
             self.stage = ConnectionStage::Lingering { until: now.after(timeout_ms), pace: Pace::new(now) };
         }
-        // As with a watch, a half-close ends a long wait. After other requests, a client may half-close and still get its
-        // responses.
-        let is_abandoned = self.end_announced && self.outbox.only_waits();
+        // As with a watch, a half-close ends a long poll. After other requests, a client may half-close and still get
+        // its responses.
+        let is_abandoned = self.end_announced && self.outbox.is_in_long_poll();
         if is_abandoned || self.input_ended && self.wants_shutdown_write() {
             self.stage = ConnectionStage::Finished;
         }

@@ -23,6 +23,7 @@ pub(crate) struct Incoming {
     /// What to do. `None`: the request is already answered, and its body was only being discarded.
     pub(crate) action: Option<Action>,
     pub(crate) persistence: Persistence,
+    /// The method is `HEAD`.
     pub(crate) is_head: bool,
 }
 
@@ -42,7 +43,7 @@ pub(crate) struct Inbox {
     /// The client's traffic crosses the network unencrypted.
     pub(crate) is_plaintext: bool,
     /// At least one request had a valid token.
-    pub(crate) has_shown_token: bool,
+    pub(crate) has_sent_token: bool,
 }
 
 /// A request whose body is being read.
@@ -52,6 +53,7 @@ struct PartialRequest {
     /// The client's rights. They are checked again, because the body can require more rights than the head.
     grant: Rc<Grant>,
     decoder: BodyDecoder,
+    /// Detects a client that sends the body too slowly.
     pace: Pace,
     /// The client waits for `100 Continue`.
     expects_continue: bool,
@@ -134,7 +136,7 @@ impl Inbox {
     /// Stops reading requests, and discards an incomplete one.
     pub(crate) fn end(&mut self) {
         // Free the buffers: a stream may follow that is idle for hours.
-        *self = Inbox { is_ended: true, has_shown_token: self.has_shown_token, ..Inbox::default() };
+        *self = Inbox { is_ended: true, has_sent_token: self.has_sent_token, ..Inbox::default() };
     }
 
     /// Whether no more requests are read.
@@ -201,12 +203,12 @@ impl Inbox {
         };
         let grant = context.access.admit(&head, !self.is_plaintext);
         match &grant {
-            Ok(grant) => self.has_shown_token |= grant.has_token(),
+            Ok(grant) => self.has_sent_token |= grant.has_token(),
             Err(problem) => context.warn_of_token(now, &problem.detail),
         }
-        let begun = grant.and_then(|grant| Ok((begin(&head, framing, context, &grant)?, grant)));
+        let prepared = grant.and_then(|grant| Ok((prepare_request(&head, framing, context, &grant)?, grant)));
         self.input.consume(end);
-        match begun {
+        match prepared {
             Ok(((action, decoder), grant)) => {
                 let request = Incoming { action: Some(action), persistence: framing.persistence, is_head };
                 let (pace, expects_continue) = (Pace::new(now), framing.expects_continue);
@@ -261,7 +263,7 @@ impl Inbox {
 }
 
 /// Decides what to do with a request whose head was read.
-fn begin(
+fn prepare_request(
     head: &RequestHead<'_, '_>,
     framing: Framing,
     context: &ClientContext,

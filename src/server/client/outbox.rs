@@ -58,6 +58,7 @@ pub(crate) struct Outbox {
     output: Buffer,
     /// Sent after the bytes of `output`.
     large: Option<LargeBody>,
+    /// Detects a client that reads too slowly. Set while there is output.
     pace: Option<Pace>,
     /// Set while the last response is a stream that has not ended.
     stream: Option<Pieces>,
@@ -103,7 +104,7 @@ impl Outbox {
 
     /// Encodes the responses that are next in order. `closes_when_empty`: the connection closes after the last request
     /// that was read.
-    pub(crate) fn pump(&mut self, now: Millis, context: &ClientContext, closes_when_empty: bool) {
+    pub(crate) fn encode_responses(&mut self, now: Millis, context: &ClientContext, closes_when_empty: bool) {
         while self.large.is_none()
             && self.output.len() < OUTPUT_BYTES_MAX
             && let Some(response) = self.slots.front_mut().and_then(|slot| slot.response.take())
@@ -249,14 +250,14 @@ impl Outbox {
         self.slots.is_empty() && self.output().is_empty() && self.stream.is_none()
     }
 
-    /// Whether all output is sent and the next response belongs to a long wait.
-    pub(crate) fn only_waits(&self) -> bool {
+    /// Whether all output is sent and the next response belongs to a long poll.
+    pub(crate) fn is_in_long_poll(&self) -> bool {
         let is_next = self.slots.front().is_some_and(|slot| slot.options.waits && slot.response.is_none());
         is_next && self.output().is_empty()
     }
 
-    /// Whether reading should pause. A pending response that may be very long counts as full, so a connection has at most
-    /// one of them, in its last slot.
+    /// Whether reading should pause. One reason is that a response that may be very long is pending. So a connection
+    /// has at most one such response, in its last slot.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
         // This runs about a dozen times for each request, usually with an empty queue.

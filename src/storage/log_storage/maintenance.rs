@@ -36,7 +36,7 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
     }
 
     fn prepare(&mut self) -> Result<(), StorageError> {
-        self.attempt(|storage| {
+        self.try_write(|storage| {
             if !storage.is_maintenance_busy()? {
                 storage.log.spare.advance_fill()?;
             }
@@ -45,7 +45,7 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
     }
 
     fn maintain(&mut self, has_all: bool) -> Result<(), StorageError> {
-        self.attempt(|storage| {
+        self.try_write(|storage| {
             storage.log.spare.maintain()?;
             storage.log.segments.iter().for_each(|segment| segment.file.release());
             storage.snapshots.release();

@@ -25,21 +25,23 @@ use crate::util::rng::Rng;
 pub struct StorageOptions {
     /// The node's name: letters, digits, dots, dashes and underscores.
     pub identity: String,
-    /// Size of a usual segment in bytes: [`SEGMENT_BYTES`](crate::limits::SEGMENT_BYTES), less in tests. A multiple of
-    /// 4096, at least 8192.
+    /// The normal size of a segment (one file of the log) in bytes: [`SEGMENT_BYTES`](crate::limits::SEGMENT_BYTES),
+    /// less in tests. A multiple of 4096, at least 8192.
     pub segment_bytes: usize,
     /// Bytes of entries that stay in the log although the newest snapshot covers them, for peers that lag a little:
     /// [`LOG_MARGIN_BYTES`](crate::limits::LOG_MARGIN_BYTES), less in tests. Only whole segments are removed, so more
     /// may stay.
     pub log_margin_bytes: u64,
-    /// For salts and IDs. In production the operating system seeds it: a repeated salt could bring removed entries back.
+    /// For node IDs, and for the salt that each segment mixes into its checksums. In production the operating system
+    /// seeds it: with a repeated salt, removed entries in a reused file could seem valid again.
     pub rng: Rng,
 }
 
 /// Hard state and log of one node, on the files of a directory.
 ///
 /// A change of the hard state is durable before any later entry is written. So the log never has an entry of a term
-/// that the hard state does not know. A term without entries is harmless; the reverse is not.
+/// that the hard state does not know. A stored term without entries is harmless, but an entry without its stored term
+/// is not.
 #[derive(Debug)]
 pub struct LogStorage<D: Directory> {
     /// The working directory. Its helper writes the log and the hard state.
@@ -53,20 +55,21 @@ pub struct LogStorage<D: Directory> {
     hard_state: HardState,
     /// `hard_state` is newer than what was written to the file.
     hard_state_dirty: bool,
+    /// The periodic check of the stored files for damage.
     scrub: Scrub,
     /// Names of the files that were set aside.
     set_aside: Vec<String>,
-    /// This node's last own snapshot found no space. Growth is refused then: it would use up the remaining space, and
-    /// no snapshot could ever free any.
+    /// This node's last own snapshot did not fit on the disk. Writes that grow the data are refused then: they would
+    /// use up the remaining space, and no snapshot could ever free any.
     own_snapshot_failed: bool,
-    /// The leader's snapshot found no space. The leader retries, unless it can send entries instead.
-    received_failed: bool,
+    /// The leader's snapshot did not fit on the disk. The leader retries, unless it can send entries instead.
+    received_snapshot_failed: bool,
     /// Files were removed since both helpers were last idle, so a full disk may have space again.
     is_freeing: bool,
     /// Counters for the metrics.
     usage: StorageUse,
     /// When the sync in flight started.
-    began: Option<Duration>,
+    sync_began: Option<Duration>,
     /// A write or sync has failed. The content of the disk is unknown from then on.
     failed: bool,
 }
@@ -81,7 +84,7 @@ impl<D: Directory> LogStorage<D> {
         process_id: ProcessId,
     ) -> Result<LogStorage<D>, StorageError> {
         let owner = log.maker.owner;
-        // The promises of the old node ID were set aside with its files.
+        // The term and the vote of the old node ID were set aside with its files.
         let slot = if slot.owner == owner { slot } else { Slot { seq: slot.seq, ..Slot::new(owner) } };
         let (term, last_term) =
             (slot.state.term, log.term(log.last_index()).expect("the last term is known"));
@@ -113,10 +116,10 @@ impl<D: Directory> LogStorage<D> {
             scrub: Scrub::start(),
             set_aside: set_aside_names(&names),
             own_snapshot_failed: false,
-            received_failed: false,
+            received_snapshot_failed: false,
             is_freeing: false,
             usage: StorageUse::default(),
-            began: None,
+            sync_began: None,
             failed: false,
         })
     }
@@ -127,7 +130,8 @@ impl<D: Directory> LogStorage<D> {
         self.hard_state_file.slot.process_id()
     }
 
-    /// The node ID of the working directory. Drawn when the directory was created or its files were set aside.
+    /// The node ID of the working directory. It was chosen at random when the directory was created or its files were
+    /// set aside.
     #[must_use]
     pub fn number(&self) -> NodeId {
         self.log.maker.owner
@@ -144,7 +148,7 @@ impl<D: Directory> LogStorage<D> {
     /// # Errors
     /// When the disk fails.
     pub fn close(mut self) -> Result<(), StorageError> {
-        self.attempt(|storage| {
+        self.try_write(|storage| {
             storage.write_hard_state()?;
             storage.log.sync()?;
             storage.replace_slot(true)?;
@@ -154,18 +158,18 @@ impl<D: Directory> LogStorage<D> {
     }
 
     /// Runs an action that writes. After the first error, nothing more is written.
-    fn attempt<T>(
+    fn try_write<T>(
         &mut self,
         action: impl FnOnce(&mut Self) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         assert!(!self.failed, "after a failed write or sync the process stops; nothing else is written");
-        let result = action(self).map_err(|error| self.advise(error));
+        let result = action(self).map_err(|error| self.add_advice(error));
         self.failed = result.is_err();
         result
     }
 
     /// Adds advice for the operator to an error of a running node.
-    fn advise(&self, error: StorageError) -> StorageError {
+    fn add_advice(&self, error: StorageError) -> StorageError {
         let hard_state = self.directory.path(HARD_STATE_NAME);
         match &error {
             StorageError::Damaged { file, .. } if *file == hard_state => {
@@ -221,7 +225,7 @@ impl<D: Directory> LogStorage<D> {
         Ok(has_space && self.snapshots.begin(last, bytes)?)
     }
 
-    /// Frees all space that can be freed, and tries again to begin the draft.
+    /// Frees all space that can be freed, and tries again to begin the draft (the unfinished snapshot file).
     fn begin_draft_on_full_disk(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
         if self.is_freeing || self.background.has_changes() {
             self.settle()?;
@@ -241,7 +245,7 @@ impl<D: Directory> LogStorage<D> {
     }
 
     /// Completes a draft whose rename is already queued: that cannot be undone.
-    fn finish_naming(&mut self) -> Result<(), StorageError> {
+    fn finish_rename(&mut self) -> Result<(), StorageError> {
         if self.snapshots.is_at(DraftStage::Name) {
             self.background.settle()?;
             self.advance_finish(None)?;
@@ -286,9 +290,10 @@ impl<D: Directory> LogStorage<D> {
         Ok(())
     }
 
-    /// Changes the storage's own fields in the slot, durably. A pending change of the hard state is written first.
+    /// Changes the storage's own fields in the slot (the record in the hard state file), durably. A pending change of
+    /// the hard state is written first.
     fn change_slot(&mut self, change: impl FnOnce(&mut Slot)) -> Result<(), StorageError> {
-        self.attempt(|storage| {
+        self.try_write(|storage| {
             storage.write_hard_state()?;
             let mut slot = storage.hard_state_file.slot;
             change(&mut slot);
@@ -313,7 +318,7 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn set_hard_state(&mut self, hard_state: HardState) -> Result<(), StorageError> {
-        self.attempt(|storage| {
+        self.try_write(|storage| {
             storage.hard_state = hard_state;
             storage.hard_state_dirty = true;
             Ok(())
@@ -341,7 +346,7 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<bool, StorageError> {
-        self.attempt(|storage| {
+        self.try_write(|storage| {
             if storage.own_snapshot_failed && purpose == Purpose::Growth {
                 return Ok(false);
             }
@@ -360,7 +365,7 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn is_full(&self) -> bool {
-        self.log.spare.is_full() || self.own_snapshot_failed || self.received_failed
+        self.log.spare.is_full() || self.own_snapshot_failed || self.received_snapshot_failed
     }
 
     fn snapshot(&self) -> Option<SnapshotMeta> {
@@ -368,12 +373,12 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn read_snapshot(&self, offset: u64, len: usize) -> Result<&[u8], StorageError> {
-        self.snapshots.read(offset, len).map_err(|error| self.advise(error))
+        self.snapshots.read(offset, len).map_err(|error| self.add_advice(error))
     }
 
     fn begin_snapshot(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
-        self.attempt(|storage| {
-            storage.finish_naming()?;
+        self.try_write(|storage| {
+            storage.finish_rename()?;
             let begun =
                 storage.try_to_begin_draft(last, bytes)? || storage.begin_draft_on_full_disk(last, bytes)?;
             if !begun {
@@ -382,7 +387,7 @@ impl<D: Directory> Storage for LogStorage<D> {
             // The node's own snapshot covers entries of its own log.
             let is_own = storage.log.has(last);
             storage.own_snapshot_failed = !begun && (is_own || storage.own_snapshot_failed);
-            storage.received_failed = !begun && !is_own;
+            storage.received_snapshot_failed = !begun && !is_own;
             Ok(begun)
         })
     }
@@ -393,7 +398,7 @@ impl<D: Directory> Storage for LogStorage<D> {
 
     fn append_snapshot(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         self.usage.snapshot_bytes += bytes.len() as u64;
-        self.attempt(|storage| {
+        self.try_write(|storage| {
             // Collect earlier verification results first: they belong to this draft too.
             storage.is_maintenance_busy()?;
             storage.snapshots.append(bytes)?;
@@ -402,11 +407,11 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn is_writing_snapshot(&mut self) -> Result<bool, StorageError> {
-        self.attempt(LogStorage::is_maintenance_busy)
+        self.try_write(LogStorage::is_maintenance_busy)
     }
 
     fn finish_snapshot(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
-        self.attempt(|storage| {
+        self.try_write(|storage| {
             while !storage.is_maintenance_busy()? {
                 if storage.snapshots.is_corrupt {
                     storage.snapshots.drop_corrupt();
@@ -426,8 +431,8 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn drop_snapshot_draft(&mut self) -> Result<(), StorageError> {
-        self.attempt(|storage| {
-            storage.finish_naming()?;
+        self.try_write(|storage| {
+            storage.finish_rename()?;
             storage.snapshots.drop_draft()
         })
     }
@@ -445,7 +450,7 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn entry(&self, index: Index) -> Result<Entry<'_>, StorageError> {
-        self.log.entry(index).map_err(|error| self.advise(error))
+        self.log.entry(index).map_err(|error| self.add_advice(error))
     }
 
     fn append(&mut self, entry: Entry<'_>) -> Result<(), StorageError> {
@@ -454,10 +459,10 @@ impl<D: Directory> Storage for LogStorage<D> {
             "an entry of a term that the hard state does not know yet"
         );
         self.usage.log_bytes += entry.bytes().len() as u64;
-        self.attempt(|storage| {
+        self.try_write(|storage| {
             storage.write_hard_state()?;
             storage.log.append(entry)?;
-            storage.received_failed = false;
+            storage.received_snapshot_failed = false;
             storage.note_new_segment();
             Ok(())
         })
@@ -468,7 +473,7 @@ impl<D: Directory> Storage for LogStorage<D> {
         assert!(last_kept >= commit_index, "entry {} is committed and must stay", last_kept.next());
         let covered = self.snapshots.last().index;
         assert!(last_kept >= covered, "entry {} is in a snapshot and must stay", last_kept.next());
-        self.attempt(|storage| {
+        self.try_write(|storage| {
             storage.write_hard_state()?;
             storage.log.truncate_suffix(last_kept)?;
             storage.note_new_segment();
@@ -482,10 +487,11 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn begin_sync(&mut self) -> Result<(), StorageError> {
-        self.began = Some(self.directory.elapsed());
-        self.attempt(|storage| {
-            // Sync the second copy that an earlier turn wrote. A copy written now waits for the next sync, so that it
-            // does not delay the acknowledgements that wait for this one.
+        self.sync_began = Some(self.directory.elapsed());
+        self.try_write(|storage| {
+            // The hard state file holds two copies of its record. Sync the second copy that an earlier turn wrote. A
+            // copy written now waits for the next sync, so that it does not delay the acknowledgements that wait for
+            // this one.
             storage.hard_state_file.sync_copy()?;
             storage.write_hard_state()?;
             storage.log.sync()?;
@@ -494,21 +500,21 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn is_syncing(&mut self) -> Result<bool, StorageError> {
-        let Some(began) = self.began else { return Ok(false) };
-        if self.attempt(|storage| storage.directory.is_busy())? {
+        let Some(sync_began) = self.sync_began else { return Ok(false) };
+        if self.try_write(|storage| storage.directory.is_busy())? {
             return Ok(true);
         }
-        self.usage.syncs.observe(self.directory.elapsed().saturating_sub(began));
-        self.began = None;
-        self.log.catch_up();
+        self.usage.syncs.observe(self.directory.elapsed().saturating_sub(sync_began));
+        self.sync_began = None;
+        self.log.free_written_buffers();
         Ok(false)
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
-        self.attempt(|storage| storage.directory.settle())?;
+        self.try_write(|storage| storage.directory.settle())?;
         self.is_syncing()?;
         self.begin_sync()?;
-        self.attempt(|storage| storage.directory.settle())?;
+        self.try_write(|storage| storage.directory.settle())?;
         self.is_syncing().map(drop)
     }
 }
