@@ -17,7 +17,7 @@ use log::{Level, LevelFilter};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, Mode, OFlags};
 
-use crate::limits::{LAST_WORDS_MS_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_PER_MINUTE_MAX, MEMBERS_MAX};
+use crate::limits::{FINAL_MESSAGE_MS_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_PER_MINUTE_MAX, MEMBERS_MAX};
 
 /// Replaces the end of a line that is too long.
 const CLIPPED_END: &[u8] = b"...\n";
@@ -48,6 +48,7 @@ pub fn parse_level(text: &str) -> Result<Builder, String> {
 }
 
 /// The modules that a name in `--log-level` selects. Filters written for version 0.1.0 expect the whole server under `net`.
+/// Only folders are mapped: the names of single files are internal, and may change.
 fn modules_of(part: &str) -> Vec<String> {
     match part.strip_prefix("net::") {
         Some(rest) => vec![part.to_owned(), rest.replace("event_loop", "server"), format!("server::{rest}")],
@@ -140,9 +141,9 @@ impl LineQuota {
 
 /// Writes the program's final message. It waits briefly for a slow reader. If the reader is stuck, only the exit code
 /// remains.
-pub fn say_last(text: &str) {
+pub fn write_final_message(text: &str) {
     let mut writer = LineWriter::new(standard_error());
-    writer.timeout = Duration::from_millis(LAST_WORDS_MS_MAX);
+    writer.timeout = Duration::from_millis(FINAL_MESSAGE_MS_MAX);
     writer.put(format!("{text}\n").as_bytes());
 }
 

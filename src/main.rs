@@ -12,7 +12,7 @@ use keva::cli::ClusterFiles;
 use keva::cli::{Arguments, Command, Failure};
 use keva::config::{IDENTITY_DEFAULT, NodeArguments, Settings};
 use keva::help;
-use keva::limits::{LOG_MARGIN_BYTES, RECOVERY_BYTES_TOLD};
+use keva::limits::{LOG_MARGIN_BYTES, RECOVERY_NOTICE_BYTES_MIN};
 use keva::logging;
 use keva::raft::members::{ADDRESS_UNKNOWN, Member};
 use keva::raft::quorum::majority;
@@ -44,7 +44,7 @@ const RECOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 fn main() -> ExitCode {
     let Err(failure) = run() else { return ExitCode::SUCCESS };
     if !failure.reason.is_empty() {
-        logging::say_last(&format!("keva: {failure}"));
+        logging::write_final_message(&format!("keva: {failure}"));
     }
     ExitCode::from(failure.code)
 }
@@ -170,7 +170,7 @@ fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
         drop(directory);
         let directory = DataDir::open(path).map_err(Failure::usage)?;
         let (mut storage, _) = LogStorage::open_without_repair(directory, rng()).map_err(Failure::usage)?;
-        let (own, cluster) = (storage.number(), ClusterId(rng().range(1, u64::MAX)));
+        let (own, cluster) = (storage.node_id(), ClusterId(rng().range(1, u64::MAX)));
         let members = look(&storage).map_err(Failure::usage)?.members;
         check_majority_is_lost(own, !storage.is_removed(), &members)?;
         let index = recover(&mut storage, own, cluster).map_err(Failure::usage)?;
@@ -183,7 +183,7 @@ fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
         let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
         let (storage, _) = LogStorage::open_without_repair(dry_run, rng()).map_err(Failure::usage)?;
         let RemainingData { last, commit_index, members } = look(&storage).map_err(Failure::usage)?;
-        check_majority_is_lost(storage.number(), !storage.is_removed(), &members)?;
+        check_majority_is_lost(storage.node_id(), !storage.is_removed(), &members)?;
         let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
         names.sort_unstable();
         names.dedup();
@@ -243,7 +243,7 @@ fn run_node(settings: &Settings, signals: Signals) -> Result<Result<(), RunError
     let setup = NodeSetup {
         config: &settings.config,
         node: &settings.node,
-        id: storage.number(),
+        id: storage.node_id(),
         process_id: storage.process_id(),
         has_lost_data: storage.has_set_aside(),
         storage,
@@ -273,7 +273,7 @@ fn announce_recovery(directory: &Path) {
     let Ok(files) = std::fs::read_dir(directory) else { return };
     let lengths = files.filter_map(|file| file.ok()?.metadata().ok()).map(|metadata| metadata.len());
     let bytes: u64 = lengths.sum();
-    if bytes >= RECOVERY_BYTES_TOLD {
+    if bytes >= RECOVERY_NOTICE_BYTES_MIN {
         log::info!("{}: reading {} MiB of log and snapshots", directory.display(), bytes >> 20);
     }
 }

@@ -91,7 +91,7 @@ fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, Stor
     let (mut storage, _) = LogStorage::open(files, options)?;
     // The flag keeps a node from starting on a half-written directory. `found` clears it.
     storage.set_removed(true)?;
-    let own = NodeConfig::anywhere(identity).member(storage.number(), storage.process_id());
+    let own = NodeConfig::anywhere(identity).member(storage.node_id(), storage.process_id());
     let revision = found(&mut storage, &Configuration::new(cluster, None, vec![own]), state)?;
     storage.close()?;
     Ok(revision)
@@ -123,7 +123,7 @@ fn state_of(
     revision: Index,
 ) -> Result<Store, Failure> {
     let mut state = Store::default();
-    state.leap(revision);
+    state.skip_to(revision);
     for key in keys {
         let SavedKey { key, value, content_type, ttl_ms } = key?;
         let write =

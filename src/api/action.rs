@@ -2,7 +2,7 @@
 
 use crate::config::Rights;
 use crate::http::head::RequestHead;
-use crate::http::response::{Body, Pieces, Response, SANDBOX};
+use crate::http::response::{Body, Response, SANDBOX, StreamOptions};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Condition, Operation, Requirement};
 use crate::metrics::Work;
@@ -103,7 +103,7 @@ pub enum Render {
         /// The write sets the value of one key: a put, an append or an add. The key's new revision becomes the `ETag`.
         is_put: bool,
         /// Kept for the error message if the condition fails. `None` for an unconditional write.
-        wanted: Option<Box<Wanted>>,
+        wanted: Option<Box<Precondition>>,
     },
     /// The value of a key.
     Read {
@@ -141,7 +141,7 @@ pub enum Render {
 
 /// The precondition of a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Wanted {
+pub enum Precondition {
     /// A key and its condition.
     Condition(String, Condition),
     /// The conditions of a transaction, by key. Expected values are left out because they may be large.
@@ -187,7 +187,7 @@ impl Stream {
     /// `is_watch`: the stream has no end, and its format depends on `Accept`.
     #[must_use]
     pub fn new(head: &RequestHead<'_, '_>, content_type: &'static str, is_watch: bool) -> Stream {
-        let body = Body::Stream(Pieces { is_chunked: !head.is_http_10, is_endless: is_watch });
+        let body = Body::Stream(StreamOptions { is_chunked: !head.is_http_10, is_endless: is_watch });
         let response = Response::new(Status::OK, content_type, "");
         let response = Response { body, policy: Some(SANDBOX), is_negotiated: is_watch, ..response };
         Stream { response, is_head: head.method == "HEAD" }

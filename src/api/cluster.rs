@@ -33,7 +33,7 @@ fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> 
     let (status, count) = (&view.status, view.voters().count());
     let Summary { text, spare, problems, notes } = Summary::of(view);
     let snapshot = status.snapshot.map(|it| SnapshotJson { index: it.last.index.0, bytes: it.bytes });
-    let standing = match status.standing {
+    let member_status = match status.member_status {
         MemberStatus::Voter => "voter",
         MemberStatus::Learner | MemberStatus::Spare | MemberStatus::ReadOnly => "copy",
         MemberStatus::New => "new",
@@ -54,7 +54,7 @@ fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> 
     json.serialize_entry("snapshot", &snapshot)?;
     json.serialize_entry("cluster", &status.cluster.map(|cluster| cluster.to_string()))?;
     json.serialize_entry("configuration", &status.configuration_index)?;
-    json.serialize_entry("standing", standing)?;
+    json.serialize_entry("standing", member_status)?;
     json.serialize_entry("disk_full", &status.is_full)?;
     json.serialize_entry("leader_disk_full", &status.leader_is_full)?;
     json.serialize_entry("keys", &status.keys)?;

@@ -17,12 +17,14 @@ pub(crate) fn not_applied(reason: NotApplied) -> Problem {
         NotApplied::Stopping => ("stopping", "this node is stopping; send the request to another node"),
         NotApplied::DiskFull => {
             let detail = "the disk of this node or of the leader is full, so nothing was written: make space on that \
-                          disk, or delete keys; reads, deletions and values that do not grow still work";
+                          disk, or delete keys; reads, deletions and values that do not \
+                          grow still work";
             return Problem::new(Status::INSUFFICIENT_STORAGE, "disk-full", detail);
         }
         NotApplied::OutOfMemory => {
-            let detail = "a node has reached its memory limit, so nothing was written: delete keys, or raise the lowest \
-                          memory_max in keva.toml; reads, deletions and values that do not grow still work";
+            let detail = "a node has reached its memory limit, so nothing was written: delete keys, or give that node \
+                          more memory (keva status names it; see memory_max in keva.toml); reads, deletions and values that do not \
+                          grow still work";
             return Problem::new(Status::INSUFFICIENT_STORAGE, "out-of-memory", detail);
         }
         NotApplied::Behind => return behind(None),

@@ -18,12 +18,12 @@ pub fn health_text(status: &ReplicaStatus) -> String {
         (first, last) if first <= last => format!("entries {first} to {last}"),
         (first, _) => format!("empty, the next entry is {first}"),
     };
-    let (votes, disk) = (vote_text(status.standing), disk_text(status));
+    let (votes, disk) = (vote_text(status.member_status), disk_text(status));
     format!("votes: {votes}\ndisk: {disk}\nsnapshot: {snapshot}\n{next_snapshot}log: {log}\n")
 }
 
-fn vote_text(standing: MemberStatus) -> &'static str {
-    match standing {
+fn vote_text(member_status: MemberStatus) -> &'static str {
+    match member_status {
         MemberStatus::Voter => "yes",
         MemberStatus::Learner => "not yet, it is getting its data, or waits for a third node",
         MemberStatus::Spare => "no, it is a spare until a voter is removed or a second spare joins",
@@ -49,7 +49,7 @@ fn disk_text(status: &ReplicaStatus) -> &'static str {
 pub fn render_ready(verbose: bool, reply: &Reply, view: &NodeView<'_>) -> Response {
     // A rolling restart or replacement must wait until this node votes, so a learner is not ready. The exception is a
     // cluster with one voter: there, the learner gets its vote only together with a third node.
-    let awaits_vote = view.status.standing == MemberStatus::Learner && view.voters().count() > 1;
+    let awaits_vote = view.status.member_status == MemberStatus::Learner && view.voters().count() > 1;
     let text = match (&reply.outcome, view.leader()) {
         // With a stalled disk, the node may have caught up in memory only.
         (Outcome::Reached, _) if awaits_vote || view.is_disk_stalled => {

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::api::action::{Action, Render, Wanted};
+use crate::api::action::{Action, Precondition, Render};
 use crate::api::condition::{check_read_conditions, condition};
 use crate::api::follow::follow_key;
 use crate::api::headers::{
@@ -86,7 +86,7 @@ fn write(
     let condition = condition(head, query)?;
     let content_type = if takes_body { stored_content_type(head)? } else { None };
     let wanted = (condition != Condition::default())
-        .then(|| Box::new(Wanted::Condition(key.clone(), condition.clone())));
+        .then(|| Box::new(Precondition::Condition(key.clone(), condition.clone())));
     let render = Render::Write { is_put: !deletes, wanted };
     let value = Vec::new();
     let command = match add {

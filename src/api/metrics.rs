@@ -55,7 +55,7 @@ fn describe_node(page: &mut Page, view: &NodeView<'_>) {
         page.gauge("keva_failures_tolerated", help, spare);
     }
     let help = "1 if this node is a voter, 0 if it is a learner or has not joined yet.";
-    page.gauge("keva_is_voter", help, u8::from(status.standing == MemberStatus::Voter));
+    page.gauge("keva_is_voter", help, u8::from(status.member_status == MemberStatus::Voter));
     if let Some(certificate) = view.certificate {
         let help = "Expiry of the certificate in certificate_file, as Unix time.";
         page.gauge("keva_certificate_expiry_timestamp_seconds", help, certificate.ends);

@@ -1,6 +1,6 @@
 //! The replica's replies as HTTP responses.
 
-use crate::api::action::{DONE, Render, StatusPage, Wanted};
+use crate::api::action::{DONE, Precondition, Render, StatusPage};
 use crate::api::condition::{WEAK_TAG_HINT, check_read_conditions};
 use crate::api::failure::{behind, key_reused, not_applied, outcome_unknown, refused};
 use crate::api::view::NodeView;
@@ -62,7 +62,7 @@ fn listed(condition: &Condition, revision: Index, make: impl FnOnce() -> Respons
 
 /// The response to an applied write. Its form depends on the outcome and not on the command, because a retried write
 /// gets the outcome of its first attempt.
-fn applied(outcome: Applied, revision: Index, is_put: bool, wanted: Option<&Wanted>) -> Response {
+fn applied(outcome: Applied, revision: Index, is_put: bool, wanted: Option<&Precondition>) -> Response {
     let etag = is_put.then_some(revision);
     match outcome {
         Applied::Written => Response { etag, ..Response::new(Status::OK, JSON, DONE) },
@@ -88,8 +88,8 @@ fn precondition_failed(detail: String) -> Response {
     Problem::new(Status::PRECONDITION_FAILED, "precondition-failed", detail).to_response()
 }
 
-fn condition_text(wanted: Option<&Wanted>, current: Option<Index>) -> String {
-    let Some(Wanted::Condition(key, condition)) = wanted else {
+fn condition_text(wanted: Option<&Precondition>, current: Option<Index>) -> String {
+    let Some(Precondition::Condition(key, condition)) = wanted else {
         return String::from("the condition did not hold");
     };
     let revisions = match &condition.if_match {
@@ -104,9 +104,9 @@ fn condition_text(wanted: Option<&Wanted>, current: Option<Index>) -> String {
 }
 
 /// Names the first condition that did not hold.
-fn requirement_text(wanted: Option<&Wanted>, position: u32, current: Option<Index>) -> String {
+fn requirement_text(wanted: Option<&Precondition>, position: u32, current: Option<Index>) -> String {
     let requirement = match wanted {
-        Some(Wanted::Requirements(list)) => usize::try_from(position).ok().and_then(|at| list.get(at)),
+        Some(Precondition::Requirements(list)) => usize::try_from(position).ok().and_then(|at| list.get(at)),
         _ => None,
     };
     let why = match (requirement, current) {

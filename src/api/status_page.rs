@@ -85,7 +85,7 @@ fn node_text(view: &NodeView<'_>) -> String {
 /// The cluster's status as HTML.
 fn cluster(view: &NodeView<'_>) -> String {
     let Summary { text, spare, problems, .. } = Summary::of(view);
-    let class = match (spare.is_some(), problems.is_empty()) {
+    let class = match (spare.is_some(), problems.is_empty() && !text.starts_with("degraded")) {
         (false, _) => "bad",
         (true, false) => "warn",
         (true, true) => "good",

@@ -70,11 +70,11 @@ impl Summary {
                     "reads and writes do not work yet: the first start waits up to 30 seconds for {missing}"
                 )
             }
-            None if status.standing == MemberStatus::New && status.configuration_index.0 == 0 => {
+            None if status.member_status == MemberStatus::New && status.configuration_index.0 == 0 => {
                 let advice = "; if all nodes are new and were started with --join, restart one, and only one, with no \
                               option but --working-directory, then restart it with its usual options";
                 // If a cluster exists already, this advice would create a second one.
-                let advice = if refused.is_empty() && status.is_among_new { advice } else { "" };
+                let advice = if refused.is_empty() && status.knows_no_cluster { advice } else { "" };
                 format!("reads and writes do not work: this node has no cluster yet{advice}")
             }
             None => String::from("reads and writes do not work: the nodes have no leader yet"),
@@ -98,7 +98,7 @@ impl Summary {
         problems.extend(refused);
         problems.extend(members.iter().filter(|member| member.connected).filter_map(|it| trouble(view, it)));
         problems.extend(out_of_memory().map(|Member { identity, .. }| {
-            format!("{identity} has reached its memory limit: delete keys, or raise memory_max in keva.toml")
+            format!("{identity} has reached its memory limit: delete keys, or give it more memory (see memory_max in keva.toml)")
         }));
         let own = view.own_identity();
         problems
@@ -110,8 +110,8 @@ impl Summary {
         }
         let learners = members.iter().filter(|member| member.state == MemberState::Joining);
         let learners = learners.map(|member| member.identity);
-        let new =
-            Some(own).filter(|_| status.standing == MemberStatus::New && status.configuration_index.0 > 0);
+        let new = Some(own)
+            .filter(|_| status.member_status == MemberStatus::New && status.configuration_index.0 > 0);
         problems.extend(learners.chain(new).map(|name| match count {
             1 => format!("{name} has no vote yet: start a third node, and both become voters"),
             _ => format!("{name} does not vote yet, so it cannot make up for a failed node"),
@@ -224,9 +224,14 @@ fn trouble(view: &NodeView<'_>, member: &Member<'_>) -> Option<String> {
     }
     let lag = member.trouble.lag.filter(|_| member.votes)?;
     Some(match status.leader == Some(member.number) {
-        true => format!("the disk of {name} hangs, and {lag} entries are not stored on it yet"),
+        true => format!(
+            "the disk of {name} hangs, and {name} does not count toward the majority until it has stored {lag} entries"
+        ),
         false => {
-            format!("{name} has to catch up on {lag} entries; if this lasts, its disk or network is too slow")
+            format!(
+                "{name} has to catch up on {lag} entries, and does not count toward the majority until then; if this \
+                 lasts, its disk or network is too slow"
+            )
         }
     })
 }

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use crate::api::action::{Action, Render, Wanted};
+use crate::api::action::{Action, Precondition, Render};
 use crate::api::condition::refuse_conditions;
 use crate::api::headers::{check_body, check_method, idempotency_key};
 use crate::api::query::Query;
@@ -39,7 +39,7 @@ pub(super) fn parse(body: &[u8], value_bytes_max: usize) -> Result<(Command, Ren
 }
 
 /// The conditions of a transaction, kept for the error message if one fails.
-fn wanted_by(transaction: &Transaction) -> Option<Box<Wanted>> {
+fn wanted_by(transaction: &Transaction) -> Option<Box<Precondition>> {
     if transaction.conditions.is_empty() || transaction.otherwise.is_some() {
         return None;
     }
@@ -47,7 +47,7 @@ fn wanted_by(transaction: &Transaction) -> Option<Box<Wanted>> {
         Requirement::Value(_) => (key.clone(), Requirement::Value(Vec::new())),
         other => (key.clone(), other.clone()),
     };
-    Some(Box::new(Wanted::Requirements(transaction.conditions.iter().map(without_value).collect())))
+    Some(Box::new(Precondition::Requirements(transaction.conditions.iter().map(without_value).collect())))
 }
 
 /// The response to a transaction that took effect.

@@ -271,7 +271,7 @@ fn operation(json: OperationJson, value_bytes_max: usize) -> Result<Operation, E
         ("ttl", ttl.is_some() && !matches!(name, "put" | "add")),
         ("by", by.is_some() && name != "add"),
     ];
-    if let Some((member, _)) = surplus.into_iter().find(|(_, is_up)| *is_up) {
+    if let Some((member, _)) = surplus.into_iter().find(|(_, is_given)| *is_given) {
         return refuse(format!("\"{name}\" takes no \"{member}\""));
     }
     let key = key(target)?;

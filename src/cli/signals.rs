@@ -16,7 +16,7 @@ use signal_hook::{iterator, low_level};
 
 use crate::cli::boot_time::wait_readable;
 use crate::cli::failure::Failure;
-use crate::logging::say_last;
+use crate::logging::write_final_message;
 use crate::util::signals::{ENDING, is_ignored};
 
 /// The handle to the signal thread.
@@ -148,7 +148,7 @@ impl SignalState {
 /// Prints a message, then dies from the signal's default action, so that the shell sees the signal.
 pub(super) fn end_by(signal: Signal) -> ! {
     let number = signal.as_raw();
-    say_last(&format!("keva: ended by {}", signal_text(signal)));
+    write_final_message(&format!("keva: ended by {}", signal_text(signal)));
     if process::id() != 1 {
         let _ = low_level::emulate_default_handler(number);
     }

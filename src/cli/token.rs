@@ -45,8 +45,8 @@ pub struct TokenArguments {
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
-    /// Allow reading keys with this prefix ('' means all keys); a token without any prefix can only use keva status and
-    /// /metrics
+    /// Allow reading keys with this prefix ('' means all keys); every token can also use keva status and /metrics, and has
+    /// the rights of clients without a token
     #[arg(long, value_name = "PREFIX")]
     read: Vec<String>,
 

@@ -59,12 +59,12 @@ pub enum Body {
     /// A value of the store, shared with it.
     Value(Arc<[u8]>),
     /// A body of unknown length that is sent piece by piece. The connection closes after it.
-    Stream(Pieces),
+    Stream(StreamOptions),
 }
 
 /// How a stream is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Pieces {
+pub struct StreamOptions {
     /// Each piece is a chunk (RFC 9112, section 7.1). Otherwise, for HTTP/1.0, closing the connection ends the body.
     pub is_chunked: bool,
     /// The stream has no end of its own: it lasts until the client disconnects or the node stops.
@@ -144,7 +144,7 @@ impl Response {
         write_header("Content-Type", has_type.then_some(&self.content_type), out);
         match self.body {
             // Proxies must pass every piece on at once.
-            Body::Stream(Pieces { is_chunked, .. }) => {
+            Body::Stream(StreamOptions { is_chunked, .. }) => {
                 write_header("Transfer-Encoding", is_chunked.then_some("chunked"), out);
                 write_header("X-Accel-Buffering", Some("no"), out);
             }

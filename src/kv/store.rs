@@ -163,16 +163,16 @@ impl Store {
     ///
     /// # Panics
     /// When `index` does not directly follow the applied index.
-    pub fn pass(&mut self, index: Index) {
+    pub fn apply_empty(&mut self, index: Index) {
         assert_eq!(index, self.applied_index.next(), "entries are applied in order, each once");
-        self.leap(index);
+        self.skip_to(index);
     }
 
     /// Advances the applied index to `index` without applying any entries. `keva recover` uses this to skip revisions.
     ///
     /// # Panics
     /// When `index` is not above the applied index, or an entry is partly applied.
-    pub fn leap(&mut self, index: Index) {
+    pub fn skip_to(&mut self, index: Index) {
         assert!(
             index > self.applied_index && self.is_settled(),
             "can only skip forward from a settled state"

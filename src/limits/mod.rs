@@ -57,8 +57,8 @@ pub const COUNTER_MAX: u64 = u64::MAX >> 1;
 pub const VALUE_BYTES_DEFAULT: usize = 1 << 20;
 /// Most expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out client writes.
 pub const EXPIRIES_IN_FLIGHT_MAX: usize = 16;
-/// While keys have a TTL, the leader logs the time at least this often, in milliseconds. After a full restart, the age of
-/// keys is wrong by at most this much.
+/// While keys have a TTL, the leader logs the time at least this often, in milliseconds. After all nodes were stopped,
+/// keys expire later by the downtime, plus at most this much.
 pub const TIME_CHECKPOINT_MS: u64 = 60_000;
 /// Shortest TTL of `keva lock`, in milliseconds. A renewal must fit in a third of it.
 pub const LOCK_TTL_MS_MIN: u64 = 1_000;
@@ -352,14 +352,14 @@ pub const STANDSTILL_ECHO_MS: u64 = 1_000;
 pub const SHUTDOWN_MS_MAX: u64 = 8_000;
 /// During a clean shutdown, an idle connection stays open for this many milliseconds. A request that is already on its way
 /// then gets a reply instead of an unknown outcome.
-pub const SHUTDOWN_LAST_CALL_MS: u64 = 200;
+pub const SHUTDOWN_GRACE_MS: u64 = 200;
 /// Milliseconds until a warning about a lasting problem is repeated. The pause doubles up to the maximum.
 pub const REPEATED_WARNING_PAUSE_MS_MIN: u64 = 10_000;
 /// Longest pause between such warnings, in milliseconds.
 pub const REPEATED_WARNING_PAUSE_MS_MAX: u64 = 600_000;
 /// Most nodes that are remembered as refused, refusing, or members of a related cluster. It bounds the memory that unknown
 /// nodes can use.
-pub const REFUSALS_TOLD_MAX: usize = 3 * NODES_MAX;
+pub const REFUSALS_REMEMBERED_MAX: usize = 3 * NODES_MAX;
 /// No warning is logged for a peer that is back within this many milliseconds, as after a restart.
 pub const PEER_OUTAGE_GRACE_MS: u64 = 2_000;
 
@@ -377,12 +377,12 @@ pub const SNAPSHOT_SLACK_BYTES: usize = 1 << 20;
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 /// Most unacknowledged snapshot bytes for one peer.
 pub const SNAPSHOT_IN_FLIGHT_BYTES_MAX: u64 = 4 * SNAPSHOT_CHUNK_BYTES as u64;
-/// Backoff after a peer rejects the leader's data, in milliseconds. It doubles with each further rejection, up to the
-/// maximum.
+/// Backoff after a peer refuses entries or a snapshot, in milliseconds. It doubles with each further refusal, up to
+/// the maximum.
 pub const REFUSAL_PAUSE_MS_MIN: u64 = 100;
 /// Longest such backoff, in milliseconds.
 pub const REFUSAL_PAUSE_MS_MAX: u64 = 5_000;
-/// After a large rejected transfer, the backoff is extended so that at most this many bytes per second are wasted.
+/// After a peer has refused much data, the backoff is extended so that at most this many bytes per second are wasted.
 pub const REFUSED_BYTES_PER_SECOND: u64 = 64 << 10;
 /// Longest extended backoff, in milliseconds.
 pub const REFUSED_BYTES_PAUSE_MS_MAX: u64 = 600_000;
@@ -393,7 +393,7 @@ pub const SNAPSHOT_PART_BYTES_MAX: usize = 1 << 20;
 /// At least this many bytes of a new snapshot are written for each byte of log growth, so that the snapshot keeps up.
 pub const SNAPSHOT_BYTES_PER_LOG_BYTE: usize = 4;
 /// A node that must read at least this many bytes at startup logs that, so that it does not seem to hang.
-pub const RECOVERY_BYTES_TOLD: u64 = 64 << 20;
+pub const RECOVERY_NOTICE_BYTES_MIN: u64 = 64 << 20;
 /// Interval between progress lines at startup, in milliseconds.
 pub const RECOVERY_PROGRESS_MS: u64 = 1_000;
 /// With much data, a snapshot is taken when the log has one byte for this many bytes of data. The disk then holds two
@@ -402,14 +402,14 @@ pub const RECOVERY_PROGRESS_MS: u64 = 1_000;
 pub const SNAPSHOT_DATA_BYTES_PER_LOG_BYTE: u64 = 3;
 /// While a peer catches up from a snapshot, the next snapshot waits until the log has this many eighths of the data size.
 /// With two snapshots and further log growth, disk use stays within three times the data.
-pub const SNAPSHOT_PATIENCE_EIGHTHS: u64 = 5;
+pub const SNAPSHOT_DELAY_EIGHTHS: u64 = 5;
 /// At least this many compacted segment files are kept for reuse. With much data, the node keeps as many as the log needs
 /// until the next snapshot.
 pub const REUSED_SEGMENTS_MIN: usize = 3;
 /// After a snapshot failed on a full or faulty disk, it is retried when the log has grown by this many bytes.
 pub const SNAPSHOT_RETRY_LOG_BYTES: u64 = 64 << 10;
 /// Each further snapshot that fails verification doubles the pause and the log growth before a retry, at most this many
-/// times: up to 15 minutes and 64 MiB.
+/// times: up to 17 minutes and 64 MiB.
 pub const SNAPSHOT_DAMAGE_DOUBLINGS_MAX: u32 = 10;
 /// Progress is logged while restoring a snapshot of more than this many bytes.
 pub const RESTORE_REPORT_BYTES_MIN: u64 = 64 << 20;
@@ -425,11 +425,11 @@ pub const SNAPSHOT_LOG_BYTES_MAX: u64 = if cfg!(target_pointer_width = "32") { 5
 pub const LOG_MARGIN_BYTES: u64 = 4 << 20;
 /// A node logs a warning after this many consecutive links to a peer closed right after opening. A few do so during
 /// bootstrap, because nodes repeat the handshake when they become members.
-pub const BRIEF_LINKS_TOLD: u32 = 5;
+pub const BRIEF_LINKS_BEFORE_WARNING: u32 = 5;
 /// Interval between a new node's join requests, in milliseconds.
 pub const JOIN_PAUSE_MS: u64 = 250;
-/// A new node logs why it cannot join after this many consecutive refusals: ten seconds.
-pub const JOIN_ERRORS_TOLD: u32 = 40;
+/// A new node logs why it cannot join after this many consecutive refusals. Each member that it asks sends one per round.
+pub const JOIN_ERRORS_BEFORE_WARNING: u32 = 40;
 /// Milliseconds that new nodes wait for the other nodes of their file before a majority bootstraps a cluster. A host that
 /// boots later may have the data of an earlier cluster. If all nodes are on one host, an election timeout is enough.
 pub const FOUNDING_PAUSE_MS: u64 = 30_000;
@@ -438,9 +438,9 @@ pub const FOUNDING_PAUSE_MS: u64 = 30_000;
 pub const LONE_PAUSE_MS: u64 = 2_000;
 /// A member that has been silent for this many milliseconds is replaced by a new node with the same identity. A new node at
 /// the same address replaces it at once.
-pub const ADDRESS_SILENCE_MS: u64 = 30_000;
+pub const REPLACEMENT_SILENCE_MS: u64 = 30_000;
 /// The election timeout of a learner, as a multiple of a voter's, so that voters start elections first.
-pub const COPY_PATIENCE: u64 = 4;
+pub const LEARNER_ELECTION_TIMEOUT_FACTOR: u64 = 4;
 /// Bytes per second that the scrubber reads to verify files. The rate is low so that requests are not delayed.
 pub const SCRUB_BYTES_PER_SECOND: usize = 1 << 20;
 /// Rounds of maintenance between two scrubs of all files. The rounds are [`MAINTENANCE_PAUSE_MS`] apart, so this is ten
@@ -480,13 +480,13 @@ pub const LOG_LINE_BYTES_MAX: usize = 4096;
 /// Most lines per minute from one log statement, so that a lasting problem cannot fill the disk. Debug lines are exempt.
 pub const LOG_LINES_PER_MINUTE_MAX: u32 = 20;
 /// Milliseconds that the final error message waits for standard error to accept it.
-pub const LAST_WORDS_MS_MAX: u64 = 1_000;
+pub const FINAL_MESSAGE_MS_MAX: u64 = 1_000;
 
 /// Most bytes of appended records that are buffered for the turn's single write. Above this, they are written at once.
 pub const LOG_BUFFER_BYTES_MAX: usize = 256 << 10;
 /// Most bytes of writes that are queued while the disk is busy. Above this, the node blocks, so that a hanging disk cannot
 /// fill the memory.
-pub const BEHIND_BYTES_MAX: usize = 64 << 20;
+pub const DISK_QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// Smallest `wait_time`, the base of the election timeout, in milliseconds.
 pub const ELECTION_TIMEOUT_MS_MIN: u64 = 50;

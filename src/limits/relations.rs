@@ -46,16 +46,16 @@ const _: () = {
     assert!(SNAPSHOT_SLICE_BYTES <= SNAPSHOT_CHUNK_BYTES, "a slice costs one sync at most");
     assert!(SNAPSHOT_DAMAGE_DOUBLINGS_MAX < u32::BITS, "the doubling must not overflow");
     // A peer that is catching up delays the next snapshot.
-    assert!(SNAPSHOT_PATIENCE_EIGHTHS * SNAPSHOT_DATA_BYTES_PER_LOG_BYTE > 8);
+    assert!(SNAPSHOT_DELAY_EIGHTHS * SNAPSHOT_DATA_BYTES_PER_LOG_BYTE > 8);
     // In 64ths of the data: two snapshots with slack, the log, and its growth during a snapshot fit in three times the data.
-    assert!(2 * 17 * 4 + 8 * SNAPSHOT_PATIENCE_EIGHTHS + 64 / SNAPSHOT_BYTES_PER_LOG_BYTE as u64 <= 3 * 64);
+    assert!(2 * 17 * 4 + 8 * SNAPSHOT_DELAY_EIGHTHS + 64 / SNAPSHOT_BYTES_PER_LOG_BYTE as u64 <= 3 * 64);
 
     // Clients.
     assert!(CLIENT_CONNECTIONS_DEFAULT + 2 * NODES_MAX + 64 < 1024, "the usual limit of open files");
     assert!(REQUEST_LINE_BYTES_MAX < REQUEST_HEAD_BYTES_MAX, "a long request line leaves space for headers");
     assert!(REQUEST_LINE_BYTES_MAX > 3 * KEY_BYTES_MAX + 1024, "the longest key, percent-encoded, must fit");
     assert!(LINGER_MS < SHUTDOWN_MS_MAX, "clients need time to read the last responses");
-    assert!(SHUTDOWN_LAST_CALL_MS < SHUTDOWN_MS_MAX, "the last requests need time to finish");
+    assert!(SHUTDOWN_GRACE_MS < SHUTDOWN_MS_MAX, "the last requests need time to finish");
     assert!(WATCHERS_MAX > CLIENT_CONNECTIONS_MAX, "every connection may watch");
     assert!(WATCH_COMMENT_MS + WATCH_COMMENT_GRID_MS < 15_000, "a turn may be late");
     // Several watchers are served in one turn.

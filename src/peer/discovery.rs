@@ -31,7 +31,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use crate::limits::{
-    ADDRESS_TIMEOUT_MS, BRIEF_LINKS_TOLD, NODES_MAX, PEER_OUTAGE_GRACE_MS, PEER_REDIAL_MS_MAX,
+    ADDRESS_TIMEOUT_MS, BRIEF_LINKS_BEFORE_WARNING, NODES_MAX, PEER_OUTAGE_GRACE_MS, PEER_REDIAL_MS_MAX,
     PEER_REDIAL_MS_MIN, RESOLVE_LOOK_MS,
 };
 use crate::net::slab::Key;
@@ -371,7 +371,7 @@ impl Peers {
             log::info!("{name} is down: {error}");
             attempts.failures = 0;
             attempts.warnings.reset(now, PEER_OUTAGE_GRACE_MS);
-        } else if attempts.brief_links >= BRIEF_LINKS_TOLD && attempts.warnings.permits(now) {
+        } else if attempts.brief_links >= BRIEF_LINKS_BEFORE_WARNING && attempts.warnings.permits(now) {
             log::warn!(
                 "the link to {name} ended right after it came up: {error}; if this continues, check whether a second \
                  process runs with this node's identity, and stop it"

@@ -146,7 +146,7 @@ impl Peers {
         log::debug!("{} is connected to this node (start {})", peer.name, process_id.incarnation);
         self.update_own_address(hello.seen_at.to_canonical());
         self.redial_after_hello(now, id, process_id);
-        self.events.push_back(PeerEvent::Met(Box::new(hello.peer_info())));
+        self.events.push_back(PeerEvent::Greeted(Box::new(hello.peer_info())));
         self.flush_link(now, key);
         Ok(())
     }
@@ -270,7 +270,7 @@ impl Peers {
         self.refusals.retain(|name, _| *name != hello.member.name && !is_contact_name(name));
         self.related_nodes.remove(&hello.member.name);
         self.events.push_back(PeerEvent::Connected { peer: id, process_id });
-        self.events.push_back(PeerEvent::Met(Box::new(hello.peer_info())));
+        self.events.push_back(PeerEvent::Greeted(Box::new(hello.peer_info())));
         self.peer_mut(id).version = Some(hello.version);
         Ok(())
     }

@@ -213,7 +213,7 @@ impl Link {
     fn push(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
         let Link { seal, input, .. } = self;
         match seal {
-            Seal::Closed(channel) => {
+            Seal::Established(channel) => {
                 channel.open(bytes, |plain| input.extend(plain)).map_err(|_| LinkError::Seal)
             }
             Seal::None | Seal::Opening(_) => {
@@ -225,7 +225,7 @@ impl Link {
 
     /// Whether the link is encrypted and authenticated.
     pub(super) fn is_sealed(&self) -> bool {
-        matches!(self.seal, Seal::Closed(_))
+        matches!(self.seal, Seal::Established(_))
     }
 
     /// On the dialling side: queues the opening, which is the first message of the encryption handshake.
@@ -265,7 +265,7 @@ impl Link {
     pub(super) fn flush(&mut self) -> Result<(), LinkError> {
         while self.is_writable {
             let out = match &mut self.seal {
-                Seal::Closed(channel) => {
+                Seal::Established(channel) => {
                     if self.wire.is_empty() && !self.output.is_empty() {
                         channel.seal(&mut self.output, &mut self.wire);
                     }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use crate::limits::{
     GREETING_BYTES_MAX, GREETING_TIMEOUT_MS, PEER_GREETINGS_MAX, PEER_READ_BYTES_PER_TURN_MAX,
     PEER_REDIAL_MS_MAX, PEER_REDIAL_MS_MIN, PEER_SEND_BYTES_MAX, PEER_SILENCE_HEARTBEATS,
-    PEER_SILENCE_MS_MAX, PEER_SILENCE_MS_MIN, READ_BYTES_MAX, REFUSALS_TOLD_MAX,
+    PEER_SILENCE_MS_MAX, PEER_SILENCE_MS_MIN, READ_BYTES_MAX, REFUSALS_REMEMBERED_MAX,
 };
 use crate::metrics::Traffic;
 
@@ -42,7 +42,7 @@ pub enum PeerEvent {
         process_id: ProcessId,
     },
     /// Another node has greeted this one, with this information about itself.
-    Met(Box<PeerInfo>),
+    Greeted(Box<PeerInfo>),
     /// A configured node answers with another protocol version.
     OtherVersion {
         /// Its name in this node's keva.toml.
@@ -332,7 +332,7 @@ impl Peers {
     /// then concerns another node with the same name.
     pub(super) fn record_refusal(&mut self, name: &str, reason: &str) {
         let is_up = self.peers.iter().any(|peer| peer.name == name && self.is_up(peer));
-        let has_capacity = self.refusals.len() < REFUSALS_TOLD_MAX || self.refusals.contains_key(name);
+        let has_capacity = self.refusals.len() < REFUSALS_REMEMBERED_MAX || self.refusals.contains_key(name);
         if has_capacity && !is_up {
             self.refusals.insert(name.to_owned(), reason.to_owned());
         }

@@ -4,7 +4,7 @@
 //! cluster was created from a member's data, the old cluster stops accepting writes: see
 //! [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
 
-use crate::limits::{REFUSALS_TOLD_MAX, RELATIVES_TIMEOUT_MS};
+use crate::limits::{REFUSALS_REMEMBERED_MAX, RELATIVES_TIMEOUT_MS};
 use crate::peer::greeting::Hello;
 use crate::peer::peers::{PeerEvent, Peers};
 use crate::raft::members::Membership;
@@ -46,7 +46,7 @@ impl Peers {
         let (Some(own), Some(theirs)) = (self.identity.membership, hello.membership) else { return false };
         let name = &hello.member.name;
         let has_capacity =
-            self.related_nodes.len() < REFUSALS_TOLD_MAX || self.related_nodes.contains_key(name);
+            self.related_nodes.len() < REFUSALS_REMEMBERED_MAX || self.related_nodes.contains_key(name);
         let is_related = own.is_related(theirs) && has_capacity;
         if is_related && self.related_nodes.insert(name.clone(), now).is_none() {
             log::warn!("{}", two_clusters(name));

@@ -40,7 +40,7 @@ pub enum Seal {
     /// This side has sent the opening.
     Opening(Box<HandshakeState>),
     /// The handshake is complete: only the two nodes can read the link.
-    Closed(Box<Channel>),
+    Established(Box<Channel>),
 }
 
 /// Both directions of a sealed link.
@@ -98,7 +98,7 @@ impl Seal {
 
     fn closed(handshake: HandshakeState) -> Seal {
         let transport = handshake.into_transport_mode().expect("two messages are the whole handshake");
-        Seal::Closed(Box::new(Channel { transport, input: Buffer::new(), plain: Vec::new() }))
+        Seal::Established(Box::new(Channel { transport, input: Buffer::new(), plain: Vec::new() }))
     }
 }
 
@@ -180,7 +180,8 @@ mod tests {
         let secrets = Keyring::parse(&Secret::random().to_text()).expect("one secret");
         let (dialling, opening) = Seal::open(secrets.iter().next().expect("one secret"));
         let (accepted, answer) = Seal::accept(&secrets, &opening).expect("the same secret");
-        let (Ok(Seal::Closed(one)), Seal::Closed(other)) = (dialling.finish(&answer), accepted) else {
+        let (Ok(Seal::Established(one)), Seal::Established(other)) = (dialling.finish(&answer), accepted)
+        else {
             panic!("the handshake is over")
         };
         (*one, *other)

@@ -90,7 +90,7 @@ impl<S: Storage> Raft<S> {
                 None => {}
             }
             if reserved < bytes {
-                reserved = if self.storage.reserve(left, Purpose::Upkeep)? { left } else { bytes };
+                reserved = if self.storage.reserve(left, Purpose::Essential)? { left } else { bytes };
                 if !self.reserve_space(reserved)? {
                     break;
                 }

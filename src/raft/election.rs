@@ -19,7 +19,7 @@ impl<S: Storage> Raft<S> {
     /// Whether this node is a member and has disk space for a leader's first entry. A learner may campaign too: after a
     /// crash, the newest log may be on a learner that was about to be promoted.
     pub(super) fn may_campaign(&mut self) -> Result<bool> {
-        Ok(self.is_member() && self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Upkeep)?)
+        Ok(self.is_member() && self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Essential)?)
     }
 
     /// The election timer has fired.
@@ -93,7 +93,7 @@ impl<S: Storage> Raft<S> {
         assert_eq!(self.durability.term(), self.term(), "a leader's term must be durable");
         let is_founder = self.storage.last_index() == Index(0);
         let payload = if is_founder { self.members.latest().encode() } else { Vec::new() };
-        if !self.storage.reserve(ENTRY_HEADER_BYTES + payload.len(), Purpose::Upkeep)? {
+        if !self.storage.reserve(ENTRY_HEADER_BYTES + payload.len(), Purpose::Essential)? {
             log::warn!("elected as leader, but stepping down because the disk is full: free some space");
             return self.become_follower(now, self.term(), None);
         }
@@ -122,8 +122,8 @@ impl<S: Storage> Raft<S> {
 
     // ---- voter ----------------------------------------------------------------------------------
 
-    /// Whether this node is the leader or has heard from it within the election timeout. If so, it grants no votes: one
-    /// node that lost its link to the leader is no reason for an election (thesis, section 4.2.3).
+    /// Whether this node is the leader or has heard from it within the election timeout. If so, it grants no votes, except
+    /// in a transfer: one node that lost its link to the leader is no reason for an election (thesis, section 4.2.3).
     pub(super) fn has_live_leader(&self, now: Millis) -> bool {
         match &self.role {
             Role::Leader(_) => true,
@@ -197,7 +197,7 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Accepts `from` as the leader of the current term. Called for every message that only a leader sends.
+    /// Accepts `from` as the leader of the current term. Called for AppendEntries, heartbeats and snapshot chunks.
     pub(super) fn follow_leader(&mut self, now: Millis, from: NodeId) -> Result<()> {
         // A leader that has stepped down still knows that no other node can lead its term.
         let known = match &self.role {

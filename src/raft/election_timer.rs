@@ -1,6 +1,6 @@
 //! The randomized election timer (paper, section 5.2). It affects only how soon a leader is elected, never safety.
 
-use crate::limits::{COPY_PATIENCE, LEADER_LOST_PAUSE_MS};
+use crate::limits::{LEADER_LOST_PAUSE_MS, LEARNER_ELECTION_TIMEOUT_FACTOR};
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
@@ -34,7 +34,7 @@ impl ElectionTimer {
     pub(super) fn reset(&mut self, now: Millis, is_voter: bool) {
         let mut wait = self.timeout_ms;
         if !is_voter {
-            wait *= COPY_PATIENCE;
+            wait *= LEARNER_ELECTION_TIMEOUT_FACTOR;
         } else if let Some(tries) = self.fast_tries {
             wait = LEADER_LOST_PAUSE_MS.checked_shl(tries).unwrap_or(wait).min(wait);
             self.fast_tries = (wait < self.timeout_ms).then_some(tries + 1);

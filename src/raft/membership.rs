@@ -322,7 +322,7 @@ impl<S: Storage> Raft<S> {
             return Ok(());
         }
         let payload = next.encode();
-        if !self.storage.reserve(ENTRY_HEADER_BYTES + payload.len(), Purpose::Upkeep)? {
+        if !self.storage.reserve(ENTRY_HEADER_BYTES + payload.len(), Purpose::Essential)? {
             return Ok(());
         }
         let changes = describe(&self.members.latest, next);

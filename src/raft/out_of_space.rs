@@ -32,7 +32,7 @@ impl<S: Storage> Raft<S> {
     /// # Errors
     /// When storage fails.
     pub fn could_store(&mut self, bytes: usize) -> Result<bool> {
-        Ok(self.out_of_space.is_none() && self.storage.reserve(bytes, Purpose::Upkeep)?)
+        Ok(self.out_of_space.is_none() && self.storage.reserve(bytes, Purpose::Essential)?)
     }
 
     /// Whether this node reports itself as full to the leader.
@@ -42,7 +42,7 @@ impl<S: Storage> Raft<S> {
 
     /// Reserves space for `bytes` of the leader's entries and records the result. Returns whether they fit.
     pub(super) fn reserve_space(&mut self, bytes: usize) -> Result<bool> {
-        let fits = self.storage.reserve(bytes, Purpose::Upkeep)?;
+        let fits = self.storage.reserve(bytes, Purpose::Essential)?;
         self.set_out_of_space((!fits).then_some(OutOfSpace::Entries(bytes)));
         Ok(fits)
     }

@@ -23,7 +23,7 @@
 //!
 //! The number stays even if a voter is removed and there is no spare, or if an earlier version of Keva made it even.
 
-use crate::limits::{ADDRESS_SILENCE_MS, NODES_MAX};
+use crate::limits::{NODES_MAX, REPLACEMENT_SILENCE_MS};
 use crate::raft::members::{Configuration, Member};
 use crate::raft::message::JoinError;
 use crate::raft::types::NodeId;
@@ -58,7 +58,7 @@ pub fn check_applicant(
         let PeerHealth { silent_ms, is_silent, .. } = peer_health(member.id);
         // A voter stays until its replacement has caught up. A learner would be removed at once, so wait longer: it may
         // only be restarting.
-        let is_gone = member.votes || silent_ms >= ADDRESS_SILENCE_MS || applicant.has_address_of(member);
+        let is_gone = member.votes || silent_ms >= REPLACEMENT_SILENCE_MS || applicant.has_address_of(member);
         !is_silent || !is_gone
     };
     let mut same_name =
@@ -87,7 +87,7 @@ pub fn next_configuration(
         if is_heard {
             return Some(current.without(learner.id));
         }
-        let is_due = is_silent && (silent_ms >= ADDRESS_SILENCE_MS || learner.has_address_of(voter));
+        let is_due = is_silent && (silent_ms >= REPLACEMENT_SILENCE_MS || learner.has_address_of(voter));
         if is_due && peer_health(learner.id).keeps_up {
             return Some(current.without(voter.id));
         }
@@ -125,7 +125,7 @@ mod tests {
     const NEW_LEADER: PeerHealth =
         PeerHealth { silent_ms: 9, is_silent: false, is_heard: false, keeps_up: false };
     const SILENT: PeerHealth = PeerHealth { silent_ms: 2_000, is_silent: true, ..NEW_LEADER };
-    const GONE: PeerHealth = PeerHealth { silent_ms: ADDRESS_SILENCE_MS, ..SILENT };
+    const GONE: PeerHealth = PeerHealth { silent_ms: REPLACEMENT_SILENCE_MS, ..SILENT };
     const HEALTH_STATES: [PeerHealth; 5] = [READY, BUSY, NEW_LEADER, SILENT, GONE];
 
     /// `a` is a voter called a, `+b` a learner called b, and `+b!` a read-only node. An apostrophe gives the same name

@@ -50,7 +50,7 @@ pub enum Purpose {
     /// The entries grow the data. They may not use the reserve.
     Growth,
     /// The entries shrink the data, or the protocol needs them. They may use the reserve.
-    Upkeep,
+    Essential,
 }
 
 /// The callback that a background thread calls when it has finished a job.

@@ -32,7 +32,7 @@ impl<S: NodeStorage> Replica<S> {
         let entry = self.raft.storage().entry(index)?;
         let bytes = entry.bytes().len();
         if entry.kind() != EntryKind::Command {
-            self.store.pass(index);
+            self.store.apply_empty(index);
             self.snapshots.on_applied(bytes);
             return Ok(Some(bytes));
         }
@@ -89,7 +89,7 @@ impl<S: NodeStorage> Replica<S> {
         self.clock.on_installed(snapshot.last.term, self.store.logical_time(), now);
         self.history.clear(after);
         self.snapshots.on_restored();
-        log::info!("installed the leader's snapshot up to entry {}", snapshot.last);
+        log::info!("loaded the leader's snapshot up to entry {}", snapshot.last);
         if let Some(newest) = self.store.sessions().newest(self.raft.id()) {
             self.writes.on_restored(newest, after, &mut self.replies);
         }

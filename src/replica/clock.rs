@@ -14,8 +14,8 @@
 //! - A clock belongs to a term, and its offset is never above that term's: it was set by a heartbeat or an entry of
 //!   that term's leader, and both take real time to arrive.
 //! - Local clocks drift, so heartbeats can also set the clock back. The gain of a fast clock therefore does not add up
-//!   over a long term. No clock runs twice as fast as another, so a heartbeat that would set the clock back by more
-//!   than that explains was delayed (for example while all hosts were suspended) and is ignored.
+//!   over a long term. No clock runs twice as fast as another, so a heartbeat is ignored if it would set the clock
+//!   back by more than half of the time since it was last set. It was delayed, for example while all hosts were suspended.
 //! - A later term *replaces* an earlier one, even if that sets the clock back. The new leader may have known less, so
 //!   its timeline may lag. A node that kept the old timeline would be ahead of it and, as the next leader, would expire
 //!   keys early.

@@ -206,7 +206,7 @@ pub struct ReplicaStatus {
     /// The snapshot that is being written, or received from the leader.
     pub snapshot_draft: Option<SnapshotDraft>,
     /// This node's part in the cluster.
-    pub standing: MemberStatus,
+    pub member_status: MemberStatus,
     /// The cluster, once this node belongs to one.
     pub cluster: Option<ClusterId>,
     /// The index of the newest configuration entry. 0: there is none yet.
@@ -220,7 +220,7 @@ pub struct ReplicaStatus {
     /// The members from whose data new clusters were made (`keva recover`).
     pub separated: Vec<NodeId>,
     /// Neither this node nor any node that has greeted it belongs to a cluster.
-    pub is_among_new: bool,
+    pub knows_no_cluster: bool,
     /// The hosts of keva.toml that a new node waits for before it founds a cluster. Empty on a member.
     pub awaits: Vec<String>,
     /// The leader's disk has no space for more data, as far as this node knows.

@@ -148,7 +148,7 @@ impl<S: NodeStorage> Replica<S> {
         if matches!(result, Err(ProposeError::DiskFull))
             && Payload::decode(payload).is_ok_and(|payload| !self.grows(&payload.write))
         {
-            result = self.raft.propose(payload, Purpose::Upkeep);
+            result = self.raft.propose(payload, Purpose::Essential);
         }
         match result {
             Ok(EntryId { index, .. }) => {

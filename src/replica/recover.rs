@@ -63,7 +63,7 @@ pub fn recover(
     let mut configuration = old.with_members(vec![member]);
     (configuration.cluster, configuration.before) = (cluster, Some(old.cluster));
     let mut state = read_state(storage)?;
-    state.leap(leap_from(storage.last_index()));
+    state.skip_to(leap_from(storage.last_index()));
     found(storage, &configuration, state)
 }
 
@@ -126,7 +126,7 @@ pub fn read_state(storage: &impl Storage) -> Result<Store, StorageError> {
     for index in state.applied_index().0 + 1..=storage.last_index().0 {
         let entry = storage.entry(Index(index))?;
         if entry.kind() != EntryKind::Command {
-            state.pass(Index(index));
+            state.apply_empty(Index(index));
             continue;
         }
         let payload = Payload::decode(entry.payload()).map_err(|error| {

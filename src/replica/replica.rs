@@ -28,7 +28,7 @@ pub struct ReplicaConfig {
     /// The settings of Raft.
     pub raft: Config,
     /// This node and, in case it belongs to no cluster yet, the other nodes.
-    pub beginning: BootstrapConfig,
+    pub bootstrap: BootstrapConfig,
     /// See [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
     pub digest: u64,
     /// The minimum log size in bytes at which a snapshot is taken. With more data, the threshold is a third of the
@@ -99,16 +99,16 @@ impl<S: NodeStorage> Replica<S> {
     /// # Panics
     /// When the incarnation of this node is 0.
     pub fn new(config: ReplicaConfig, storage: S, now: Millis) -> Result<Replica<S>, StorageError> {
-        assert!(config.beginning.own.is_met(), "incarnations start at 1");
+        assert!(config.bootstrap.own.is_met(), "incarnations start at 1");
         let mut store = restore(&storage)?;
         store.set_changes_max(config.history_bytes);
         let Config { id, seed, election_timeout_ms, .. } = config.raft;
         let before_first = before_first_context(seed);
         let mut raft = Raft::new(config.raft, storage, now)?;
-        let is_alone = config.digest != 0 && config.beginning.others.is_empty();
-        check_cluster(raft.configuration(), &config.beginning, is_alone)?;
-        raft.learn(now, config.beginning.own.clone())?;
-        let incarnation = config.beginning.own.process_id.incarnation;
+        let is_alone = config.digest != 0 && config.bootstrap.others.is_empty();
+        check_cluster(raft.configuration(), &config.bootstrap, is_alone)?;
+        raft.learn(now, config.bootstrap.own.clone())?;
+        let incarnation = config.bootstrap.own.process_id.incarnation;
         let mut replica = Replica {
             // Sequence numbers start at a random value: after a disk was replaced by an older copy, an incarnation may
             // be used twice, but a write ID must not.
@@ -118,7 +118,7 @@ impl<S: NodeStorage> Replica<S> {
             leadership: Leadership::default(),
             cluster_requests: ClusterRequests::default(),
             is_removed: raft.storage().is_removed(),
-            bootstrap: Bootstrap::new(config.beginning, config.digest, now),
+            bootstrap: Bootstrap::new(config.bootstrap, config.digest, now),
             membership: MembershipState::default(),
             clock: Clock::starting_at(store.logical_time(), now),
             history: History::new(store.applied_index(), config.history_bytes),

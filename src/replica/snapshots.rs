@@ -13,7 +13,7 @@
 use crate::kv::store::Store;
 use crate::limits::{
     SNAPSHOT_BYTES_PER_LOG_BYTE, SNAPSHOT_DAMAGE_DOUBLINGS_MAX, SNAPSHOT_DATA_BYTES_PER_LOG_BYTE,
-    SNAPSHOT_LOG_BYTES_MIN, SNAPSHOT_PART_BYTES_MAX, SNAPSHOT_PATIENCE_EIGHTHS, SNAPSHOT_RETRY_LOG_BYTES,
+    SNAPSHOT_DELAY_EIGHTHS, SNAPSHOT_LOG_BYTES_MIN, SNAPSHOT_PART_BYTES_MAX, SNAPSHOT_RETRY_LOG_BYTES,
     SNAPSHOT_SLICE_BYTES,
 };
 use crate::raft::members::configuration_entry;
@@ -142,7 +142,7 @@ impl Snapshots {
     /// A slower peer is sent one snapshot after another until the write rate drops. It costs only the longer log.
     fn log_bytes_max(&self, bytes: u64) -> u64 {
         let least = self.log_bytes_min.saturating_add(self.log_bytes_min / 2);
-        least.max(bytes / 8 * SNAPSHOT_PATIENCE_EIGHTHS)
+        least.max(bytes / 8 * SNAPSHOT_DELAY_EIGHTHS)
     }
 }
 
@@ -236,7 +236,7 @@ impl<S: NodeStorage> Replica<S> {
             (snapshots.log_bytes_min / 2, snapshots.log_bytes_min.min(SNAPSHOT_LOG_BYTES_MIN) / 2);
         Ok(storage.is_full()
             && (log_bytes >= usual
-                || log_bytes >= least && !self.raft.storage_mut().reserve(0, Purpose::Upkeep)?))
+                || log_bytes >= least && !self.raft.storage_mut().reserve(0, Purpose::Essential)?))
     }
 
     fn begin_snapshot(&mut self) -> Result<(), StorageError> {

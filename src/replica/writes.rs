@@ -207,8 +207,8 @@ impl Writes {
 
     /// Ends the writes that may be in some log: this node will not learn their outcome.
     pub(crate) fn give_up(&mut self, revision: Index, replies: &mut Vec<Reply>) {
-        let may_be_in_log = self.waiting.iter().filter(|(_, write)| write.may_be_in_log);
-        for seq in may_be_in_log.map(|(seq, _)| *seq).collect::<Vec<u64>>() {
+        let offered = self.waiting.iter().filter(|(_, write)| write.may_be_in_log);
+        for seq in offered.map(|(seq, _)| *seq).collect::<Vec<u64>>() {
             self.end(seq, NotApplied::Behind, revision, replies);
         }
     }

@@ -119,7 +119,7 @@ impl Backups {
     }
 
     /// Aborts the backup and refuses new ones, for a shutdown. The client's partial backup must not look complete.
-    pub fn break_off<S: NodeStorage>(&mut self, replica: &mut Replica<S>, outlets: &mut impl Outlets) {
+    pub fn abort<S: NodeStorage>(&mut self, replica: &mut Replica<S>, outlets: &mut impl Outlets) {
         self.is_stopping = true;
         let Some(Backup { id, .. }) = self.current.take() else { return };
         replica.end_backup();

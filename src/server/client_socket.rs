@@ -294,7 +294,7 @@ mod tests {
             let revision = self.store.applied_index().next();
             let value = vec![b'x'; bytes].into();
             let kind = ChangeKind::Put(Item { value, content_type: None, revision, expires_at: None });
-            self.store.pass(revision);
+            self.store.apply_empty(revision);
             self.history.push(vec![Change { revision, key: "k".into(), kind, is_last: true }]);
         }
 

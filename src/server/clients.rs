@@ -68,7 +68,7 @@ pub(super) struct PendingRequest {
     client: Key,
     call: CallId,
     /// How long the request may have waited unread during a standstill.
-    pub(super) lost_ms: u64,
+    pub(super) standstill_ms: u64,
     /// How to render the replica's reply. `None`: the replica was not asked, or the stream has started.
     render: Option<Render>,
 }
@@ -107,7 +107,7 @@ impl Clients {
         if self.table.count() >= most {
             // Otherwise thousands of refused clients that never disconnect would keep a health check waiting in the
             // listen backlog.
-            let spent = self.table.iter().filter(|(_, it)| it.connection.is_spent_surplus(now));
+            let spent = self.table.iter().filter(|(_, it)| it.connection.is_closable_surplus(now));
             let surplus: Vec<Key> = spent.map(|(key, _)| key).collect();
             surplus.into_iter().for_each(|key| self.close(key));
         }
@@ -221,8 +221,8 @@ impl Clients {
             if matches!(&action, Action::Submit { render: Render::Watch(_) | Render::Wait(_), .. }) {
                 client.set_send_timeout(self.context.limits.stall_timeout_ms);
             }
-            let lost_ms = self.standstill.lost_ms(read_at);
-            self.waiting.insert(ticket, PendingRequest { client: key, call, lost_ms, render: None });
+            let standstill_ms = self.standstill.standstill_ms(read_at);
+            self.waiting.insert(ticket, PendingRequest { client: key, call, standstill_ms, render: None });
             return Some((ticket, action));
         }
         None

@@ -58,7 +58,7 @@ pub struct Standstill {
     /// The length of the last standstill.
     length_ms: u64,
     /// The longer of the last standstill and the one immediately before it.
-    lost_ms: u64,
+    standstill_ms: u64,
     /// Until this time, the kernel may still deliver requests that were sent before the standstill ended.
     backlog_until: Millis,
     /// The last read that may have returned such a request.
@@ -66,7 +66,7 @@ pub struct Standstill {
 }
 
 impl Standstill {
-    /// Call this each time the node reads its sockets. Returns [`Standstill::lost_ms`] for the requests that it reads
+    /// Call this each time the node reads its sockets. Returns [`Standstill::standstill_ms`] for the requests that it reads
     /// now.
     pub fn update(&mut self, now: Millis) -> u64 {
         let before = std::mem::replace(&mut self.last_read_at, now);
@@ -75,19 +75,19 @@ impl Standstill {
             // a slow disk causes many in a row.
             let earlier_ms = if before < self.backlog_until { self.length_ms } else { 0 };
             self.length_ms = now - before;
-            self.lost_ms = self.length_ms.max(earlier_ms);
+            self.standstill_ms = self.length_ms.max(earlier_ms);
             self.backlog_until = now.after(STANDSTILL_ECHO_MS);
         }
         if before < self.backlog_until {
             self.last_backlog_read_at = now;
         }
-        self.lost_ms(now)
+        self.standstill_ms(now)
     }
 
     /// How long a request that was read at `read_at` may have waited, in milliseconds.
     #[must_use]
-    pub fn lost_ms(&self, read_at: Millis) -> u64 {
-        if read_at <= self.last_backlog_read_at { self.lost_ms } else { 0 }
+    pub fn standstill_ms(&self, read_at: Millis) -> u64 {
+        if read_at <= self.last_backlog_read_at { self.standstill_ms } else { 0 }
     }
 }
 
@@ -121,7 +121,7 @@ mod tests {
             assert_eq!(standstill.update(now), lost, "at {now}");
         }
         assert_eq!(
-            standstill.lost_ms(Millis(hour)),
+            standstill.standstill_ms(Millis(hour)),
             hour,
             "a request that was read earlier has also waited through the standstill"
         );

@@ -52,7 +52,7 @@ pub enum Step {
     Deadlines,
     /// Proposes or forwards the waiting writes. Collects the messages that need no sync, such as the leader's new
     /// entries.
-    Gather,
+    Collect,
     /// Sends those messages.
     Send,
     /// Takes the result of a finished sync, and starts the next one unless a sync is still running. One sync covers
@@ -65,7 +65,7 @@ pub enum Step {
     Write,
     /// Advances background work (the next part of a snapshot, the next log file, maintenance), and cancels the requests
     /// of clients that have disconnected.
-    Tidy,
+    Background,
 }
 
 /// All state of a running node, except for its operating system resources.
@@ -185,9 +185,9 @@ impl<S: NodeStorage> Node<S> {
             Step::Input => Step::Deadlines,
             Step::Deadlines => {
                 self.handle_deadlines()?;
-                Step::Gather
+                Step::Collect
             }
-            Step::Gather => {
+            Step::Collect => {
                 // The process may have been suspended since it read the clock. Read it again, so that the input does
                 // not seem older than it is:
                 // a key's TTL starts at this time.
@@ -212,9 +212,9 @@ impl<S: NodeStorage> Node<S> {
             Step::Write => {
                 self.send();
                 self.write();
-                Step::Tidy
+                Step::Background
             }
-            Step::Tidy => {
+            Step::Background => {
                 self.replica.prepare(self.snapshot_bytes)?;
                 if self.maintenance_at <= self.now {
                     self.maintenance_at = self.now.after(MAINTENANCE_PAUSE_MS);
@@ -243,7 +243,7 @@ impl<S: NodeStorage> Node<S> {
             Some(PeerEvent::Connected { peer, process_id }) => {
                 self.replica.handle_peer_connected(self.now, peer, process_id);
             }
-            Some(PeerEvent::Met(other)) => self.replica.handle_peer_info(self.now, *other)?,
+            Some(PeerEvent::Greeted(other)) => self.replica.handle_peer_info(self.now, *other)?,
             Some(PeerEvent::OtherVersion { name }) => self.replica.handle_other_version(&name),
             Some(PeerEvent::Separated { peer }) => self.replica.handle_separation(self.now, peer)?,
             Some(PeerEvent::Lost { peer }) => self.replica.handle_peer_lost(self.now, peer),
@@ -356,7 +356,7 @@ impl<S: NodeStorage> Node<S> {
     /// Transfers leadership, finishes the requests in progress, and accepts no new ones.
     fn start_shutdown(&mut self) {
         self.stop_by = Some(self.now.after(SHUTDOWN_MS_MAX));
-        self.backups.break_off(&mut self.replica, &mut self.clients);
+        self.backups.abort(&mut self.replica, &mut self.clients);
         self.clients.start_shutdown(self.now);
         self.replica.cancel(HUB_TICKET);
         self.hub.end_waits();

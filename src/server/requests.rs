@@ -41,8 +41,8 @@ impl<S: NodeStorage> Node<S> {
         }
         let is_change =
             matches!(request, Request::Write(_) | Request::TransferLeader { .. } | Request::Remove { .. });
-        let lost_ms = if is_change { self.clients.waiting[&ticket].lost_ms } else { 0 };
-        let deadline = self.deadline(timeout_ms, lost_ms);
+        let standstill_ms = if is_change { self.clients.waiting[&ticket].standstill_ms } else { 0 };
+        let deadline = self.deadline(timeout_ms, standstill_ms);
         let revision = self.replica.store().applied_index();
         let can_serve = self.replica.raft().is_member() && self.stop_by.is_none();
         let immediate_outcome = match &render {
@@ -66,9 +66,9 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    fn deadline(&self, timeout_ms: Option<u64>, lost_ms: u64) -> Millis {
+    fn deadline(&self, timeout_ms: Option<u64>, standstill_ms: u64) -> Millis {
         let timeout_ms = timeout_ms.unwrap_or(self.context.limits.request_timeout_ms);
-        self.now.after(timeout_ms.saturating_sub(lost_ms))
+        self.now.after(timeout_ms.saturating_sub(standstill_ms))
     }
 
     /// `to` is the name of the new leader, if the client chose one.

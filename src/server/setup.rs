@@ -114,7 +114,7 @@ impl<S> NodeSetup<'_, S> {
                 commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
                 founders: None,
             },
-            beginning: self.bootstrap_config(),
+            bootstrap: self.bootstrap_config(),
             digest: self.digest(),
             snapshot_log_bytes: self.config.storage.snapshot_log_bytes,
             keys_per_turn: self.batch_sizes.keys,

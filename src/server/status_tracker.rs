@@ -119,8 +119,8 @@ impl StatusTracker {
 
     /// Logs changes of this node's voting status, and when this node or the leader runs out of space or recovers.
     fn log_health(&mut self, status: &ReplicaStatus) {
-        let old = std::mem::replace(&mut self.member_status, status.standing);
-        match status.standing {
+        let old = std::mem::replace(&mut self.member_status, status.member_status);
+        match status.member_status {
             new if new == old => {}
             MemberStatus::Voter => log::info!("this node is now a voter"),
             MemberStatus::Learner => {

@@ -82,7 +82,7 @@ pub(crate) const HARD_STATE_CASES: [Case<3, Option<usize>>; 5] = [
 ///
 /// The next index is compared with the highest durable index that anything on disk names: the hard state, and every
 /// intact record in the segment, even after the damage. A crash can only tear what was not durable. So damage above
-/// that index is a torn tail, which was never acknowledged. Damage at or below it means that the disk has lost data. A
+/// that index is a torn tail, which this node never acknowledged. Damage at or below it means that the disk has lost data. A
 /// sector of zeros proves nothing, because values may be zeros. Damage in a segment that an intact snapshot covers
 /// completely is no loss: that segment and all earlier ones are removed.
 ///

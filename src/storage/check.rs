@@ -317,7 +317,7 @@ fn describe_log<D: Directory>(storage: &LogStorage<D>, recovery: &RecoveryReport
     });
     if let Some(torn) = &recovery.torn {
         report.facts.push(format!(
-            "{}: {} bytes from byte {} on are a torn tail: a crash interrupted a write that was never acknowledged; the \
+            "{}: {} bytes from byte {} on are a torn tail: a crash interrupted a write before this node acknowledged it; the \
              next start clears them",
             torn.file, torn.bytes, torn.offset
         ));

@@ -142,7 +142,7 @@ impl<D: Directory> DiskChange<D> {
     ///
     /// # Errors
     /// When a change fails. The later ones are not executed.
-    pub fn carry_out(changes: &[DiskChange<D>], directory: &mut D) -> io::Result<bool> {
+    pub fn execute(changes: &[DiskChange<D>], directory: &mut D) -> io::Result<bool> {
         let mut checks_passed = true;
         for change in changes {
             match change {

@@ -29,7 +29,7 @@ where
         let (outbox, results) = channel();
         let work = move || {
             for batch in inbox {
-                let result = DiskChange::carry_out(&batch, &mut directory);
+                let result = DiskChange::execute(&batch, &mut directory);
                 // Close the files before the result is reported.
                 drop(batch);
                 if outbox.send(result).is_err() {

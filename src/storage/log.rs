@@ -272,7 +272,7 @@ impl<D: Directory> Log<D> {
 
     /// Compacts the log to the newest snapshot. If the log lacks the snapshot's last entry, a new log replaces it. The
     /// files of the dropped segments go to [`SpareFiles::retire`].
-    pub(crate) fn follow(&mut self, snapshot: SnapshotMeta, has_last: bool) -> Result<(), StorageError> {
+    pub(crate) fn compact_to(&mut self, snapshot: SnapshotMeta, has_last: bool) -> Result<(), StorageError> {
         let old =
             if has_last { self.remove_covered(snapshot.last.index) } else { self.start_over(snapshot.last)? };
         self.spare.retire(old, snapshot.bytes)

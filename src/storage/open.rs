@@ -320,7 +320,7 @@ impl<D: Directory> Startup<D> {
         let mut log = Log::new(maker, recovered, spare);
         if let Some(snapshot) = snapshots.meta() {
             // A crash may have come between the publication of a snapshot and the compaction of the log.
-            log.follow(snapshot, report.started_over.is_none())?;
+            log.compact_to(snapshot, report.started_over.is_none())?;
         }
         directory.sync_names()?;
         report.segments = log.segments.len();

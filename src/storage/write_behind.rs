@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::limits::BEHIND_BYTES_MAX;
+use crate::limits::DISK_QUEUE_BYTES_MAX;
 use crate::raft::storage::{DiskSpace, StorageError, Wake};
 use crate::storage::directory::{Directory, DiskChange, Helper, damaged, io_error};
 use crate::storage::region::{Region, Unreadable};
@@ -55,7 +55,7 @@ struct Queue<D: Directory> {
 impl<D: Directory> Queue<D> {
     fn change(&mut self, change: DiskChange<D>) -> io::Result<()> {
         if self.helper.is_none() {
-            let checks_passed = DiskChange::carry_out(&[change], &mut self.directory)?;
+            let checks_passed = DiskChange::execute(&[change], &mut self.directory)?;
             self.has_mismatch |= !checks_passed;
             return Ok(());
         }
@@ -64,7 +64,7 @@ impl<D: Directory> Queue<D> {
         }
         self.changes.push(change);
         // A stalled disk must not fill the memory. The node blocks instead, and the other nodes take over.
-        if self.bytes > BEHIND_BYTES_MAX { self.settle() } else { Ok(()) }
+        if self.bytes > DISK_QUEUE_BYTES_MAX { self.settle() } else { Ok(()) }
     }
 
     fn begin(&mut self) -> io::Result<()> {

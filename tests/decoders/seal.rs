@@ -15,7 +15,9 @@ const TEXT: &[u8] = b"the hello, and what follows";
 fn link(secrets: &Keyring) -> (Box<Channel>, Vec<u8>) {
     let (dialling, opening) = Seal::open(secrets.iter().next().expect("there is one"));
     let (accepted, answer) = Seal::accept(secrets, &opening).expect("the same secret");
-    let (Ok(Seal::Closed(mut sender)), Seal::Closed(receiver)) = (dialling.finish(&answer), accepted) else {
+    let (Ok(Seal::Established(mut sender)), Seal::Established(receiver)) =
+        (dialling.finish(&answer), accepted)
+    else {
         panic!("the handshake is over")
     };
     let mut wire = Buffer::new();

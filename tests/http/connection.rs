@@ -3,9 +3,7 @@
 use keva::http::response::{Response, TEXT};
 use keva::http::status::Status;
 use keva::kv::store::Store;
-use keva::limits::{
-    LINGER_MS, LINGER_MS_MAX, PIPELINED_REQUESTS_MAX, SHUTDOWN_LAST_CALL_MS, UNSENT_BYTES_MAX,
-};
+use keva::limits::{LINGER_MS, LINGER_MS_MAX, PIPELINED_REQUESTS_MAX, SHUTDOWN_GRACE_MS, UNSENT_BYTES_MAX};
 use keva::server::client::{Call, ClientConnection};
 use keva::util::time::Millis;
 
@@ -460,7 +458,7 @@ fn shutdown() {
         let mut client = Client::new();
         client.feed(get("k") + start);
         client.connection.start_shutdown(client.now);
-        let end = client.now.after(SHUTDOWN_LAST_CALL_MS);
+        let end = client.now.after(SHUTDOWN_GRACE_MS);
         assert_eq!(client.connection.next_deadline(), end);
         client.at(end.0 - 1);
         assert!(!client.connection.is_finished());

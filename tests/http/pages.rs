@@ -63,14 +63,14 @@ pub(crate) fn status() -> ReplicaStatus {
         log_start: EntryId::default(),
         snapshot: None,
         snapshot_draft: None,
-        standing: MemberStatus::Voter,
+        member_status: MemberStatus::Voter,
         cluster: Some(ClusterId(7)),
         configuration_index: Index(1),
         is_full: false,
         falls_behind: false,
         join_error: None,
         separated: Vec::new(),
-        is_among_new: false,
+        knows_no_cluster: false,
         awaits: Vec::new(),
         leader_is_full: false,
         keys: 5,
@@ -184,14 +184,14 @@ fn cluster_status() {
         log_start: EntryId::new(Term(2), Index(9)),
         snapshot: Some(SnapshotMeta { last: EntryId::new(Term(3), Index(12)), bytes: 777, crc: 1 }),
         snapshot_draft: None,
-        standing: MemberStatus::Voter,
+        member_status: MemberStatus::Voter,
         cluster: Some(ClusterId(7)),
         configuration_index: Index(1),
         is_full: false,
         falls_behind: false,
         join_error: None,
         separated: Vec::new(),
-        is_among_new: false,
+        knows_no_cluster: false,
         awaits: Vec::new(),
         leader_is_full: true,
         keys: 5,
@@ -228,7 +228,7 @@ fn cluster_status() {
     let leader = describe(StatusPage::Leader, &view_of(&status, &nodes, link));
     assert_eq!((leader.status.code, leader.body.as_slice()), (200, &b"a\n"[..]));
 
-    (status.standing, status.is_full, status.snapshot) = (MemberStatus::Learner, true, None);
+    (status.member_status, status.is_full, status.snapshot) = (MemberStatus::Learner, true, None);
     let json = page(&status);
     assert_eq!((&json["standing"], &json["disk_full"]), (&"copy".into(), &true.into()));
     assert!(json["snapshot"].is_null());
@@ -263,7 +263,7 @@ fn health_is_told() {
         "votes: yes\ndisk: has space\nsnapshot: up to entry 90, 4096 bytes\nlog: entries 81 to 99\n"
     );
     let ill = ReplicaStatus {
-        standing: MemberStatus::Learner,
+        member_status: MemberStatus::Learner,
         is_full: true,
         snapshot_draft: Some(SnapshotDraft { last: EntryId::default(), written: 10, bytes: 20 }),
         log_start: EntryId::new(Term(3), Index(90)),
@@ -281,10 +281,10 @@ fn health_is_told() {
     }
     let behind_a_full_leader = health_text(&ReplicaStatus { leader_is_full: true, ..healthy.clone() });
     assert!(behind_a_full_leader.contains("refused with 507"), "{behind_a_full_leader}");
-    let new = health_text(&ReplicaStatus { standing: MemberStatus::New, ..healthy.clone() });
+    let new = health_text(&ReplicaStatus { member_status: MemberStatus::New, ..healthy.clone() });
     assert!(new.contains("it is new, or lost its data"), "{new}");
 
-    let copy = health_text(&ReplicaStatus { standing: MemberStatus::ReadOnly, ..healthy });
+    let copy = health_text(&ReplicaStatus { member_status: MemberStatus::ReadOnly, ..healthy });
     assert!(copy.contains("votes: no, its configuration says"), "{copy}");
 
     let nodes = [node(1, "a")];

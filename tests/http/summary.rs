@@ -31,7 +31,7 @@ fn what_is_wrong_is_in_the_summary() {
         (
             ReplicaStatus {
                 leader: None,
-                standing: MemberStatus::New,
+                member_status: MemberStatus::New,
                 configuration_index: Index(0),
                 join_error: Some(JoinError::NameInUse),
                 ..healthy.clone()
@@ -43,9 +43,9 @@ fn what_is_wrong_is_in_the_summary() {
         (
             ReplicaStatus {
                 leader: None,
-                standing: MemberStatus::New,
+                member_status: MemberStatus::New,
                 configuration_index: Index(0),
-                is_among_new: true,
+                knows_no_cluster: true,
                 ..healthy
             },
             "this node has no cluster yet",
@@ -59,7 +59,7 @@ fn what_is_wrong_is_in_the_summary() {
         assert!(json["summary"].as_str().is_some_and(|text| text.contains(summary)), "{json}");
         // Whoever has met a cluster would found another one.
         let advises = json["summary"].as_str().is_some_and(|text| text.contains("restart one"));
-        assert_eq!(advises, status.is_among_new, "{json}");
+        assert_eq!(advises, status.knows_no_cluster, "{json}");
         assert_eq!(json["works"], works, "{json}");
         let first = json["problems"][0].as_str();
         assert_eq!(first.is_some(), problem.is_some(), "{json}");

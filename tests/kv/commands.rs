@@ -111,7 +111,7 @@ fn a_failed_condition_is_final() {
 #[test]
 #[should_panic(expected = "entries are applied in order, each once")]
 fn a_left_out_entry_is_noticed() {
-    Store::default().pass(Index(2));
+    Store::default().apply_empty(Index(2));
 }
 
 /// The hash depends on what is there, not on how it came to be there.
@@ -148,7 +148,7 @@ fn every_difference_changes_the_hash() {
     let mut seq = applied(vec![put("a", "1")]);
     let _ = seq.apply(Index(2), payload(id(1, 1, 3), put("b", "1")));
     let mut passed = applied(vec![put("a", "1"), put("b", "1")]);
-    passed.pass(Index(3));
+    passed.apply_empty(Index(3));
     states.extend([origin, incarnation, seq, passed]);
     for (time, key, value) in [(1, "k", "1"), (2, "k", "1"), (1, "l", "1"), (1, "k", "2")] {
         let mut once = State { store: applied(vec![put("a", "1")]) };

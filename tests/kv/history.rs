@@ -46,7 +46,7 @@ fn changes_are_of_the_last_entry() {
         "there was nothing to delete"
     );
     let _ = state.run(delete_prefix(""));
-    state.store.pass(state.store.applied_index().next());
+    state.store.apply_empty(state.store.applied_index().next());
     assert_eq!(state.store.take_changes().map(Vec::from_iter).expect("without a bound"), []);
 }
 

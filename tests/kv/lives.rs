@@ -43,7 +43,7 @@ fn time_never_goes_back() {
     skipped.time = LogicalTime(110);
     assert_eq!(state.store.apply(Index(8), skipped), Applied::Skipped);
     assert_eq!(times(&state).0, 110);
-    state.store.pass(Index(9));
+    state.store.apply_empty(Index(9));
     assert_eq!(times(&state).0, 110);
 }
 

@@ -356,7 +356,7 @@ impl Run {
                     self.apply(n, expire(&keys).into());
                 }
             }
-            Step::Pass => self.store.pass(index),
+            Step::Pass => self.store.apply_empty(index),
             Step::Begin if self.making.is_none() => {
                 self.making = Some((self.store.clone(), Vec::new()));
                 assert_eq!(self.store.begin_snapshot(), self.store.snapshot_bytes());

@@ -403,15 +403,15 @@ proptest! {
         let (mut once, mut twice) = (Store::default(), Store::default());
         for (command, n) in commands.into_iter().zip(1u64..) {
             if command.is_internal() {
-                once.pass(Index(2 * n - 1));
-                once.pass(Index(2 * n));
-                twice.pass(Index(2 * n - 1));
-                twice.pass(Index(2 * n));
+                once.apply_empty(Index(2 * n - 1));
+                once.apply_empty(Index(2 * n));
+                twice.apply_empty(Index(2 * n - 1));
+                twice.apply_empty(Index(2 * n));
                 continue;
             }
             let write = payload(id(1, 1, n), command);
             let first = once.apply(Index(2 * n - 1), write.clone());
-            once.pass(Index(2 * n));
+            once.apply_empty(Index(2 * n));
             prop_assert_eq!(twice.apply(Index(2 * n - 1), write.clone()), first);
             prop_assert_eq!(twice.apply(Index(2 * n), write), Applied::Skipped);
         }

@@ -141,7 +141,7 @@ fn a_restored_state_is_used_like_the_original() {
 #[should_panic(expected = "entries are applied in order, each once")]
 fn a_restored_state_knows_how_far_it_is() {
     let mut restored = Store::restore(&snapshot(&mut varied())).expect("just written");
-    restored.pass(Index(13));
+    restored.apply_empty(Index(13));
 }
 
 /// What a backup hands out next, as keys and items.

@@ -49,7 +49,7 @@ fn addresses_lead_to_nodes() {
     });
     for node in &nodes {
         let has_met = |event: &PeerEvent| match event {
-            PeerEvent::Met(it) => it.member.address == "127.0.0.1" && it.seen_at == "127.0.0.1",
+            PeerEvent::Greeted(it) => it.member.address == "127.0.0.1" && it.seen_at == "127.0.0.1",
             _ => false,
         };
         assert!(node.seen.iter().any(has_met), "{:?}", node.seen);

@@ -338,7 +338,7 @@ fn a_later_process_silences_the_earlier_one() {
         run_until(&mut nodes, "the old link to end", |_| old.is_closed());
         let seen = count(&nodes[0]);
         assert!((seen as u64) < sent, "all {sent} messages were read before the new link came");
-        let met = PeerEvent::Met(Box::new(new_process.hello(None, LOOPBACK).peer_info()));
+        let met = PeerEvent::Greeted(Box::new(new_process.hello(None, LOOPBACK).peer_info()));
         let at = nodes[0].seen.iter().rposition(|event| *event == met);
         let rest = &nodes[0].seen[at.expect("the new process is told of")..];
         assert!(

@@ -37,7 +37,7 @@ impl Found {
         let digests = (base + 1..=node.last_index().0).map(|index| Ok(digest(node.entry(Index(index))?)));
         Ok(Found {
             incarnation: node.process_id().incarnation.0,
-            number: node.number().0,
+            number: node.node_id().0,
             base,
             hard_state: node.hard_state(),
             covered: content::read_newest(node)?,

@@ -68,7 +68,7 @@ fn a_stopping_node_gives_none() {
     let (mut cluster, leader) = Cluster::with_leader(1, 2);
     let (mut backups, mut client) = (Backups::new(1), Client::default());
     backups.begin(Ticket(1), cluster.replica_mut(leader), LogicalTime(0));
-    backups.break_off(cluster.replica_mut(leader), &mut client);
+    backups.abort(cluster.replica_mut(leader), &mut client);
     assert!(client.is_cut && !client.is_complete && !backups.has_work());
     let refusal = backups.refusal().expect("it is stopping");
     assert_eq!((refusal.status, refusal.code), (Status::SERVICE_UNAVAILABLE, "stopping"));

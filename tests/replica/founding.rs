@@ -1,6 +1,6 @@
 //! New nodes that meet one another.
 
-use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT, JOIN_ERRORS_TOLD, JOIN_PAUSE_MS};
+use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT, JOIN_ERRORS_BEFORE_WARNING, JOIN_PAUSE_MS};
 use keva::raft::members::{Configuration, LEVEL, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::raft::Config;
@@ -11,11 +11,11 @@ use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::Millis;
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, node, not_applied, put, read_of, write_of};
-use support::members::{beginning, member, membership, voters};
+use support::members::{bootstrap, member, membership, voters};
 use support::memory_storage::MemoryStorage;
 
 /// What the first node is started with.
-fn config(beginning: BootstrapConfig) -> ReplicaConfig {
+fn config(bootstrap: BootstrapConfig) -> ReplicaConfig {
     ReplicaConfig {
         raft: Config {
             id: node(1),
@@ -24,7 +24,7 @@ fn config(beginning: BootstrapConfig) -> ReplicaConfig {
             seed: 1,
             founders: None,
         },
-        beginning,
+        bootstrap,
         digest: 11,
         snapshot_log_bytes: u64::MAX,
         history_bytes: HISTORY_BYTES_DEFAULT,
@@ -34,8 +34,8 @@ fn config(beginning: BootstrapConfig) -> ReplicaConfig {
 
 /// The first of so many nodes, which waits so long for the others.
 fn new_node(count: u64, pause_ms: u64, has_lost_data: bool) -> Replica<MemoryStorage> {
-    let beginning = beginning(node(1), &voters(count, ELECTION_TIMEOUT_MS));
-    let config = config(BootstrapConfig { pause_ms, has_lost_data, ..beginning });
+    let bootstrap = bootstrap(node(1), &voters(count, ELECTION_TIMEOUT_MS));
+    let config = config(BootstrapConfig { pause_ms, has_lost_data, ..bootstrap });
     Replica::new(config, MemoryStorage::default(), Millis(0)).expect("a good disk")
 }
 
@@ -45,7 +45,7 @@ fn a_member_is_not_started_alone() {
     let (cluster, _) = Cluster::with_leader(3, 1);
     let storage = cluster.replica(node(1)).raft().storage();
     let own = Member { address: "127.0.0.1".into(), ..member(node(1), ELECTION_TIMEOUT_MS) };
-    let alone = beginning(node(1), &Configuration::new(ClusterId(7), None, vec![own]));
+    let alone = bootstrap(node(1), &Configuration::new(ClusterId(7), None, vec![own]));
     let refusal =
         Replica::new(config(alone), storage.clone(), Millis(0)).map(drop).expect_err("it is a member");
     assert!(refusal.to_string().contains("which knows it at host-n1:"), "{refusal}");
@@ -101,12 +101,12 @@ fn who_is_missing_gets_its_time() {
 fn who_is_not_called_says_so() {
     let mut replica = new_node(3, 1_000, false);
     let there = PeerInfo { membership: membership(7), ..second(false) };
-    assert!(!replica.status().is_among_new, "it has met nobody");
+    assert!(!replica.status().knows_no_cluster, "it has met nobody");
     replica.handle_peer_info(Millis(0), second(false)).expect("a good disk");
-    assert!(replica.status().is_among_new);
+    assert!(replica.status().knows_no_cluster);
     replica.handle_peer_info(Millis(0), there).expect("a good disk");
-    assert!(!replica.status().is_among_new, "it would cut itself off with a cluster of its own");
-    for count in 0..JOIN_ERRORS_TOLD.into() {
+    assert!(!replica.status().knows_no_cluster, "it would cut itself off with a cluster of its own");
+    for count in 0..JOIN_ERRORS_BEFORE_WARNING.into() {
         assert_eq!(replica.status().join_error, None);
         replica.handle_deadline(Millis((1 + count) * JOIN_PAUSE_MS)).expect("a good disk");
     }

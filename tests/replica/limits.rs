@@ -16,7 +16,7 @@ use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::{LogicalTime, Millis};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, node, not_applied, put, read_of, write_of};
-use support::members::{beginning, voters};
+use support::members::{bootstrap, voters};
 use support::memory_storage::MemoryStorage;
 
 /// A follower that has lost the leader, and the rest of the cluster.
@@ -168,7 +168,7 @@ pub(crate) fn restarted_on(payloads: &[Vec<u8>]) -> Replica<MemoryStorage> {
             seed: 1,
             founders: Some(voters(2, 100)),
         },
-        beginning: beginning(node(1), &voters(2, 100)),
+        bootstrap: bootstrap(node(1), &voters(2, 100)),
         digest: 0,
         snapshot_log_bytes: u64::MAX,
         history_bytes: HISTORY_BYTES_DEFAULT,

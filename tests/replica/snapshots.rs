@@ -22,7 +22,7 @@ use keva::util::time::Millis;
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, condition_failed, is_forward, node, put, write_of,
 };
-use support::members::{beginning, voters};
+use support::members::{bootstrap, voters};
 use support::memory_storage::MemoryStorage;
 
 pub(crate) const LOG_BYTES: u64 = 4_000;
@@ -444,7 +444,7 @@ fn a_snapshot_that_cannot_be_read_is_refused() {
                 seed: 1,
                 founders: Some(voters(1, 100)),
             },
-            beginning: beginning(node(1), &voters(1, 100)),
+            bootstrap: bootstrap(node(1), &voters(1, 100)),
             digest: 0,
             snapshot_log_bytes: 1,
             history_bytes: HISTORY_BYTES_DEFAULT,
@@ -456,7 +456,7 @@ fn a_snapshot_that_cannot_be_read_is_refused() {
     let garbage = refused(b"what is this");
     assert!(garbage.contains("5@1") && garbage.contains("empty working directory"), "{garbage}");
     let mut store = Store::default();
-    store.pass(Index(1));
+    store.apply_empty(Index(1));
     store.begin_snapshot();
     let mut bytes = Vec::new();
     assert!(store.write_snapshot(&mut bytes, usize::MAX));

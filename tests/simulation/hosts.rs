@@ -21,12 +21,12 @@ impl Plan {
     pub(crate) fn has_final_role(
         &self,
         node: usize,
-        standing: MemberStatus,
+        member_status: MemberStatus,
         members: &Configuration,
     ) -> bool {
         let own = members.members().iter().filter(|member| member.name == name_of(node));
         let waiting = members.members().iter().filter(|member| !member.votes && member.may_vote);
-        let is_right = match standing {
+        let is_right = match member_status {
             MemberStatus::Voter => self.read_only != Some(node),
             MemberStatus::ReadOnly => self.read_only == Some(node),
             MemberStatus::Learner => members.voters().count() == 1 && waiting.count() == 1,

@@ -194,7 +194,7 @@ impl Node {
         let setup = NodeSetup {
             config: &config,
             node: config.nodes.last().expect("its own table"),
-            id: storage.number(),
+            id: storage.node_id(),
             process_id,
             has_lost_data: storage.has_set_aside(),
             storage,

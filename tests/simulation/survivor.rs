@@ -82,7 +82,11 @@ impl World {
             self.run_until_all(&[node], "every node joins the new cluster", |replica| {
                 let has_all = replica.store().applied_index() > Index(RECOVERY_LEAP);
                 has_all
-                    && plan.has_final_role(node, replica.status().standing, replica.raft().configuration())
+                    && plan.has_final_role(
+                        node,
+                        replica.status().member_status,
+                        replica.raft().configuration(),
+                    )
             });
             assert_eq!(self.items(node), kept, "node{} has different data", node + 1);
         }
@@ -116,7 +120,7 @@ impl World {
             let opened = LogStorage::open_without_repair(disk.directory(), number(rng));
             let done = opened.and_then(|(mut storage, _): (SimStorage, _)| {
                 if look(&storage)?.last.index < Index(RECOVERY_LEAP) {
-                    let own = storage.number();
+                    let own = storage.node_id();
                     recover(&mut storage, own, ClusterId(rng.u64(1..)))?;
                 }
                 storage.close()
@@ -183,7 +187,7 @@ impl World {
                 Err(error) => panic!("node{}: {error}", node + 1),
             }
             host.schedule_disk(&mut self.env, &self.disks[node]);
-            if step == Step::Tidy {
+            if step == Step::Background {
                 return host.sleep(&mut self.env);
             }
         }

@@ -39,7 +39,7 @@ impl Node {
             if self.is_paused(env) {
                 return Ok(());
             }
-            if step == Step::Tidy {
+            if step == Step::Background {
                 self.sleep(env);
                 return Ok(());
             }
@@ -81,8 +81,8 @@ impl Node {
             Step::Input => self.look_at_input(env),
             Step::Send | Step::Write => return self.look_at_messages(env, disks),
             Step::Answer => self.look_at_replies(env),
-            Step::Gather => self.process().now = self.clock.read(env.now),
-            Step::Deadlines | Step::Sync | Step::Tidy => {}
+            Step::Collect => self.process().now = self.clock.read(env.now),
+            Step::Deadlines | Step::Sync | Step::Background => {}
         }
         false
     }
@@ -91,15 +91,15 @@ impl Node {
     fn look_back(&mut self, env: &mut Env, disks: &[SimDisk], step: Step) {
         match step {
             Step::Input => self.note_requests(env),
-            Step::Gather => self.check_transfer(env),
+            Step::Collect => self.check_transfer(env),
             Step::Answer => {
                 self.check_transfer(env);
                 self.check_answers(env);
             }
-            Step::Tidy => self.check_work_left(env, disks),
+            Step::Background => self.check_work_left(env, disks),
             Step::Read | Step::Deadlines | Step::Send | Step::Sync | Step::Write => {}
         }
-        if matches!(step, Step::Gather | Step::Sync | Step::Answer | Step::Tidy) {
+        if matches!(step, Step::Collect | Step::Sync | Step::Answer | Step::Background) {
             let process = self.process.as_ref().expect("as above");
             env.checks.observe(&mut env.marks, self.index, &process.node.replica, disks);
         }
@@ -158,7 +158,9 @@ impl Node {
                 });
                 env.checks.harms.on_met(index, *peer, *process_id);
             }
-            Some(PeerEvent::Met(other)) => env.trace(|| format!("node{} is greeted: {other:?}", index + 1)),
+            Some(PeerEvent::Greeted(other)) => {
+                env.trace(|| format!("node{} is greeted: {other:?}", index + 1))
+            }
             Some(PeerEvent::OtherVersion { name }) => panic!("{name} is reported to run another version"),
             Some(PeerEvent::Separated { peer }) => {
                 panic!("{peer} is reported to belong to a recovered cluster")

@@ -1,6 +1,6 @@
 //! One run: the event loop over nodes, clients and faults, and the final checks.
 
-use keva::limits::ADDRESS_SILENCE_MS;
+use keva::limits::REPLACEMENT_SILENCE_MS;
 use keva::raft::storage::StorageError;
 use keva::raft::types::{Incarnation, NodeId};
 use keva::server::node::Step;
@@ -26,7 +26,7 @@ const EVENTS_MAX: u64 = 150_000;
 /// take a while to time out.
 const RECOVERY_US: u64 = 25_000_000;
 /// How long a name may stay taken by a host that had it by mistake, or by the same host at its old address.
-const NAMESAKE_US: u64 = 2 * ADDRESS_SILENCE_MS * 1000;
+const NAMESAKE_US: u64 = 2 * REPLACEMENT_SILENCE_MS * 1000;
 /// Recovery must take fewer events than this. It catches nodes that are busy without progress.
 const RECOVERY_EVENTS_MAX: u64 = 1_500_000;
 
@@ -486,8 +486,8 @@ impl World {
             };
             let status = process.node.replica.status();
             let members = process.node.replica.raft().configuration();
-            if !env.plan.has_final_role(*node, status.standing, members) {
-                return Some(format!("node{} is {:?} of {members:?}", node + 1, status.standing));
+            if !env.plan.has_final_role(*node, status.member_status, members) {
+                return Some(format!("node{} is {:?} of {members:?}", node + 1, status.member_status));
             }
             leaders += usize::from(process.node.replica.raft().is_leader());
             places.push((status.last_index, status.commit_index, status.applied_index));

@@ -61,7 +61,7 @@ fn a_disk_that_gets_full() {
         assert!(all.len() >= 4 * (segments - 1), "{} entries in {segments} segments", all.len());
         assert!(has_spare(&disk), "the reserve is there: {:?}", disk.names());
         let mut upkeep = 0;
-        while append_reserved(&mut storage, &[0xee; 300], Purpose::Upkeep) {
+        while append_reserved(&mut storage, &[0xee; 300], Purpose::Essential) {
             all.push((1, vec![0xee; 300]));
             upkeep += 1;
             assert!(upkeep < 100, "the reserve never ends");
@@ -105,12 +105,12 @@ fn the_reserve_outlives_a_restart() {
         let (mut storage, report) = open(&disk, 2).unwrap();
         assert_eq!(contents(&storage), all);
         assert!(!report.removed.iter().any(|name| name.starts_with("spare")), "{report}");
-        assert!(storage.reserve(0, Purpose::Upkeep).unwrap(), "power cut: {power_cut}");
+        assert!(storage.reserve(0, Purpose::Essential).unwrap(), "power cut: {power_cut}");
         let kept = storage.last_index().prev();
         storage.truncate_suffix(kept).unwrap();
-        assert!(append_reserved(&mut storage, b"upkeep", Purpose::Upkeep));
+        assert!(append_reserved(&mut storage, b"upkeep", Purpose::Essential));
         assert_eq!(storage.last_index(), kept.next());
-        assert!(!storage.reserve(0, Purpose::Upkeep).unwrap(), "there was one segment, and it is used");
+        assert!(!storage.reserve(0, Purpose::Essential).unwrap(), "there was one segment, and it is used");
     }
 }
 
@@ -126,7 +126,7 @@ fn what_is_reserved_can_be_appended() {
         disk.set_faults(Faults { free_bytes: Some(free), ..Faults::default() });
         let mut expected = 0;
         for step in 0..120 {
-            let purpose = [Purpose::Growth, Purpose::Upkeep][rng.range(0, 2) as usize];
+            let purpose = [Purpose::Growth, Purpose::Essential][rng.range(0, 2) as usize];
             let large = rng.range(0, 10) == 0;
             let count = if large { 1 } else { rng.range(1, 9) };
             let lens: Vec<usize> =
@@ -149,7 +149,7 @@ fn what_is_reserved_can_be_appended() {
             if rng.range(0, 6) == 0 {
                 maintain(&mut storage);
             }
-            if rng.range(0, 9) == 0 && storage.reserve(0, Purpose::Upkeep).unwrap() {
+            if rng.range(0, 9) == 0 && storage.reserve(0, Purpose::Essential).unwrap() {
                 let kept = rng.range(0, expected + 1);
                 storage.truncate_suffix(Index(kept)).unwrap();
                 expected = kept;
@@ -163,14 +163,14 @@ fn what_is_reserved_can_be_appended() {
 #[test]
 fn a_refusal_takes_nothing_away() {
     let (disk, mut storage, _) = filled(2);
-    while append_reserved(&mut storage, &[0xee; 300], Purpose::Upkeep) {}
+    while append_reserved(&mut storage, &[0xee; 300], Purpose::Essential) {}
     let (entry, larger) = (vec![7; 5000], 10_000);
     disk.set_faults(Faults { free_bytes: Some(2 * SMALL_SEGMENT_BYTES), ..Faults::default() });
-    let calls = (0..200).take_while(|_| !storage.reserve(entry.len(), Purpose::Upkeep).unwrap()).count();
+    let calls = (0..200).take_while(|_| !storage.reserve(entry.len(), Purpose::Essential).unwrap()).count();
     assert!(calls < 200, "the space was never seen");
     storage.prepare().unwrap();
-    assert!(!storage.reserve(larger, Purpose::Upkeep).unwrap());
-    assert!(append_reserved(&mut storage, &entry, Purpose::Upkeep));
+    assert!(!storage.reserve(larger, Purpose::Essential).unwrap());
+    assert!(append_reserved(&mut storage, &entry, Purpose::Essential));
 }
 
 /// Files of former segments are no place for a large entry, and make room for one.
@@ -184,7 +184,7 @@ fn a_large_entry_gets_the_space_of_former_segments() {
     }
     take_snapshot(&mut storage, EntryId::new(Term(1), Index(20)), b"twenty", false).unwrap();
     disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
-    assert!(append_reserved(&mut storage, &[7; 5000], Purpose::Upkeep), "{:?}", disk.names());
+    assert!(append_reserved(&mut storage, &[7; 5000], Purpose::Essential), "{:?}", disk.names());
 }
 
 /// A full disk is not asked again for every write that is refused.
@@ -247,7 +247,7 @@ fn a_file_that_is_being_filled_is_waited_for() {
     storage.prepare().unwrap();
     assert_eq!(disk.waiting_work().len(), 1, "a file is being filled");
     disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
-    while storage.reserve(ENTRY_HEADER_BYTES + 900, Purpose::Upkeep).unwrap() {
+    while storage.reserve(ENTRY_HEADER_BYTES + 900, Purpose::Essential).unwrap() {
         append(&mut storage, 1, &[7; 900]).unwrap();
     }
     let all = contents(&storage);

@@ -25,7 +25,7 @@ const NEW: ClusterId = ClusterId(99);
 fn sample() -> (SimDisk, NodeId) {
     let disk = SimDisk::default();
     let mut storage = must_open(&disk, 1);
-    let own = storage.number();
+    let own = storage.node_id();
     let members = [own, NodeId(2), NodeId(3)].map(|id| member(id, 1_000)).to_vec();
     let put = |seq| {
         let command = Command::Put {

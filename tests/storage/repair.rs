@@ -31,7 +31,7 @@ fn error_alone(disk: &SimDisk) -> String {
 
 /// It has another number, and nothing that it may have promised under the old one.
 fn assert_started_over(storage: &SimStorage, what: &str) {
-    assert_ne!(storage.number(), must_open(&sample(), 1).number(), "{what}");
+    assert_ne!(storage.node_id(), must_open(&sample(), 1).node_id(), "{what}");
     assert_eq!((storage.hard_state(), storage.last_index()), (HardState::default(), Index(0)), "{what}");
 }
 
@@ -122,10 +122,10 @@ fn a_damaged_log_is_set_aside() {
     // It goes on like any other.
     set_term(&mut storage, 5);
     append_synced(&mut storage, 5, &[b"one", b"two"]);
-    let number = storage.number();
+    let number = storage.node_id();
     drop(storage);
     let (mut storage, report) = open(&disk, 4).unwrap();
-    assert_eq!((storage.number(), contents(&storage).len()), (number, 2));
+    assert_eq!((storage.node_id(), contents(&storage).len()), (number, 2));
     assert!(report.set_aside.is_none(), "{report}");
     assert!(salvage(disk.directory(), false).is_err(), "the other nodes have more");
     assert_eq!(contents(&salvage(disk.directory(), true).expect("it is sound").storage).len(), 2);
@@ -357,7 +357,7 @@ fn a_repair_on_a_full_disk() {
     let disk = damaged_sample();
     let mut storage = full(&disk);
     for number in 0..5_u8 {
-        assert!(storage.reserve(1500, Purpose::Upkeep).unwrap(), "entry {number}");
+        assert!(storage.reserve(1500, Purpose::Essential).unwrap(), "entry {number}");
         append_synced(&mut storage, 5, &[&vec![number; 1400]]);
     }
     assert!(!disk.names().iter().any(|name| name.starts_with("damaged")), "{:?}", disk.names());

@@ -267,7 +267,7 @@ fn what_is_covered_is_space() {
     }
     // Eighteen files less the margin's, and the one that is left for what makes the data smaller.
     assert!(appended >= 12 * 4, "only {appended} entries: {:?}", disk.names());
-    assert!(storage.reserve(PAYLOAD_BYTES, Purpose::Upkeep).unwrap() && storage.is_full());
+    assert!(storage.reserve(PAYLOAD_BYTES, Purpose::Essential).unwrap() && storage.is_full());
 
     let (disk, mut storage) = prepare();
     let content = vec![3; 13 * SEGMENT_BYTES];

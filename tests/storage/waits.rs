@@ -32,7 +32,7 @@ fn no_turn_waits_for_the_disk() {
             let commit_index = storage.hard_state().commit_index;
             storage.set_hard_state(HardState { term: Term(term), vote: None, commit_index }).unwrap();
         }
-        if turn % 131 == 130 && storage.reserve(0, Purpose::Upkeep).unwrap() {
+        if turn % 131 == 130 && storage.reserve(0, Purpose::Essential).unwrap() {
             storage.truncate_suffix(storage.last_index().prev()).unwrap();
         }
         // Now and then the disk is slow while large entries come one after another, with two to a segment or one.
@@ -40,7 +40,7 @@ fn no_turn_waits_for_the_disk() {
         let bytes =
             if is_rush { [28_000, 80_000][turn as usize / 61 % 2] } else { 40 + (turn as usize % 5) * 700 };
         // A follower reserves no file for growth.
-        let purpose = if turn / 500 % 2 == 0 { Purpose::Upkeep } else { Purpose::Growth };
+        let purpose = if turn / 500 % 2 == 0 { Purpose::Essential } else { Purpose::Growth };
         assert!(storage.reserve(bytes + 100, purpose).unwrap());
         append(&mut storage, term, &vec![turn as u8; bytes]).unwrap();
         if storage.is_dirty() && !storage.is_syncing().unwrap() {

@@ -231,7 +231,10 @@ impl Storage for MemoryStorage {
 
     fn append(&mut self, entry: Entry<'_>) -> Result<(), StorageError> {
         assert_eq!(entry.index(), self.last_index().next(), "appends leave no gap");
-        assert!(self.fits(entry.bytes().len() as u64, Purpose::Upkeep), "space is reserved before an append");
+        assert!(
+            self.fits(entry.bytes().len() as u64, Purpose::Essential),
+            "space is reserved before an append"
+        );
         self.written.entries.push(entry.bytes().into());
         self.dirty = true;
         Ok(())
@@ -266,7 +269,7 @@ impl Storage for MemoryStorage {
 
     fn begin_snapshot(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
         self.draft = None;
-        if self.faults.full.load(Ordering::SeqCst) || !self.fits(bytes, Purpose::Upkeep) {
+        if self.faults.full.load(Ordering::SeqCst) || !self.fits(bytes, Purpose::Essential) {
             return Ok(false);
         }
         self.draft = Some(Draft { last, bytes, content: Vec::new() });

@@ -44,7 +44,7 @@ pub enum StoryCommand {
     /// Proposes commands, in order. Example: propose 1 a=1 b=2
     Propose(u64, #[arg(key, many)] Vec<(String, String)>),
     /// Proposes commands that may use the disk's reserve. Example: upkeep 1 a=1
-    Upkeep(u64, #[arg(key, many)] Vec<(String, String)>),
+    Essential(u64, #[arg(key, many)] Vec<(String, String)>),
     /// Proposes a command of so many bytes. Example: propose_large 1 600000
     ProposeLarge(u64, usize),
     /// Proposes commands one by one, draining after each, so that each travels in a message of its own. Quiet.
@@ -222,10 +222,10 @@ fn run_command(
                 cluster.propose(NodeId(*id), format!("{key}={value}").as_bytes()).map_err(refusal)?;
             }
         }
-        StoryCommand::Upkeep(id, commands) => {
+        StoryCommand::Essential(id, commands) => {
             for (key, value) in commands {
                 let payload = format!("{key}={value}");
-                cluster.propose_for(NodeId(*id), payload.as_bytes(), Purpose::Upkeep).map_err(refusal)?;
+                cluster.propose_for(NodeId(*id), payload.as_bytes(), Purpose::Essential).map_err(refusal)?;
             }
         }
         StoryCommand::ProposeLarge(id, bytes) => {

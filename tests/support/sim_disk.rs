@@ -148,7 +148,7 @@ impl SimDisk {
             if helper.number == number { helper.batch.take() } else { None }
         };
         let Some(batch) = self.1.borrow_mut().helpers.iter_mut().find_map(is_meant) else { return };
-        let result = DiskChange::carry_out(&batch, &mut SimDirectory::on(self.clone()));
+        let result = DiskChange::execute(&batch, &mut SimDirectory::on(self.clone()));
         let mut work = self.1.borrow_mut();
         let helper = work.helpers.iter_mut().find(|helper| helper.number == number);
         helper.expect("looked at above").result = Some(result);
@@ -160,7 +160,7 @@ impl SimDisk {
         let helpers = std::mem::take(&mut self.1.borrow_mut().helpers);
         for batch in helpers.into_iter().filter_map(|helper| helper.batch) {
             // The power may be gone.
-            let _ = DiskChange::carry_out(&batch[..choose(batch.len())], &mut SimDirectory::on(self.clone()));
+            let _ = DiskChange::execute(&batch[..choose(batch.len())], &mut SimDirectory::on(self.clone()));
         }
     }
 

@@ -169,7 +169,7 @@ impl World {
 
     /// An entry without a command.
     pub(crate) fn pass(&mut self) {
-        self.store.pass(self.store.applied_index().next());
+        self.store.apply_empty(self.store.applied_index().next());
         assert_eq!(self.store.take_changes().map(Vec::from_iter), Some(Vec::new()));
         self.truth.note(&self.store, false);
     }

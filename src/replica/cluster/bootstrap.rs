@@ -16,7 +16,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::limits::{JOIN_ERRORS_TOLD, JOIN_PAUSE_MS, MEMBERS_MAX};
+use crate::limits::{JOIN_ERRORS_BEFORE_WARNING, JOIN_PAUSE_MS, MEMBERS_MAX};
 use crate::raft::members::{Configuration, Member, Membership};
 use crate::raft::message::{JoinError, Message};
 use crate::raft::storage::{NodeStorage, StorageError};
@@ -136,13 +136,13 @@ impl Bootstrap {
     }
 
     /// Whether this node has met other nodes, and none of them has a cluster.
-    pub(crate) fn is_among_new(&self) -> bool {
+    pub(crate) fn knows_no_cluster(&self) -> bool {
         !self.met.is_empty() && self.met.values().all(|other| other.membership.is_none())
     }
 
     /// The reason why joining has failed for several seconds.
     pub(crate) fn lasting_error(&self) -> Option<JoinError> {
-        self.error.filter(|(_, count)| *count >= JOIN_ERRORS_TOLD).map(|(error, _)| error)
+        self.error.filter(|(_, count)| *count >= JOIN_ERRORS_BEFORE_WARNING).map(|(error, _)| error)
     }
 
     /// Logs an error once it has lasted for several seconds. A brief one is normal: a leader must be elected, or must
@@ -150,7 +150,7 @@ impl Bootstrap {
     fn handle_error(&mut self, error: JoinError) {
         let count = self.error.filter(|(known, _)| *known == error).map_or(1, |(_, count)| count + 1);
         self.error = Some((error, count));
-        if count == JOIN_ERRORS_TOLD {
+        if count == JOIN_ERRORS_BEFORE_WARNING {
             let same_name = self.met.get(&self.config.own.name).filter(|_| error == JoinError::NameInUse);
             let address = same_name.map_or(String::new(), |other| format!(" ({})", other.member.place()));
             log::warn!("cannot join the cluster: {}{address}", describe(error));

@@ -8,7 +8,7 @@ use crate::api::failure::not_applied;
 use crate::http::problem::Problem;
 use crate::http::response::{Persistence, Response};
 use crate::http::status::Status;
-use crate::limits::{LINGER_MS, LINGER_MS_MAX, SHUTDOWN_LAST_CALL_MS, SURPLUS_TIMEOUT_MS};
+use crate::limits::{LINGER_MS, LINGER_MS_MAX, SHUTDOWN_GRACE_MS, SURPLUS_TIMEOUT_MS};
 use crate::replica::io::NotApplied;
 use crate::server::client::context::ClientContext;
 use crate::server::client::inbox::{Inbox, Incoming};
@@ -234,7 +234,7 @@ impl ClientConnection {
 
     /// Whether a connection over the limit can be closed: its response was sent, or no request arrived in time.
     #[must_use]
-    pub fn is_spent_surplus(&self, now: Millis) -> bool {
+    pub fn is_closable_surplus(&self, now: Millis) -> bool {
         let is_late = now - self.began >= SURPLUS_TIMEOUT_MS && !self.outbox.had_request();
         self.is_surplus && (self.wants_shutdown_write() || is_late)
     }
@@ -340,7 +340,7 @@ impl ClientConnection {
             ConnectionStage::Lingering { until, .. } => *until = now.after(LINGER_MS).min(*until),
             ConnectionStage::Open | ConnectionStage::Stopping { .. } => {
                 let is_idle = self.outbox.is_empty() && !self.inbox.has_body();
-                let grace_until = is_idle.then(|| now.after(SHUTDOWN_LAST_CALL_MS));
+                let grace_until = is_idle.then(|| now.after(SHUTDOWN_GRACE_MS));
                 self.stage = ConnectionStage::Stopping { grace_until };
             }
         }

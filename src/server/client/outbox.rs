@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::api::action::RequestOptions;
 use crate::api::follow::reconnect_later;
-use crate::http::response::{Body, Persistence, Pieces, Response};
+use crate::http::response::{Body, Persistence, Response, StreamOptions};
 use crate::http::status::Status;
 use crate::limits::{PIPELINED_REQUESTS_MAX, UNSENT_BYTES_MAX};
 use crate::metrics::Responses;
@@ -61,7 +61,7 @@ pub(crate) struct Outbox {
     /// Detects a client that reads too slowly. Set while there is output.
     pace: Option<Pace>,
     /// Set while the last response is a stream that has not ended.
-    stream: Option<Pieces>,
+    stream: Option<StreamOptions>,
 }
 
 /// A long body or stream piece, which is sent from its own allocation.

@@ -37,7 +37,7 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 
     fn prepare(&mut self) -> Result<(), StorageError> {
         self.try_write(|storage| {
-            if !storage.is_maintenance_busy()? {
+            if !storage.is_background_busy()? {
                 storage.log.spare.advance_fill()?;
             }
             Ok(())

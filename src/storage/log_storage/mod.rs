@@ -133,7 +133,7 @@ impl<D: Directory> LogStorage<D> {
     /// The node ID of the working directory. It was chosen at random when the directory was created or its files were
     /// set aside.
     #[must_use]
-    pub fn number(&self) -> NodeId {
+    pub fn node_id(&self) -> NodeId {
         self.log.maker.owner
     }
 
@@ -205,7 +205,7 @@ impl<D: Directory> LogStorage<D> {
     }
 
     /// Whether the background helper is busy. If it is idle, this handles its last result and gives it the queued changes.
-    fn is_maintenance_busy(&mut self) -> Result<bool, StorageError> {
+    fn is_background_busy(&mut self) -> Result<bool, StorageError> {
         if self.background.is_busy()? {
             return Ok(true);
         }
@@ -221,7 +221,7 @@ impl<D: Directory> LogStorage<D> {
         // A log that lacks the entry will restart after it, in a new file. Reserve that file first, so that the draft
         // does not fail at the end for lack of space.
         self.log.spare.try_again();
-        let has_space = self.log.has(last) || self.log.reserve(0, Purpose::Upkeep)?;
+        let has_space = self.log.has(last) || self.log.reserve(0, Purpose::Essential)?;
         Ok(has_space && self.snapshots.begin(last, bytes)?)
     }
 
@@ -284,7 +284,7 @@ impl<D: Directory> LogStorage<D> {
             "entry {commit_index} is committed and must stay"
         );
         self.write_hard_state()?;
-        self.log.follow(meta, keeps_log)?;
+        self.log.compact_to(meta, keeps_log)?;
         self.is_freeing = true;
         self.note_new_segment();
         Ok(())
@@ -400,19 +400,19 @@ impl<D: Directory> Storage for LogStorage<D> {
         self.usage.snapshot_bytes += bytes.len() as u64;
         self.try_write(|storage| {
             // Collect earlier verification results first: they belong to this draft too.
-            storage.is_maintenance_busy()?;
+            storage.is_background_busy()?;
             storage.snapshots.append(bytes)?;
-            storage.is_maintenance_busy().map(drop)
+            storage.is_background_busy().map(drop)
         })
     }
 
     fn is_writing_snapshot(&mut self) -> Result<bool, StorageError> {
-        self.try_write(LogStorage::is_maintenance_busy)
+        self.try_write(LogStorage::is_background_busy)
     }
 
     fn finish_snapshot(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
         self.try_write(|storage| {
-            while !storage.is_maintenance_busy()? {
+            while !storage.is_background_busy()? {
                 if storage.snapshots.is_corrupt {
                     storage.snapshots.drop_corrupt();
                     return Ok(SnapshotProgress::Damaged);

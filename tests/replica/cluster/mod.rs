@@ -20,7 +20,7 @@ use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::{LogicalTime, Millis};
 
 use support::level_1;
-use support::members::{beginning, state_bytes, voters};
+use support::members::{bootstrap, state_bytes, voters};
 use support::memory_storage::MemoryStorage;
 
 pub(crate) use requests::{
@@ -220,8 +220,8 @@ impl Cluster {
         node.starts += 1;
         node.incarnation = Incarnation(node.incarnation.0 + 1).max(node.storage.incarnation());
         let seed = seed.wrapping_mul(1_000_003) + id.0 * 31 + node.incarnation.0;
-        let mut beginning = beginning(id, &founders);
-        beginning.own.process_id = node.process_id();
+        let mut bootstrap = bootstrap(id, &founders);
+        bootstrap.own.process_id = node.process_id();
         let config = ReplicaConfig {
             raft: Config {
                 id,
@@ -230,7 +230,7 @@ impl Cluster {
                 seed,
                 founders: Some(founders.clone()),
             },
-            beginning,
+            bootstrap,
             digest: 0,
             snapshot_log_bytes,
             history_bytes,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keva::limits::ADDRESS_SILENCE_MS;
+use keva::limits::REPLACEMENT_SILENCE_MS;
 use keva::raft::entry::Entry;
 use keva::raft::members::Configuration;
 use keva::raft::raft::Raft;
@@ -203,7 +203,7 @@ impl Checks {
             let entry = Entry::decode(&bytes).expect("as it was");
             self.bytes.retain(|(other, _), _| other.0 > index);
             let may_be_silent =
-                |id| self.record.ttls.most_ms() >= ADDRESS_SILENCE_MS || self.harms.went_back(id);
+                |id| self.record.ttls.most_ms() >= REPLACEMENT_SILENCE_MS || self.harms.went_back(id);
             self.members.on_committed(&entry, tick, may_be_silent);
             self.record.push(entry, raft.term(), tick);
             note(marks, &mut self.record);
