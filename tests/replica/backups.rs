@@ -1,4 +1,4 @@
-//! Clients that take a backup, against what is written meanwhile and what becomes of the node.
+//! Backups while keys are written, and while the node stops.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use keva::watch::Outlets;
 
 use crate::cluster::Cluster;
 
-/// A client that takes whatever comes.
+/// A client that reads everything at once.
 #[derive(Default)]
 struct Client {
     pieces: Vec<Arc<[u8]>>,
@@ -37,7 +37,7 @@ impl Outlets for Client {
     }
 }
 
-/// Keys that are newer than the backup fill whole pieces with nothing.
+/// A piece of the backup may be empty because all keys in its range are newer than the backup.
 #[test]
 fn many_new_keys_in_a_row() {
     let (mut cluster, leader) = Cluster::with_leader(1, 1);
@@ -50,7 +50,7 @@ fn many_new_keys_in_a_row() {
     }
     backups.drained(Ticket(1));
     while !client.is_complete {
-        assert!(backups.has_work(), "nobody else would make it go on");
+        assert!(backups.has_work(), "no other event would advance the backup");
         let before = client.pieces.len();
         backups.advance(cluster.now, cluster.replica_mut(leader), &mut client);
         if client.pieces.len() > before {
@@ -62,9 +62,9 @@ fn many_new_keys_in_a_row() {
     assert_eq!(keys, ["{\"put\":\"a\",\"value\":\"old\"}", "{\"put\":\"z\",\"value\":\"old\"}"]);
 }
 
-/// Also one that was asked for before, and would begin only now: its connection would end at once as if all were said.
+/// This includes a backup that was requested but has not begun: it must not look complete.
 #[test]
-fn a_stopping_node_gives_none() {
+fn a_stopping_node_refuses_backups() {
     let (mut cluster, leader) = Cluster::with_leader(1, 2);
     let (mut backups, mut client) = (Backups::new(1), Client::default());
     backups.begin(Ticket(1), cluster.replica_mut(leader), LogicalTime(0));

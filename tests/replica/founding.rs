@@ -1,45 +1,33 @@
-//! New nodes that meet one another.
+//! Bootstrap, joining, and changes of the membership.
 
-use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT, JOIN_ERRORS_TOLD, JOIN_PAUSE_MS};
+use keva::limits::{JOIN_ERRORS_TOLD, JOIN_PAUSE_MS};
 use keva::raft::members::{Configuration, LEVEL, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
-use keva::raft::raft::Config;
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
 use keva::replica::bootstrap::{BootstrapConfig, PeerInfo};
 use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
 use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::Millis;
 
-use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, node, not_applied, put, read_of, write_of};
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, config, node, not_applied, put, read_of, write_of};
 use support::members::{beginning, member, membership, voters};
 use support::memory_storage::MemoryStorage;
 
-/// What the first node is started with.
-fn config(beginning: BootstrapConfig) -> ReplicaConfig {
-    ReplicaConfig {
-        raft: Config {
-            id: node(1),
-            election_timeout_ms: ELECTION_TIMEOUT_MS,
-            commit_news_pause_ms: COMMIT_NEWS_PAUSE_MS,
-            seed: 1,
-            founders: None,
-        },
-        beginning,
-        digest: 11,
-        snapshot_log_bytes: u64::MAX,
-        history_bytes: HISTORY_BYTES_DEFAULT,
-        keys_per_turn: 1,
-    }
+/// The settings of node 1 before it belongs to a cluster.
+fn new_config(bootstrap: BootstrapConfig) -> ReplicaConfig {
+    let mut config = ReplicaConfig { beginning: bootstrap, digest: 11, ..config(node(1), 1) };
+    config.raft.founders = None;
+    config
 }
 
-/// The first of so many nodes, which waits so long for the others.
+/// Node 1 of `count` new nodes. It waits `pause_ms` for the others.
 fn new_node(count: u64, pause_ms: u64, has_lost_data: bool) -> Replica<MemoryStorage> {
     let beginning = beginning(node(1), &voters(count, ELECTION_TIMEOUT_MS));
-    let config = config(BootstrapConfig { pause_ms, has_lost_data, ..beginning });
+    let config = new_config(BootstrapConfig { pause_ms, has_lost_data, ..beginning });
     Replica::new(config, MemoryStorage::default(), Millis(0)).expect("a good disk")
 }
 
-/// A member that is started like a node alone would ask nobody for a token, and tell the others that it is at 127.0.0.1.
+/// A member that is started as a single node would require no token, and would announce 127.0.0.1 as its address.
 #[test]
 fn a_member_is_not_started_alone() {
     let (cluster, _) = Cluster::with_leader(3, 1);
@@ -47,17 +35,17 @@ fn a_member_is_not_started_alone() {
     let own = Member { address: "127.0.0.1".into(), ..member(node(1), ELECTION_TIMEOUT_MS) };
     let alone = beginning(node(1), &Configuration::new(ClusterId(7), None, vec![own]));
     let refusal =
-        Replica::new(config(alone), storage.clone(), Millis(0)).map(drop).expect_err("it is a member");
+        Replica::new(new_config(alone), storage.clone(), Millis(0)).map(drop).expect_err("it is a member");
     assert!(refusal.to_string().contains("which knows it at host-n1:"), "{refusal}");
 }
 
-/// The second one, which is new, too.
+/// What node 2 announces. It is new, too.
 fn second(has_lost_data: bool) -> PeerInfo {
     let member = member(node(2), ELECTION_TIMEOUT_MS);
     PeerInfo { member, seen_at: "here".into(), membership: None, digest: 11, has_lost_data }
 }
 
-/// As long as somebody may want the data that one of them held before, they found no empty cluster.
+/// New nodes do not bootstrap an empty cluster if one of them has lost data that the operator may still want.
 #[test]
 fn nothing_is_founded_over_lost_data() {
     for (own, other) in [(false, false), (true, false), (false, true)] {
@@ -67,8 +55,8 @@ fn nothing_is_founded_over_lost_data() {
     }
 }
 
-/// A host whose Keva cannot speak with this one may have the data of the cluster that is being upgraded. It counts until it
-/// is new itself, whether it answers all the time or not.
+/// A host with an incompatible version may hold the data of a cluster that is being upgraded. Bootstrap waits until
+/// that host announces itself as new, even if it is silent in between.
 #[test]
 fn nothing_is_founded_beside_another_version() {
     let mut replica = new_node(3, 1_000, false);
@@ -82,10 +70,9 @@ fn nothing_is_founded_beside_another_version() {
     assert!(replica.raft().is_member() && replica.status().awaits.is_empty());
 }
 
-/// The third node, which may have data, gets its time from when the second one is there, however long the first one has
-/// been waiting by then.
+/// Node 3 may have data. The wait for it starts when node 2 appears, however long node 1 has waited before.
 #[test]
-fn who_is_missing_gets_its_time() {
+fn the_wait_for_a_missing_node_starts_with_a_majority() {
     let mut replica = new_node(3, 1_000, false);
     replica.handle_deadline(Millis(5_000)).expect("a good disk");
     replica.handle_peer_info(Millis(9_000), second(false)).expect("a good disk");
@@ -96,12 +83,12 @@ fn who_is_missing_gets_its_time() {
     }
 }
 
-/// A node that has found its cluster, and is not called by it, says so after a while.
+/// A node has found its cluster, but the leader does not connect to it.
 #[test]
-fn who_is_not_called_says_so() {
+fn an_unanswered_join_is_reported() {
     let mut replica = new_node(3, 1_000, false);
     let there = PeerInfo { membership: membership(7), ..second(false) };
-    assert!(!replica.status().is_among_new, "it has met nobody");
+    assert!(!replica.status().is_among_new, "it has met no other node");
     replica.handle_peer_info(Millis(0), second(false)).expect("a good disk");
     assert!(replica.status().is_among_new);
     replica.handle_peer_info(Millis(0), there).expect("a good disk");
@@ -113,7 +100,7 @@ fn who_is_not_called_says_so() {
     assert_eq!(replica.status().join_error, Some(JoinError::Unanswered));
 }
 
-/// These nodes are greeted by a process of a member that began so many starts ago. It is of a later version.
+/// The nodes in `to` get a greeting from member `id` in its incarnation `starts`. That process runs a newer version.
 fn introduce(cluster: &mut Cluster, id: NodeId, starts: u64, to: &[NodeId]) -> ProcessId {
     let process_id = ProcessId { incarnation: Incarnation(starts), process: starts };
     let member = Member { process_id, level_max: LEVEL + 1, ..member(id, ELECTION_TIMEOUT_MS) };
@@ -134,24 +121,24 @@ fn next_leader(cluster: &mut Cluster) -> NodeId {
     leader(cluster).expect("just seen")
 }
 
-/// Which process speaks for a member stands in the log before anything that it acknowledges or writes, also when
-/// another leader takes over first. Otherwise an older copy of its directory would go unnoticed once all others were
-/// restarted. The same when only the leader has met that process, and the next one an earlier one.
+/// A member's new process ID is in the log before anything that the process acknowledges or writes. Otherwise an older
+/// copy of its directory would go unnoticed after a restart of all other nodes. This also holds after a leader change,
+/// and when the next leader has only met an earlier process.
 #[test]
 fn a_new_process_is_listed_at_once() {
     let (mut cluster, first) = Cluster::with_leader(5, 1);
     let follower = cluster.others(first)[0];
     cluster.crash(follower);
     let listed = |cluster: &Cluster, id: NodeId| {
-        let list = cluster.replica(id).raft().configuration();
-        (list.get(follower).map(|member| member.process_id), list.level)
+        let configuration = cluster.replica(id).raft().configuration();
+        (configuration.get(follower).map(|member| member.process_id), configuration.level)
     };
     let up = cluster.up();
     introduce(&mut cluster, follower, 6, &up);
     let process_id = introduce(&mut cluster, follower, 7, &[first]);
     assert_eq!(listed(&cluster, first), (Some(process_id), LEVEL));
 
-    cluster.run_until("all have that list", |cluster| {
+    cluster.run_until("all nodes have that configuration", |cluster| {
         cluster.up().iter().all(|id| listed(cluster, *id).0 == Some(process_id))
     });
     cluster.crash(first);
@@ -166,9 +153,9 @@ fn a_new_process_is_listed_at_once() {
     assert_eq!(listed(&cluster, leader), (Some(process_id), LEVEL));
 }
 
-/// A new node that is a member, and moves before it hears of that, is looked for where it is.
+/// A new node changes its address after the leader has added it, but before it has learned that.
 #[test]
-fn a_copy_may_move_before_it_is_reached() {
+fn a_learner_may_move_before_it_is_reached() {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
     let from = cluster.others(leader)[0];
     cluster.lose(|envelope| envelope.to == node(9));
@@ -179,29 +166,29 @@ fn a_copy_may_move_before_it_is_reached() {
         let now = cluster.clock(leader);
         let envelope = Envelope { from, to: leader, term: Term(0), message };
         cluster.replica_mut(leader).handle_envelope(now, envelope).expect("memory works");
-        cluster.run_until("its place is listed", |cluster| {
-            let list = cluster.replica(leader).raft().configuration();
-            list.get(node(9)).is_some_and(|member| member.address == address)
+        cluster.run_until("the configuration has its address", |cluster| {
+            let configuration = cluster.replica(leader).raft().configuration();
+            configuration.get(node(9)).is_some_and(|member| member.address == address)
         });
     }
 }
 
-/// A node whose disk has room for an empty entry, and for no list of members, leads all the same.
+/// The disks have space for an empty entry, but not for the configuration that records the restarts.
 #[test]
-fn news_wait_for_room() {
+fn a_node_leads_without_space_for_a_configuration() {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
     cluster.write(leader, "k", "v");
     cluster.settle();
     for id in cluster.ids() {
         cluster.end(id);
-        cluster.leave_room(id, 100);
+        cluster.leave_space(id, 100);
     }
     cluster.start_all();
     cluster.await_leader();
 }
 
-/// One follower alone hears that a new cluster was made of a lost member's data. The whole cluster refuses what may be that
-/// one's business by now, also after all were started again, until the member is removed.
+/// Only one follower learns that a new cluster was recovered from a lost member's data. The whole old cluster then
+/// refuses writes and linearizable reads, even after a restart, until that member is removed.
 #[test]
 fn a_given_up_cluster_refuses_writes() {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
@@ -212,8 +199,7 @@ fn a_given_up_cluster_refuses_writes() {
     cluster.crash(lost);
     let now = cluster.clock(follower);
     cluster.replica_mut(follower).handle_separation(now, lost).expect("memory works");
-    let is_known =
-        |cluster: &Cluster| cluster.up().iter().all(|id| cluster.replica(*id).status().separated == [lost]);
+    let is_known = |cluster: &Cluster| cluster.up().iter().all(|id| cluster.status(*id).separated == [lost]);
     cluster.run_until("the leader hears of that", is_known);
     for id in [leader, follower] {
         cluster.end(id);
@@ -222,19 +208,17 @@ fn a_given_up_cluster_refuses_writes() {
     let leader = next_leader(&mut cluster);
     let requests = [write_of(put("k", "w")), read_of("k", Consistency::Linearizable), Request::OwnBarrier];
     for (id, request) in [leader, follower].into_iter().flat_map(|id| requests.clone().map(|it| (id, it))) {
-        let ticket = cluster.submit(id, request, PATIENCE_MS);
-        assert_eq!(cluster.await_reply(ticket).outcome, not_applied(NotApplied::GivenUp));
+        assert_eq!(cluster.ask(id, request), not_applied(NotApplied::GivenUp));
     }
     assert_eq!(cluster.read_stale(leader, "k").as_deref(), Some("v"));
-    let ticket = cluster.submit(leader, Request::Remove { name: lost.to_string() }, PATIENCE_MS);
-    assert_eq!(cluster.await_reply(ticket).outcome, Outcome::Removed);
+    assert_eq!(cluster.ask(leader, Request::Remove { name: lost.to_string() }), Outcome::Removed);
     cluster.write(follower, "k", "w");
 }
 
-/// A disk was set back unnoticed, and its node voted twice in a term: two logs have the same indexes and terms, and other entries.
-/// Whichever of the two nodes sees that in the other's greeting, the follower stops.
+/// A disk was rolled back unnoticed, and its node voted twice in one term. Two logs now have different entries with the
+/// same index and term. The follower stops, whichever node sees that in the other's greeting.
 #[test]
-fn logs_with_other_lists_of_members_are_not_joined() {
+fn a_follower_with_a_conflicting_configuration_stops() {
     for (is_seen_by_leader, difference) in [(false, 0), (true, 0), (false, 1), (true, 1)] {
         let (mut cluster, leader) = Cluster::with_leader(3, 1);
         cluster.settle();

@@ -1,4 +1,4 @@
-//! Which members count: the leader knows it at once, and the other nodes from its next heartbeat.
+//! Member health: the leader knows it at once, and the other nodes learn it from the next heartbeat.
 
 use std::sync::atomic::Ordering;
 
@@ -6,20 +6,15 @@ use keva::raft::message::{Message, RemoveError, Trouble};
 use keva::raft::types::NodeId;
 use keva::replica::io::{Outcome, Request};
 
-use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS};
-use support::memory_storage::Faults;
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS};
 
-/// A cluster in which all members count, with its leader first.
+/// A healthy cluster and its nodes, the leader first.
 fn healthy() -> (Cluster, [NodeId; 3]) {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
     cluster.settle();
     cluster.run(2);
     let others = cluster.others(leader);
     (cluster, [leader, others[0], others[1]])
-}
-
-fn faults(cluster: &Cluster, id: NodeId) -> Faults {
-    cluster.replica(id).raft().storage().faults.clone()
 }
 
 fn troubles(cluster: &Cluster, id: NodeId) -> Vec<Trouble> {
@@ -35,9 +30,9 @@ fn a_write_on_its_way_makes_no_member_lag() {
     assert_eq!(troubles(&cluster, leader), []);
 }
 
-/// It was away for less than an election timeout.
+/// The node was down for less than an election timeout.
 #[test]
-fn a_node_that_was_started_again_counts_when_it_has_caught_up() {
+fn a_restarted_node_is_healthy_when_it_has_caught_up() {
     let (mut cluster, [leader, _, restarted]) = healthy();
     cluster.run(ELECTION_TIMEOUT_MS);
     cluster.crash(restarted);
@@ -47,20 +42,19 @@ fn a_node_that_was_started_again_counts_when_it_has_caught_up() {
     cluster.run(2);
     assert_eq!(troubles(&cluster, leader), [Trouble { lag: Some(1), ..Trouble::none(restarted) }]);
     cluster.heal();
-    cluster.run_until("it counts", |cluster| troubles(cluster, leader).is_empty());
+    cluster.run_until("it is healthy", |cluster| troubles(cluster, leader).is_empty());
 }
 
 #[test]
-fn every_node_knows_which_member_does_not_count() {
+fn every_node_knows_which_member_is_unhealthy() {
     type Case = (usize, fn(&mut Cluster, NodeId), fn(&Trouble) -> bool);
-    let hang: fn(&mut Cluster, NodeId) =
-        |cluster, id| faults(cluster, id).hangs.store(true, Ordering::SeqCst);
+    let hang: fn(&mut Cluster, NodeId) = |cluster, id| cluster.faults(id).hangs.store(true, Ordering::SeqCst);
     let cases: [Case; 5] = [
         (2, Cluster::pause, |it| it.silent_ms >= Some(ELECTION_TIMEOUT_MS)),
         (2, hang, |it| it.lag == Some(1) && it.silent_ms.is_none()),
         (0, hang, |it| it.lag == Some(1)),
-        (2, |cluster, id| faults(cluster, id).full.store(true, Ordering::SeqCst), |it| it.is_full),
-        (2, |cluster, id| faults(cluster, id).stuffed.store(true, Ordering::SeqCst), |it| it.refuses),
+        (2, |cluster, id| cluster.faults(id).full.store(true, Ordering::SeqCst), |it| it.is_full),
+        (2, |cluster, id| cluster.faults(id).stuffed.store(true, Ordering::SeqCst), |it| it.refuses),
     ];
     for (position, fail, is_expected) in cases {
         let (mut cluster, ids @ [leader, witness, _]) = healthy();
@@ -73,9 +67,10 @@ fn every_node_knows_which_member_does_not_count() {
             assert!(matches!(&said[..], [it] if it.id == failing && is_expected(it)), "{id}: {said:?}");
         }
         cluster.unpause();
-        let disk = faults(&cluster, failing);
+        let disk = cluster.faults(failing);
         [disk.hangs, disk.full, disk.stuffed].iter().for_each(|fault| fault.store(false, Ordering::SeqCst));
-        cluster.run_until("all count", |cluster| ids.iter().all(|id| troubles(cluster, *id).is_empty()));
+        cluster
+            .run_until("all are healthy", |cluster| ids.iter().all(|id| troubles(cluster, *id).is_empty()));
     }
 }
 
@@ -83,10 +78,12 @@ fn every_node_knows_which_member_does_not_count() {
 #[test]
 fn no_voter_is_removed_while_the_disk_of_the_leader_hangs() {
     let (mut cluster, [leader, witness, third]) = healthy();
-    faults(&cluster, leader).hangs.store(true, Ordering::SeqCst);
+    cluster.faults(leader).hangs.store(true, Ordering::SeqCst);
     cluster.write(witness, "k", "v");
     cluster.run(ELECTION_TIMEOUT_MS);
-    let ticket = cluster.submit(witness, Request::Remove { name: third.to_string() }, PATIENCE_MS);
-    assert_eq!(cluster.await_reply(ticket).outcome, Outcome::NotRemoved(RemoveError::IsNeeded));
+    assert_eq!(
+        cluster.ask(witness, Request::Remove { name: third.to_string() }),
+        Outcome::NotRemoved(RemoveError::IsNeeded)
+    );
     cluster.write(witness, "k", "again");
 }

@@ -1,16 +1,14 @@
-//! Replicas in small deterministic clusters: what clients are told, over leader changes, lost messages and crashes.
+//! Replicas in small deterministic clusters: bounds, exact timing, and cases that are too rare for the simulator. The
+//! simulator checks what clients see under random faults.
 
 mod backups;
 mod cluster;
 mod expiry;
-mod faults;
 mod founding;
 mod health;
-mod idempotency;
 mod limits;
-mod listing;
-mod lives;
-mod lost_offices;
+mod links;
+mod lost_leadership;
 mod reads;
 mod shutdown;
 mod snapshot_failures;

@@ -1,12 +1,12 @@
-//! A clean stop: the office is handed over, and nobody's request fails for it.
+//! A clean stop: the leader transfers leadership, and no request fails because of it.
 
 use keva::raft::message::Message;
 use keva::raft::storage::Storage;
 use keva::replica::io::{NotApplied, Outcome, Request};
 
-use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, not_applied};
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, not_applied};
 
-/// Every request that was taken before the stop is answered well, on all nodes, and so is every later one elsewhere.
+/// Requests that any node accepted before the stop succeed, and so do later requests to the other nodes.
 #[test]
 fn a_leader_stops_without_failing_a_request() {
     for seed in 0..10 {
@@ -29,7 +29,7 @@ fn a_leader_stops_without_failing_a_request() {
         cluster.run_until("the old leader is done", |cluster| cluster.replica(leader).is_shut_down());
         assert!(!cluster.replica(leader).raft().is_leader(), "seed {seed}");
         cluster.replica_mut(leader).close().expect("memory works");
-        let status = cluster.replica(leader).status();
+        let status = cluster.status(leader);
         assert_eq!(cluster.replica(leader).raft().storage().hard_state().commit_index, status.commit_index);
         cluster.crash(leader);
         for write in writes {
@@ -41,9 +41,9 @@ fn a_leader_stops_without_failing_a_request() {
     }
 }
 
-/// Requests that were on their way when the stop began are carried out, too.
+/// This includes requests that arrive just after the stop began.
 #[test]
-fn a_stopping_node_ends_what_has_begun() {
+fn a_stopping_node_finishes_its_requests() {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
     cluster.write(leader, "old", "v");
     for id in [cluster.others(leader)[0], leader] {
@@ -52,7 +52,7 @@ fn a_stopping_node_ends_what_has_begun() {
         cluster.replica_mut(id).start_shutdown(now);
         assert!(!cluster.replica(id).is_shut_down(), "a client waits");
         let (write, read) = (cluster.start_write(id, "late", "v"), cluster.start_read(id, "old"));
-        let transfer_leader = cluster.submit(id, Request::TransferLeader { to: None }, PATIENCE_MS);
+        let transfer_leader = cluster.submit(id, Request::TransferLeader { to: None }, TIMEOUT_MS);
         assert_eq!(cluster.await_reply(early).outcome, WRITTEN);
         assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
         assert!(matches!(cluster.await_reply(read).outcome, Outcome::Value(Some(_))));
@@ -61,23 +61,23 @@ fn a_stopping_node_ends_what_has_begun() {
     }
 }
 
-/// A leader that cannot hand over does not hang, and meanwhile holds other nodes' writes back instead of losing them.
+/// During the attempt the leader holds forwarded writes back, and does not drop them.
 #[test]
-fn a_failed_hand_over_ends() {
+fn a_failed_transfer_does_not_block_the_stop() {
     let (mut cluster, leader) = Cluster::with_leader(3, 2);
     let follower = cluster.others(leader)[0];
     cluster.lose(|envelope| matches!(envelope.message, Message::TimeoutNow));
     let now = cluster.clock(leader);
     cluster.replica_mut(leader).start_shutdown(now);
     cluster.run(2);
-    assert!(!cluster.replica(leader).is_shut_down(), "the hand-over is on its way");
+    assert!(!cluster.replica(leader).is_shut_down(), "the transfer is in progress");
     let write = cluster.start_write(follower, "k", "v");
     cluster.run(10);
     assert_eq!(cluster.reply(write), None);
     assert!(cluster.replica(leader).in_flight().held_bytes > 0, "held back by the leader");
     cluster.run(ELECTION_TIMEOUT_MS);
     assert!(cluster.replica(leader).raft().is_leader());
-    assert_eq!(cluster.reply(write).map(|reply| &reply.outcome), Some(&WRITTEN));
+    assert_eq!(cluster.outcome(write), Some(WRITTEN));
     assert!(cluster.replica(leader).is_shut_down(), "it was tried; there is nothing more to wait for");
 }
 
@@ -92,14 +92,13 @@ fn one_node_alone_stops_at_once() {
     cluster.replica_mut(leader).close().expect("memory works");
     cluster.crash(leader);
     cluster.start(leader);
-    // What is known to be committed is there before any election.
+    // Entries that are known to be committed are applied before any election.
     cluster.run(1);
     assert_eq!(cluster.read_stale(leader, "k"), Some("v".into()));
 }
 
-/// A node that becomes leader while it stops hands over again.
 #[test]
-fn a_stopping_node_does_not_keep_an_office_it_wins() {
+fn a_stopping_node_that_is_elected_transfers_leadership() {
     let (mut cluster, leader) = Cluster::with_leader(3, 4);
     let [stopping, other] = cluster.others(leader)[..] else { panic!("three nodes") };
     let now = cluster.clock(stopping);

@@ -1,4 +1,4 @@
-//! Snapshots that a node cannot make: for want of space, or because its disk does not give back what was written.
+//! Snapshots that fail because the disk is full, or returns other bytes than were written.
 
 use std::sync::atomic::Ordering;
 
@@ -6,47 +6,18 @@ use keva::limits::{SNAPSHOT_DAMAGE_DOUBLINGS_MAX, SNAPSHOT_RETRY_LOG_BYTES};
 use keva::raft::types::Index;
 
 use crate::cluster::{Cluster, node};
-use crate::snapshots::{LOG_BYTES, snapshot_index, write_many};
+use crate::snapshots::{LOG_BYTES, single_node, snapshot_index, write_many};
 
-/// A draft that reads back wrong costs nothing but another try: the snapshot before it and the log stay.
+/// After each snapshot that reads back wrong, the pause doubles up to a bound, and so does the log growth that triggers
+/// a retry. A good snapshot resets both.
 #[test]
-fn a_bad_draft_changes_nothing() {
-    let (mut cluster, _) = Cluster::with_snapshots(1, 8, LOG_BYTES, 300);
+fn snapshots_back_off_on_a_bad_disk() {
+    let mut cluster = single_node(LOG_BYTES);
     write_many(&mut cluster, node(1), 0..60);
-    cluster.run(300);
-    let first = snapshot_index(&cluster, node(1));
-    assert!(first > Index(0));
-    let rotten = cluster.replica(node(1)).raft().storage().faults.rotten_drafts.clone();
-    rotten.store(true, Ordering::SeqCst);
-    write_many(&mut cluster, node(1), 60..160);
-    cluster.run(300);
-    let status = cluster.replica(node(1)).status();
-    assert_eq!(snapshot_index(&cluster, node(1)), first);
-    assert!(status.log_start.index <= first);
-    let before = cluster.replica(node(1)).store().clone();
-    cluster.end(node(1));
-    cluster.start(node(1));
-    cluster.await_leader();
-    for n in 0..40 {
-        let key = format!("k{n}");
-        assert_eq!(cluster.replica(node(1)).store().get(&key), before.get(&key));
-    }
-    rotten.store(false, Ordering::SeqCst);
-    cluster.run(300);
-    assert!(snapshot_index(&cluster, node(1)) > first, "the disk is good again");
-}
-
-/// A bad disk is not worn out: the pauses between whole snapshots that read back wrong get longer, up to a bound,
-/// and so does what the log must grow by; a good one ends that.
-#[test]
-fn a_bad_disk_is_tried_less_and_less() {
-    let (mut cluster, _) = Cluster::with_snapshots(1, 8, LOG_BYTES, 300);
-    cluster.house = None;
-    write_many(&mut cluster, node(1), 0..60);
-    let rotten = cluster.replica(node(1)).raft().storage().faults.rotten_drafts.clone();
-    let draft = |cluster: &Cluster| cluster.replica(node(1)).status().snapshot_draft;
+    let rotten = cluster.faults(node(1)).rotten_drafts;
+    let draft = |cluster: &Cluster| cluster.status(node(1)).snapshot_draft;
     let prepare = |cluster: &mut Cluster| cluster.replica_mut(node(1)).prepare(30_000).expect("memory works");
-    // How many pauses come before a draft, which is then written.
+    // Counts the maintenance calls before the next draft begins, and then writes that draft.
     let pauses = |cluster: &mut Cluster| {
         let mut pauses = 0;
         prepare(cluster);
@@ -74,16 +45,14 @@ fn a_bad_disk_is_tried_less_and_less() {
     assert_eq!((pauses(&mut cluster), pauses(&mut cluster)), (0, 1));
 }
 
-/// Without space for a snapshot the node goes on; it tries again after a pause, or when the log has grown, and not
-/// all the time.
+/// The node keeps working. It retries after a pause or when the log has grown, not in every turn.
 #[test]
 fn a_snapshot_without_space_is_tried_again() {
-    let (mut cluster, _) = Cluster::with_snapshots(1, 9, LOG_BYTES, 300);
-    cluster.house = None;
+    let mut cluster = single_node(LOG_BYTES);
     write_many(&mut cluster, node(1), 0..60);
-    let full = cluster.replica(node(1)).raft().storage().faults.full.clone();
+    let full = cluster.faults(node(1)).full;
     let prepare = |cluster: &mut Cluster| cluster.replica_mut(node(1)).prepare(30_000).expect("memory works");
-    let draft = |cluster: &Cluster| cluster.replica(node(1)).status().snapshot_draft;
+    let draft = |cluster: &Cluster| cluster.status(node(1)).snapshot_draft;
     for by_growth in [false, true] {
         full.store(true, Ordering::SeqCst);
         prepare(&mut cluster);

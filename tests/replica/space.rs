@@ -1,4 +1,4 @@
-//! Full disks: what still works, what is refused, and for certain.
+//! Full disks and full memory: what still works, and what is refused with a definite outcome.
 
 use std::sync::atomic::Ordering;
 
@@ -6,15 +6,15 @@ use keva::kv::command::{Command, Condition, Write};
 use keva::limits::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND, SNAPSHOT_CHUNK_BYTES};
 use keva::raft::message::Message;
 use keva::raft::types::NodeId;
-use keva::replica::io::{Consistency, KeyRange, Listing, NotApplied, Outcome, Request};
+use keva::replica::io::{NotApplied, Outcome, Request};
 
 use crate::cluster::{
-    Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, bulk, is_forward, not_applied, put, read_of, write_of,
+    Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, bulk, is_forward, not_applied, put, write_of,
 };
 
 fn set_full(cluster: &Cluster, ids: &[NodeId], full: bool) {
     for id in ids {
-        cluster.replica(*id).raft().storage().faults.full.store(full, Ordering::SeqCst);
+        cluster.faults(*id).full.store(full, Ordering::SeqCst);
     }
 }
 
@@ -32,8 +32,8 @@ fn put_typed(key: &str, value: &str, content_type: &str) -> Request {
     })
 }
 
-/// With full disks every node refuses what needs more space, at once and for certain; it reads, deletes and
-/// replaces values by shorter ones. When space is back, all goes on.
+/// Every node at once refuses writes that need more space. Reads, deletes and writes that do not lengthen a value still
+/// work. All writes work again when there is space.
 #[test]
 fn full_disks_refuse_growth_and_nothing_else() {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
@@ -44,30 +44,28 @@ fn full_disks_refuse_growth_and_nothing_else() {
             Command::Append { key, value, content_type: None, condition, ttl_ms: None, bytes_max: 9 };
         Request::Write(Write { command, idempotency_key: Some("once".into()) })
     };
-    let first = cluster.submit(leader, append(), PATIENCE_MS);
+    let first = cluster.submit(leader, append(), TIMEOUT_MS);
     let appended = cluster.await_reply(first).outcome;
     for id in &ids {
         cluster.write(*id, &format!("{id}"), "12345");
         cluster.write(*id, &format!("gone {id}"), "12345");
     }
     cluster.settle();
-    // The leader last, so that it has nobody to hand over to.
+    // The leader's disk fills last, so that it finds no node to transfer leadership to.
     set_full(&cluster, &cluster.others(leader), true);
     cluster.run(30);
     set_full(&cluster, &[leader], true);
-    cluster.run_until("everybody has heard of it", |cluster| {
-        cluster.leader().is_some()
-            && cluster.ids().iter().all(|id| cluster.replica(*id).status().leader_is_full)
+    cluster.run_until("all nodes know that the leader is full", |cluster| {
+        cluster.leader().is_some() && cluster.ids().iter().all(|id| cluster.status(*id).leader_is_full)
     });
     for id in ids.clone() {
-        assert!(cluster.replica(id).status().is_full);
+        assert!(cluster.status(id).is_full);
         let key = format!("{id}");
         for write in [write_of(put("new", "v")), write_of(put(&key, "123456")), put_typed(&key, "12345", "t")]
         {
             let asked_at = cluster.now;
-            let refused = cluster.submit(id, write, PATIENCE_MS);
-            assert_eq!(cluster.await_reply(refused).outcome, not_applied(NotApplied::DiskFull));
-            assert!(cluster.now - asked_at <= 1, "it is said at once");
+            assert_eq!(cluster.ask(id, write), not_applied(NotApplied::DiskFull));
+            assert!(cluster.now - asked_at <= 1, "the write is refused at once");
         }
         for write in [
             write_of(put(&key, "54321")),
@@ -76,12 +74,10 @@ fn full_disks_refuse_growth_and_nothing_else() {
             delete(&format!("gone {id}")),
             delete("absent"),
         ] {
-            let ticket = cluster.submit(id, write, PATIENCE_MS);
-            assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
+            assert_eq!(cluster.ask(id, write), WRITTEN);
         }
-        // Who repeats a write is told what became of it.
-        let repeat = cluster.submit(id, append(), PATIENCE_MS);
-        assert_eq!(cluster.await_reply(repeat).outcome, appended);
+        // A repeated write gets its first outcome.
+        assert_eq!(cluster.ask(id, append()), appended);
         assert_eq!(cluster.read(id, &key), Some(String::new()));
         assert_eq!(cluster.read_stale(id, &format!("gone {id}")), None);
     }
@@ -93,8 +89,8 @@ fn full_disks_refuse_growth_and_nothing_else() {
     cluster.settle();
 }
 
-/// The write that finds out that the leader's disk is full is refused for certain, whichever node has taken it, and whether
-/// or not an earlier leader was given it.
+/// The write that discovers the leader's full disk is definitely refused, even if it came through a follower and was
+/// sent to an earlier leader before.
 #[test]
 fn the_first_write_on_a_full_disk_is_refused() {
     for has_earlier_leader in [false, true] {
@@ -116,7 +112,7 @@ fn the_first_write_on_a_full_disk_is_refused() {
     }
 }
 
-/// A follower whose own disk is full could not tell what became of a write, so it takes none that needs space.
+/// A follower with a full disk could not learn the outcome of the write.
 #[test]
 fn a_full_follower_refuses_growth() {
     let (mut cluster, leader) = Cluster::with_leader(3, 2);
@@ -127,81 +123,16 @@ fn a_full_follower_refuses_growth() {
     cluster.write(leader, "k", "v");
 }
 
-fn set_stuffed(cluster: &Cluster, id: NodeId, stuffed: bool) {
-    cluster.replica(id).raft().storage().faults.stuffed.store(stuffed, Ordering::SeqCst);
-}
-
-/// A node without any space does what it can, and says at once what it cannot do any more: whatever needs to know
-/// what the others have written since. When there is space again it catches up, and all works.
+/// A node that refuses entries or snapshots is sent very little, even after a leader change. It catches up soon after
+/// it has space again.
 #[test]
-fn a_node_that_cannot_follow_says_so_at_once() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 6);
-    let [node, other] = cluster.others(leader)[..] else { panic!("three nodes") };
-    cluster.write(node, "k", "12345");
-    cluster.settle();
-    let requests = || {
-        let (range, consistency) = (KeyRange::default(), Consistency::Linearizable);
-        let writes = [delete("k"), write_of(put("k", "54321"))];
-        let count = Request::List { range, listing: Listing::Count, consistency };
-        let reads = [read_of("k", consistency), count, Request::Barrier];
-        (writes, reads)
-    };
-    let ask = |cluster: &mut Cluster, request: Request| {
-        let (asked_at, what) = (cluster.now, format!("{request:?}"));
-        let ticket = cluster.submit(node, request, PATIENCE_MS);
-        let outcome = cluster.await_reply(ticket).outcome;
-        assert!(cluster.now - asked_at <= 10, "{what} takes {} ms", cluster.now - asked_at);
-        outcome
-    };
-    let behind = not_applied(NotApplied::Behind);
-
-    set_stuffed(&cluster, node, true);
-    let (writes, reads) = requests();
-    writes.into_iter().for_each(|write| assert_eq!(ask(&mut cluster, write), behind));
-    reads
-        .into_iter()
-        .for_each(|read| assert_ne!(ask(&mut cluster, read), behind, "nobody has written since"));
-
-    set_stuffed(&cluster, node, false);
-    let write = cluster.start_write(node, "k", "1234");
-    cluster.run(1);
-    set_stuffed(&cluster, node, true);
-    cluster.run(10);
-    let outcome = cluster.reply(write).map(|reply| &reply.outcome);
-    assert_eq!(
-        outcome,
-        Some(&Outcome::OutcomeUnknown),
-        "the leader has it, and this node will not hear of it"
-    );
-    for _ in 0..2 {
-        let (writes, reads) = requests();
-        writes.into_iter().chain(reads).for_each(|request| assert_eq!(ask(&mut cluster, request), behind));
-        assert_eq!(cluster.read_stale(node, "k"), Some("12345".into()));
-        assert!(cluster.replica(node).status().falls_behind);
-        // So it is after a new start, too.
-        cluster.crash(node);
-        cluster.start(node);
-        cluster.run_until("it follows", |cluster| cluster.replica(node).status().leader.is_some());
-    }
-    let handed_over = ask(&mut cluster, Request::TransferLeader { to: Some(other) });
-    assert_eq!(handed_over, Outcome::HandedOver(other), "that needs no space here");
-
-    set_stuffed(&cluster, node, false);
-    cluster.run(ELECTION_TIMEOUT_MS);
-    assert_eq!(cluster.read(node, "k"), Some("1234".into()));
-    assert_eq!(ask(&mut cluster, delete("k")), WRITTEN);
-}
-
-/// Whatever a node refuses, and as long as it does, it is sent next to nothing, also when its leader changes.
-/// When it can take it, it has it soon.
-#[test]
-fn who_refuses_is_left_alone() {
+fn the_leader_backs_off_from_a_node_that_refuses() {
     let large = "v".repeat(SNAPSHOT_CHUNK_BYTES);
     for (needs_snapshot, is_rotten) in [(false, false), (true, false), (true, true)] {
         let (mut cluster, leader) = Cluster::with_snapshots(3, 7, 1 << 20, 1 << 20);
         let [node, other] = cluster.others(leader)[..] else { panic!("three nodes") };
-        let faults = &cluster.replica(node).raft().storage().faults;
-        let fault = if is_rotten { &faults.rotten_drafts } else { &faults.stuffed }.clone();
+        let faults = cluster.faults(node);
+        let fault = if is_rotten { faults.rotten_drafts } else { faults.stuffed };
         fault.store(true, Ordering::SeqCst);
         if is_rotten {
             cluster.isolate(node);
@@ -211,12 +142,14 @@ fn who_refuses_is_left_alone() {
         }
         cluster.run(100);
         cluster.heal();
-        let has_snapshot = cluster.replica(leader).status().log_start.index.0 > 0;
+        let has_snapshot = cluster.status(leader).log_start.index.0 > 0;
         assert_eq!(has_snapshot, needs_snapshot);
         for next in [None, Some(other)] {
             if let Some(next) = next {
-                let ticket = cluster.submit(node, Request::TransferLeader { to: Some(next) }, PATIENCE_MS);
-                assert_eq!(cluster.await_reply(ticket).outcome, Outcome::HandedOver(next));
+                assert_eq!(
+                    cluster.ask(node, Request::TransferLeader { to: Some(next) }),
+                    Outcome::HandedOver(next)
+                );
             }
             let (mut bytes, mut messages) = (0, 0);
             for _ in 0..300 {
@@ -225,7 +158,7 @@ fn who_refuses_is_left_alone() {
                 let to_node = sent.iter().filter(|envelope| envelope.to == node);
                 bytes += to_node.clone().map(|envelope| bulk(&envelope.message)).sum::<u64>();
                 messages += to_node.count();
-                assert!(bytes <= 3 * REFUSED_BYTES_PER_SECOND + (2 << 20), "{bytes} bytes in vain");
+                assert!(bytes <= 3 * REFUSED_BYTES_PER_SECOND + (2 << 20), "{bytes} bytes were wasted");
             }
             assert!(messages < 400, "{messages} messages, and no more than 300 are heartbeats");
         }
@@ -238,8 +171,8 @@ fn who_refuses_is_left_alone() {
     }
 }
 
-/// A full leader drops what it gets from others, and hands over to a node with space: nothing is lost but time, and of that
-/// no more than the others need to get what was on its way.
+/// A full leader drops forwarded writes, and transfers leadership to a node with space. No write is lost, and the delay
+/// is only what the followers need to get the entries in flight.
 #[test]
 fn a_full_leader_is_replaced() {
     let (mut cluster, leader) = Cluster::with_leader(3, 3);
@@ -260,12 +193,12 @@ fn a_full_leader_is_replaced() {
     set_full(&cluster, &[leader], true);
     let write = cluster.start_write(writer, "k", "v");
     assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
-    assert_ne!(cluster.replica(writer).status().leader, Some(leader));
+    assert_ne!(cluster.status(writer).leader, Some(leader));
 }
 
-/// Writes that wait at a leader with a full disk are refused for certain, also one that another leader may have in its log.
+/// A leader with a full disk refuses its waiting writes, even one that an earlier leader may have in its log.
 #[test]
-fn waiting_writes_are_refused_for_certain() {
+fn waiting_writes_are_definitely_refused() {
     let (mut cluster, leader) = Cluster::with_leader(3, 4);
     let [writer, other] = cluster.others(leader)[..] else { panic!("three nodes") };
     cluster.settle();
@@ -286,23 +219,7 @@ fn waiting_writes_are_refused_for_certain() {
     assert_eq!(cluster.read(other, "seen").or(cluster.read(other, "unseen")), None);
 }
 
-/// Disks of the same size fill up together: then nobody hands over to anybody, and what needs no space goes on.
-#[test]
-fn disks_that_fill_up_together_leave_a_leader() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 5);
-    cluster.write(leader, "k", "v");
-    set_full(&cluster, &cluster.ids(), true);
-    cluster.run(500);
-    let term = cluster.replica(leader).status().term;
-    cluster.run(2_000);
-    assert_eq!(cluster.replica(leader).status().term, term);
-    for id in cluster.ids() {
-        let ticket = cluster.submit(id, delete("k"), PATIENCE_MS);
-        assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
-    }
-}
-
-/// A follower has memory for one such value. The repeat of that write comes before it is applied.
+/// One follower has memory for one large value. The repeat of that write arrives before the first one is applied.
 #[test]
 fn the_voter_with_the_least_memory_decides() {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
@@ -311,7 +228,7 @@ fn the_voter_with_the_least_memory_decides() {
     cluster.replica_mut(small).set_memory_use(500_000, 2_000_000);
     cluster.run(ELECTION_TIMEOUT_MS);
     let named = || Request::Write(Write { command: put("k", &value), idempotency_key: Some("once".into()) });
-    for ticket in [named(), named()].map(|request| cluster.submit(leader, request, PATIENCE_MS)) {
+    for ticket in [named(), named()].map(|request| cluster.submit(leader, request, TIMEOUT_MS)) {
         assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
     }
     cluster.settle();
@@ -321,7 +238,6 @@ fn the_voter_with_the_least_memory_decides() {
         assert_eq!(cluster.read(id, "other"), None);
         cluster.write(id, "k", &value);
     }
-    let ticket = cluster.submit(small, delete("k"), PATIENCE_MS);
-    assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
+    assert_eq!(cluster.ask(small, delete("k")), WRITTEN);
     cluster.write(small, "other", "v");
 }

@@ -1,23 +1,22 @@
-//! Leadership is handed over because a client of some node asks for it: to whom, when not, and nobody's request fails
-//! for it.
+//! Leadership transfers that a client requests: which node takes over, and when a transfer is refused.
 
 use keva::raft::message::{Envelope, Message, TransferError};
 use keva::raft::types::NodeId;
 use keva::replica::io::{NotApplied, Outcome, Request, Ticket};
 
-use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, node, not_applied};
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, node, not_applied};
 use crate::snapshots::{LOG_BYTES, write_many};
 
-fn ask(cluster: &mut Cluster, id: NodeId, to: Option<NodeId>) -> Ticket {
-    cluster.submit(id, Request::TransferLeader { to }, PATIENCE_MS)
+fn start_transfer(cluster: &mut Cluster, id: NodeId, to: Option<NodeId>) -> Ticket {
+    cluster.submit(id, Request::TransferLeader { to }, TIMEOUT_MS)
 }
 
 fn transfer_leader(cluster: &mut Cluster, id: NodeId, to: Option<NodeId>) -> Outcome {
-    let ticket = ask(cluster, id, to);
+    let ticket = start_transfer(cluster, id, to);
     cluster.await_reply(ticket).outcome
 }
 
-/// Each node, asked by its client, has leadership moved to each node. No time is given it to hear of the change before.
+/// No write or read fails. Each request is made before the node has had time to learn of the previous transfer.
 #[test]
 fn every_node_can_be_asked_for_every_node() {
     for seed in 0..10 {
@@ -29,7 +28,7 @@ fn every_node_can_be_asked_for_every_node() {
                 let read = cluster.start_read(to, "before");
                 let outcome = transfer_leader(&mut cluster, asked, Some(to));
                 assert_eq!(outcome, Outcome::HandedOver(to), "seed {seed}: {asked} is asked for {to}");
-                assert_eq!(cluster.replica(asked).status().leader, Some(to));
+                assert_eq!(cluster.status(asked).leader, Some(to));
                 assert_eq!(cluster.await_reply(write).outcome, WRITTEN, "seed {seed}");
                 assert!(matches!(cluster.await_reply(read).outcome, Outcome::Value(Some(_))), "seed {seed}");
             }
@@ -38,67 +37,24 @@ fn every_node_can_be_asked_for_every_node() {
 }
 
 #[test]
-fn without_a_name_another_node_takes_over() {
-    let (mut cluster, _) = Cluster::with_leader(3, 1);
-    for asked in cluster.ids() {
-        let leader = cluster.await_leader();
-        let term = cluster.replica(leader).raft().term();
-        let Outcome::HandedOver(next) = transfer_leader(&mut cluster, asked, None) else {
-            panic!("two are there")
-        };
-        assert_ne!(next, leader, "{asked} is asked");
-        cluster.run(2 * ELECTION_TIMEOUT_MS);
-        assert_eq!(cluster.leader(), Some(next));
-        assert_eq!(cluster.replica(next).raft().term().0, term.0 + 1, "it moves once");
-    }
-}
-
-/// A message that comes twice moves leadership once; one that comes late deposes nobody.
-#[test]
-fn only_the_leader_of_its_term_heeds_a_message() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 2);
-    let [asked, other] = cluster.others(leader)[..] else { panic!("three nodes") };
-    assert!(matches!(transfer_leader(&mut cluster, asked, None), Outcome::HandedOver(_)));
-    let is_wish = |envelope: &&Envelope| matches!(envelope.message, Message::TransferLeader { .. });
-    let wishes: Vec<Envelope> = cluster.sent.iter().filter(is_wish).cloned().collect();
-    let [wish] = &wishes[..] else { panic!("it was sent once: {wishes:?}") };
-    // The office comes back to the node that the message was for.
-    assert_eq!(transfer_leader(&mut cluster, other, Some(leader)), Outcome::HandedOver(leader));
-    let leader = cluster.await_leader();
-    let repeat = |cluster: &mut Cluster, wish: &Envelope| {
-        let now = cluster.clock(wish.to);
-        cluster.replica_mut(wish.to).handle_envelope(now, wish.clone()).expect("memory works");
-    };
-    let term = cluster.replica(leader).raft().term();
-    repeat(&mut cluster, wish);
-    cluster.run(2 * ELECTION_TIMEOUT_MS);
-    assert_eq!((cluster.leader(), cluster.replica(leader).raft().term()), (Some(leader), term), "late");
-    let wish = Envelope { term, ..wish.clone() };
-    repeat(&mut cluster, &wish);
-    repeat(&mut cluster, &wish);
-    cluster.run(2 * ELECTION_TIMEOUT_MS);
-    let next = cluster.leader().expect("all agree");
-    assert_ne!(next, leader, "heeded in its own term");
-    assert_eq!(cluster.replica(next).raft().term().0, term.0 + 1, "twice");
-}
-
-/// The leader's refusal is everybody's, at once.
-#[test]
-fn what_cannot_be_handed_over() {
+fn every_node_reports_the_refusal_of_the_leader() {
     let (mut cluster, leader) = Cluster::with_leader(3, 3);
     let others = cluster.others(leader);
     for asked in cluster.ids() {
-        let nobody = transfer_leader(&mut cluster, asked, Some(node(9)));
-        assert_eq!(nobody, Outcome::NotHandedOver(Some(node(9)), TransferError::NoSuccessor), "{asked}");
+        let unknown = transfer_leader(&mut cluster, asked, Some(node(9)));
+        assert_eq!(unknown, Outcome::NotHandedOver(Some(node(9)), TransferError::NoSuccessor), "{asked}");
     }
     cluster.lose(|envelope| matches!(envelope.message, Message::TimeoutNow));
-    let first = ask(&mut cluster, others[0], Some(others[0]));
+    let first = start_transfer(&mut cluster, others[0], Some(others[0]));
     cluster.run_until("it is begun", |cluster| cluster.replica(leader).raft().is_transferring());
     for asked in cluster.ids() {
         let busy = transfer_leader(&mut cluster, asked, Some(others[1]));
         assert_eq!(busy, Outcome::NotHandedOver(Some(others[1]), TransferError::Busy), "{asked}");
     }
-    let same = [ask(&mut cluster, leader, Some(others[0])), ask(&mut cluster, others[0], None)];
+    let same = [
+        start_transfer(&mut cluster, leader, Some(others[0])),
+        start_transfer(&mut cluster, others[0], None),
+    ];
     assert_eq!(cluster.reply(first), None);
     let given_up = |to| Outcome::NotHandedOver(to, TransferError::GivenUp);
     assert_eq!(cluster.await_reply(first).outcome, given_up(Some(others[0])));
@@ -107,34 +63,21 @@ fn what_cannot_be_handed_over() {
     assert_eq!(cluster.leader(), Some(leader));
 }
 
-/// Who has given up cannot say that nothing will come of it: the other node hears of its luck when it wakes up.
-#[test]
-fn what_was_given_up_may_still_happen() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 9);
-    cluster.write(leader, "k", "v");
-    let [next, asked] = cluster.others(leader)[..] else { panic!("three nodes") };
-    cluster.pause(next);
-    let outcome = transfer_leader(&mut cluster, asked, Some(next));
-    assert_eq!(outcome, Outcome::NotHandedOver(Some(next), TransferError::GivenUp));
-    cluster.unpause();
-    cluster.run_until("it leads", |cluster| cluster.leader() == Some(next));
-}
-
-/// A new leader is asked for a node that it has not heard from yet: it waits for it.
+/// A new leader waits for a target that it has not heard from yet.
 #[test]
 fn a_slow_node_takes_over_from_a_new_leader() {
     let (mut cluster, leader) = Cluster::with_leader(3, 8);
     let [next, slow] = cluster.others(leader)[..] else { panic!("three nodes") };
     cluster.pause(slow);
     assert_eq!(transfer_leader(&mut cluster, leader, Some(next)), Outcome::HandedOver(next));
-    let waits = ask(&mut cluster, leader, Some(slow));
+    let waits = start_transfer(&mut cluster, leader, Some(slow));
     cluster.run(20);
     assert_eq!(cluster.reply(waits), None);
     cluster.heal();
     assert_eq!(cluster.await_reply(waits).outcome, Outcome::HandedOver(slow));
 }
 
-/// A node that is not there is not waited for, and one that goes away in the middle only for a while.
+/// The leader refuses a target that is known to be down. It waits a limited time for one that has just failed.
 #[test]
 fn a_node_that_is_gone_does_not_take_over() {
     let (mut cluster, leader) = Cluster::with_leader(3, 4);
@@ -142,7 +85,7 @@ fn a_node_that_is_gone_does_not_take_over() {
     let [gone, asked] = cluster.others(leader)[..] else { panic!("three nodes") };
     cluster.isolate(gone);
     cluster.write(leader, "k", "w");
-    let just_seen = ask(&mut cluster, asked, Some(gone));
+    let just_seen = start_transfer(&mut cluster, asked, Some(gone));
     let write = cluster.start_write(leader, "k", "x");
     let outcome = cluster.await_reply(just_seen).outcome;
     assert_eq!(outcome, Outcome::NotHandedOver(Some(gone), TransferError::GivenUp));
@@ -151,7 +94,7 @@ fn a_node_that_is_gone_does_not_take_over() {
     let late = transfer_leader(&mut cluster, asked, Some(gone));
     assert_eq!(late, Outcome::NotHandedOver(Some(gone), TransferError::NoSuccessor));
     assert_eq!(cluster.leader(), Some(leader));
-    // Nor can the lonely node say who leads.
+    // The isolated node knows no leader to ask.
     assert_eq!(transfer_leader(&mut cluster, gone, None), not_applied(NotApplied::NoLeader));
 }
 
@@ -162,8 +105,8 @@ fn a_node_far_behind_does_not_take_over() {
     let [late, asked] = cluster.others(leader)[..] else { panic!("three nodes") };
     write_many(&mut cluster, leader, 0..10);
     cluster.isolate(late);
-    let before = cluster.replica(late).status().last_index;
-    while cluster.replica(leader).status().log_start.index <= before {
+    let before = cluster.status(late).last_index;
+    while cluster.status(leader).log_start.index <= before {
         write_many(&mut cluster, leader, 0..10);
     }
     cluster.heal();
@@ -175,30 +118,7 @@ fn a_node_far_behind_does_not_take_over() {
     assert_eq!(transfer_leader(&mut cluster, asked, None), Outcome::HandedOver(asked));
 }
 
-#[test]
-fn a_lone_node_keeps_its_office() {
-    let (mut cluster, leader) = Cluster::with_leader(1, 5);
-    assert_eq!(
-        transfer_leader(&mut cluster, leader, Some(leader)),
-        Outcome::HandedOver(leader),
-        "it leads already"
-    );
-    let alone = transfer_leader(&mut cluster, leader, None);
-    assert_eq!(alone, Outcome::NotHandedOver(None, TransferError::NoSuccessor));
-}
-
-/// What is asked for before anybody leads is done when somebody does.
-#[test]
-fn a_request_waits_for_a_leader() {
-    let mut cluster = Cluster::new(3, 6);
-    for to in cluster.ids() {
-        let early = ask(&mut cluster, node(1), Some(to));
-        assert_eq!(cluster.await_reply(early).outcome, Outcome::HandedOver(to));
-    }
-}
-
-/// The link breaks with the message in it: the new one takes it again. With no way at all, the client is told that
-/// nobody knows.
+/// A request that is lost with its link is sent again on the new link. If it never arrives, the outcome is unknown.
 #[test]
 fn a_lost_message() {
     let (mut cluster, leader) = Cluster::with_leader(3, 7);
@@ -206,8 +126,8 @@ fn a_lost_message() {
     cluster.lose(|envelope| matches!(envelope.message, Message::TransferLeader { .. }));
     let lost = cluster.submit(asked, Request::TransferLeader { to: Some(asked) }, 50);
     assert_eq!(cluster.await_reply(lost).outcome, Outcome::OutcomeUnknown);
-    let saved = ask(&mut cluster, asked, Some(asked));
-    let gone = ask(&mut cluster, asked, None);
+    let saved = start_transfer(&mut cluster, asked, Some(asked));
+    let gone = start_transfer(&mut cluster, asked, None);
     cluster.run(50);
     cluster.cancel(asked, gone);
     cluster.lose(|_| false);

@@ -1,13 +1,17 @@
-//! What can go wrong in a [`Cluster`]: power cuts, other disks, links that lose or are slow, processes that stand
-//! still.
+//! What can go wrong in a [`Cluster`]: power cuts, full disks, lossy or slow links, paused processes.
 
 use keva::raft::message::Envelope;
 use keva::raft::types::NodeId;
 
 use super::Cluster;
-use support::memory_storage::Space;
+use support::memory_storage::{Faults, Space};
 
 impl Cluster {
+    /// The switches that make the disk of a running node fail.
+    pub(crate) fn faults(&self, id: NodeId) -> Faults {
+        self.replica(id).raft().storage().faults.clone()
+    }
+
     /// Ends a process with a power cut: only what was synced is left. The others see its links break.
     pub(crate) fn crash(&mut self, id: NodeId) {
         self.end(id);
@@ -19,32 +23,24 @@ impl Cluster {
         }
     }
 
-    /// The same, and nobody notices that it was gone.
+    /// Like [`Cluster::crash`], but the other nodes do not notice.
     pub(crate) fn end(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).expect("a known node");
         node.storage = node.replica.take().expect("the node is up").into_storage().crash();
         self.links.retain(|(from, to), _| *from != id && *to != id);
     }
 
-    /// Messages from one node to the other vanish, and nobody notices.
-    pub(crate) fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
-        self.cut.insert((from, to));
-        self.links.remove(&(from, to));
-    }
-
-    pub(crate) fn cut(&mut self, one: NodeId, other: NodeId) {
-        self.cut_one_way(one, other);
-        self.cut_one_way(other, one);
-    }
-
     pub(crate) fn isolate(&mut self, id: NodeId) {
         for other in self.others(id) {
-            self.cut(id, other);
+            for link in [(id, other), (other, id)] {
+                self.cut.insert(link);
+                self.links.remove(&link);
+            }
         }
     }
 
-    /// Nothing passes to or from the node, and the others take it for ended. So there may soon be another leader, while
-    /// the node itself leads on for as long as it believes that it hears from the others.
+    /// Isolates the node and tells the others that its process has ended. They soon elect another leader, while the
+    /// node itself still believes that it leads.
     pub(crate) fn isolate_as_lost(&mut self, id: NodeId) {
         self.isolate(id);
         for other in self.up().into_iter().filter(|other| *other != id) {
@@ -53,17 +49,17 @@ impl Cluster {
         }
     }
 
-    /// The process stands still until [`Cluster::heal`], at any point between two turns, and nobody notices.
+    /// Pauses the process between two turns, until [`Cluster::heal`]. The other nodes are not told.
     pub(crate) fn pause(&mut self, id: NodeId) {
         self.paused.insert(id);
     }
 
-    /// All processes go on.
+    /// Resumes all processes.
     pub(crate) fn unpause(&mut self) {
         self.paused.clear();
     }
 
-    /// Nothing is cut, lost or paused from here on; links that were cut are new ones.
+    /// Ends all cuts, losses and pauses. Links that were cut are connected again.
     pub(crate) fn heal(&mut self) {
         self.lose = None;
         self.paused.clear();
@@ -77,18 +73,18 @@ impl Cluster {
         self.lose = Some(Box::new(filter));
     }
 
-    /// The disk of a node that is down has room for so many bytes more.
-    pub(crate) fn leave_room(&mut self, id: NodeId, bytes: u64) {
+    /// Limits the disk of a stopped node to this many more bytes.
+    pub(crate) fn leave_space(&mut self, id: NodeId, bytes: u64) {
         let storage = &mut self.nodes.get_mut(&id).expect("a known node").storage;
         storage.space = Some(Space { bytes: storage.used() + bytes, reserve: 0 });
     }
 
-    /// From here on what is sent on this link takes its time: so many bytes in a millisecond.
+    /// Limits the link to `rate` bytes per millisecond.
     pub(crate) fn narrow(&mut self, from: NodeId, to: NodeId, rate: u64) {
         self.narrow.insert((from, to), (rate, self.now));
     }
 
-    /// Puts a message on a link that no node has sent now.
+    /// Puts a message from the test on a link.
     pub(crate) fn inject(&mut self, envelope: Envelope) {
         self.links.entry((envelope.from, envelope.to)).or_default().push_back((self.now, envelope));
     }

@@ -1,6 +1,5 @@
-//! A small cluster of replicas in one test: links that keep order and can be cut, nodes that can crash, a clock that
-//! only the test moves. After every turn it checks what must always hold. What clients do is in `requests`, what goes
-//! wrong in `faults`.
+//! A small cluster of replicas on one thread, with ordered links, nodes that can crash, and a clock that only the test
+//! moves. `requests` has the client operations, and `faults` has the failures.
 
 mod faults;
 mod requests;
@@ -9,42 +8,38 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use keva::kv::command::Command;
 use keva::kv::payload::Payload;
-use keva::kv::store::Store;
 use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::raft::Config;
-use keva::raft::storage::{SnapshotMeta, Storage};
+use keva::raft::storage::Storage;
 use keva::raft::types::{Incarnation, Index, NodeId, ProcessId};
-use keva::replica::io::{Reply, Ticket};
+use keva::replica::io::{ReplicaStatus, Reply, Ticket};
 use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::{LogicalTime, Millis};
 
 use support::level_1;
-use support::members::{beginning, state_bytes, voters};
+use support::members::{beginning, voters};
 use support::memory_storage::MemoryStorage;
 
-pub(crate) use requests::{
-    WRITTEN, condition_failed, not_applied, put, put_with_ttl, read_of, value_in, write_of,
-};
+pub(crate) use requests::{WRITTEN, not_applied, put, put_with_ttl, read_of, value_in, write_of};
 
 /// Election timeout of every node.
 pub(crate) const ELECTION_TIMEOUT_MS: u64 = 100;
 /// How long requests may take unless a test says otherwise.
-pub(crate) const PATIENCE_MS: u64 = 5_000;
+pub(crate) const TIMEOUT_MS: u64 = 5_000;
 
+#[derive(Default)]
 struct Node {
     incarnation: Incarnation,
     /// When the process began. Its clock counts from there.
     started_at: Millis,
-    /// How often it was started at all.
+    /// How often the node was started.
     starts: u64,
     /// `None` while the node is down; then its disk is in `storage`.
     replica: Option<Replica<MemoryStorage>>,
     storage: MemoryStorage,
-    /// Something other than a deadline asks for a turn.
+    /// The node needs a turn even if no deadline is due.
     woken: bool,
-    /// Up to where this process had applied when its state was last compared.
-    compared: Option<Index>,
 }
 
 impl Node {
@@ -56,16 +51,17 @@ impl Node {
 type Filter = Box<dyn FnMut(&Envelope) -> bool>;
 
 /// The nodes are `n1`, `n2`, ...
+#[derive(Default)]
 pub(crate) struct Cluster {
     pub(crate) now: Millis,
     seed: u64,
     nodes: BTreeMap<NodeId, Node>,
     links: BTreeMap<(NodeId, NodeId), VecDeque<(Millis, Envelope)>>,
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// Nodes whose processes stand still. What is sent to them waits.
+    /// Messages to these nodes wait.
     paused: BTreeSet<NodeId>,
     lose: Option<Filter>,
-    /// Bytes per millisecond of links that are not infinitely fast, and until when they are busy.
+    /// For each slow link: its bytes per millisecond, and until when it is busy.
     narrow: BTreeMap<(NodeId, NodeId), (u64, Millis)>,
     /// Every message that was sent and not lost, for tests that want to see them.
     pub(crate) sent: Vec<Envelope>,
@@ -73,25 +69,19 @@ pub(crate) struct Cluster {
     asked: BTreeSet<Ticket>,
     cancelled: BTreeSet<Ticket>,
     last_ticket: u64,
-    hashes: BTreeMap<Index, u64>,
-    /// Turns of nodes whose log began behind their state, because they were reading the leader's snapshot.
-    pub(crate) turns_behind_log: usize,
-    snapshots: BTreeMap<Index, Vec<u8>>,
-    /// Each node's snapshot that was looked at last.
-    checked: BTreeMap<NodeId, SnapshotMeta>,
-    /// Bytes of the log behind which a snapshot is due, in the lives that begin from here on.
+    /// Bytes of log after which a snapshot is due. Takes effect when a node starts.
     pub(crate) snapshot_log_bytes: u64,
-    /// Bytes of past changes that are kept, in the lives that begin from here on.
+    /// Bytes of past changes that a node keeps. Takes effect when a node starts.
     pub(crate) history_bytes: usize,
-    /// Budget of the housekeeping that every node does each millisecond.
-    pub(crate) house: Option<usize>,
+    /// Bytes of a snapshot that each node writes per millisecond. `None` turns maintenance off.
+    pub(crate) maintenance_budget: Option<usize>,
 }
 
 pub(crate) fn node(n: u64) -> NodeId {
     NodeId(n)
 }
 
-/// Bytes of a message, but for its head.
+/// Bytes of entries or snapshot data in a message.
 pub(crate) fn bulk(message: &Message) -> u64 {
     let bytes = match message {
         Message::AppendEntries { entries, .. } => entries.as_bytes().len(),
@@ -113,38 +103,14 @@ impl Cluster {
         let mut cluster = Cluster {
             now: Millis(1_000),
             seed,
-            nodes: BTreeMap::new(),
-            links: BTreeMap::new(),
-            cut: BTreeSet::new(),
-            paused: BTreeSet::new(),
-            lose: None,
-            narrow: BTreeMap::new(),
-            sent: Vec::new(),
-            replies: BTreeMap::new(),
-            asked: BTreeSet::new(),
-            cancelled: BTreeSet::new(),
-            last_ticket: 0,
-            hashes: BTreeMap::new(),
-            turns_behind_log: 0,
-            snapshots: BTreeMap::new(),
-            checked: BTreeMap::new(),
             snapshot_log_bytes: u64::MAX,
             history_bytes: HISTORY_BYTES_DEFAULT,
-            house: None,
+            ..Cluster::default()
         };
         for (mut storage, n) in disks.into_iter().zip(1..) {
-            // Copies of a disk would fail together.
+            // Clones of a disk share their fault switches.
             storage.faults = Default::default();
-            let down = Node {
-                incarnation: Incarnation(0),
-                started_at: Millis(0),
-                starts: 0,
-                replica: None,
-                storage,
-                woken: false,
-                compared: None,
-            };
-            cluster.nodes.insert(NodeId(n), down);
+            cluster.nodes.insert(NodeId(n), Node { storage, ..Node::default() });
         }
         cluster
     }
@@ -155,17 +121,17 @@ impl Cluster {
         }
     }
 
-    /// A cluster with a leader whose nodes take a snapshot behind this many bytes of the log, in slices of `budget`
-    /// bytes, one a millisecond.
+    /// A cluster with a leader. Its nodes take a snapshot after `log_bytes` of log, and write `budget` bytes of it per
+    /// millisecond.
     pub(crate) fn with_snapshots(size: u64, seed: u64, log_bytes: u64, budget: usize) -> (Cluster, NodeId) {
         let mut cluster = Cluster::of(vec![MemoryStorage::default(); size as usize], seed);
-        (cluster.snapshot_log_bytes, cluster.house) = (log_bytes, Some(budget));
+        (cluster.snapshot_log_bytes, cluster.maintenance_budget) = (log_bytes, Some(budget));
         cluster.start_all();
         let leader = cluster.await_leader();
         (cluster, leader)
     }
 
-    /// A cluster with a leader that every node knows and can commit.
+    /// A cluster whose leader is known to all nodes and can commit.
     pub(crate) fn with_leader(size: u64, seed: u64) -> (Cluster, NodeId) {
         let mut cluster = Cluster::new(size, seed);
         let leader = cluster.await_leader();
@@ -188,6 +154,10 @@ impl Cluster {
         self.nodes[&id].replica.as_ref().expect("the node is up")
     }
 
+    pub(crate) fn status(&self, id: NodeId) -> ReplicaStatus {
+        self.replica(id).status()
+    }
+
     pub(crate) fn replica_mut(&mut self, id: NodeId) -> &mut Replica<MemoryStorage> {
         let node = self.nodes.get_mut(&id).expect("a known node");
         node.woken = true;
@@ -199,12 +169,6 @@ impl Cluster {
         Millis(self.now - self.nodes[&id].started_at)
     }
 
-    /// The node's clock is ahead of where it would be from here on.
-    pub(crate) fn leap(&mut self, id: NodeId, millis: u64) {
-        let started_at = &mut self.nodes.get_mut(&id).expect("a known node").started_at;
-        *started_at = Millis(started_at.0 - millis);
-    }
-
     pub(crate) fn incarnation(&self, id: NodeId) -> Incarnation {
         self.nodes[&id].incarnation
     }
@@ -212,35 +176,19 @@ impl Cluster {
     /// Starts a node on its disk, in a new incarnation, and connects it.
     pub(crate) fn start(&mut self, id: NodeId) {
         let (seed, now) = (self.seed, self.now);
-        let founders = voters(self.nodes.len() as u64, ELECTION_TIMEOUT_MS);
-        let history_bytes = self.history_bytes;
-        let snapshot_log_bytes = self.snapshot_log_bytes;
+        let founders = self.nodes.len() as u64;
+        let (history_bytes, snapshot_log_bytes) = (self.history_bytes, self.snapshot_log_bytes);
         let node = self.nodes.get_mut(&id).expect("a known node");
         assert!(node.replica.is_none(), "{id} is up already");
         node.starts += 1;
         node.incarnation = Incarnation(node.incarnation.0 + 1).max(node.storage.incarnation());
         let seed = seed.wrapping_mul(1_000_003) + id.0 * 31 + node.incarnation.0;
-        let mut beginning = beginning(id, &founders);
-        beginning.own.process_id = node.process_id();
-        let config = ReplicaConfig {
-            raft: Config {
-                id,
-                election_timeout_ms: ELECTION_TIMEOUT_MS,
-                commit_news_pause_ms: COMMIT_NEWS_PAUSE_MS,
-                seed,
-                founders: Some(founders.clone()),
-            },
-            beginning,
-            digest: 0,
-            snapshot_log_bytes,
-            history_bytes,
-            // So that removals take several turns.
-            keys_per_turn: 2,
-        };
+        let mut config = ReplicaConfig { snapshot_log_bytes, history_bytes, ..config(id, founders) };
+        (config.raft.seed, config.beginning.own.process_id) = (seed, node.process_id());
         let storage = std::mem::take(&mut node.storage);
         node.started_at = now;
         node.replica = Some(Replica::new(config, storage, Millis(0)).expect("a good disk"));
-        node.compared = None;
+
         for other in self.others(id) {
             self.connect(id, other);
         }
@@ -271,7 +219,7 @@ impl Cluster {
                 let mut turns = 0;
                 while self.turn_if_due(id) {
                     turns += 1;
-                    assert!(turns < 1_000, "{id} asks for turn after turn and gets nothing done");
+                    assert!(turns < 1_000, "{id} keeps asking for turns without progress");
                 }
                 self.maintain(id);
             }
@@ -287,37 +235,13 @@ impl Cluster {
             }
             self.run(1);
         }
-        panic!("waited for 20 seconds in vain until {what}");
+        panic!("timed out after 20 seconds of waiting until {what}");
     }
 
     fn maintain(&mut self, id: NodeId) {
-        let Some(budget) = self.house.filter(|_| !self.paused.contains(&id)) else { return };
+        let Some(budget) = self.maintenance_budget.filter(|_| !self.paused.contains(&id)) else { return };
         let replica = self.replica_mut(id);
         replica.prepare(budget).and_then(|()| replica.maintain()).expect("memory works");
-        self.check_snapshot(id);
-    }
-
-    /// Nodes that have taken a snapshot at the same entry have the same one, and it says where it was taken.
-    fn check_snapshot(&mut self, id: NodeId) {
-        let storage = self.replica(id).raft().storage();
-        let (Some(snapshot), Some(bytes)) = (storage.snapshot(), storage.snapshot_bytes()) else { return };
-        if self.checked.get(&id) == Some(&snapshot) {
-            return;
-        }
-        let last = snapshot.last.index;
-        if let Some(known) = self.snapshots.get(&last) {
-            assert!(known == bytes, "{id} has another snapshot at {last} than another node");
-            self.checked.insert(id, snapshot);
-            return;
-        }
-        let restored = Store::restore(state_bytes(bytes)).expect("a node's own snapshot is sound");
-        assert_eq!(restored.applied_index(), last);
-        if let Some(hash) = self.hashes.get(&last) {
-            assert_eq!(restored.state_hash(), *hash, "the snapshot of {id} is not the state at {last}");
-        }
-        let bytes = bytes.to_vec();
-        self.snapshots.insert(last, bytes);
-        self.checked.insert(id, snapshot);
     }
 
     fn turn_if_due(&mut self, id: NodeId) -> bool {
@@ -365,7 +289,6 @@ impl Cluster {
             assert!(other.is_none(), "two answers to one request: {other:?} and {reply:?}");
         }
         self.nodes.get_mut(&id).expect("a known node").woken = false;
-        self.check(id);
     }
 
     fn send(&mut self, envelope: Envelope) {
@@ -385,30 +308,13 @@ impl Cluster {
         self.links.entry(link).or_default().push_back((due, envelope));
     }
 
-    /// Nodes that have applied equally far have equal states.
-    fn check(&mut self, id: NodeId) {
-        let replica = &self.nodes[&id].replica.as_ref().expect("it is up");
-        let status = replica.status();
-        assert!(status.applied_index <= status.commit_index && status.commit_index <= status.last_index);
-        self.turns_behind_log += usize::from(status.log_start.index > status.applied_index);
-        // The hash reads the whole state, which only changes when something is applied.
-        let applied = Some(status.applied_index);
-        if !replica.store().is_settled() || self.nodes[&id].compared == applied {
-            return;
-        }
-        let hash = replica.store().state_hash();
-        let known = *self.hashes.entry(status.applied_index).or_insert(hash);
-        assert_eq!(known, hash, "{id} differs from another node at {}", status.applied_index);
-        self.nodes.get_mut(&id).expect("it was just read").compared = applied;
-    }
-
-    /// Only a leader that has applied an entry of its own term says what time it is.
+    /// A leader announces the logical time only after it has applied an entry of its own term.
     fn check_time(&self, envelope: &Envelope) {
         let Message::Heartbeat { time, .. } = &envelope.message else { return };
-        let status = self.replica(envelope.from).status();
+        let status = self.status(envelope.from);
         let storage = self.replica(envelope.from).raft().storage();
         let is_leading = storage.term(status.applied_index) >= Some(envelope.term);
-        assert!(is_leading || time.0 == 0, "{} must not say what time it is", envelope.from);
+        assert!(is_leading || time.0 == 0, "{} must not announce the time yet", envelope.from);
     }
 
     // ---- what the test wants to know ------------------------------------------------------------
@@ -425,8 +331,8 @@ impl Cluster {
         let cut_off = |id: &NodeId| self.others(*id).iter().all(|other| self.cut.contains(&(*id, *other)));
         let reachable: Vec<NodeId> =
             self.up().into_iter().filter(|id| self.ids().len() == 1 || !cut_off(id)).collect();
-        let leader = self.replica(*reachable.first()?).status().leader?;
-        let agreed = reachable.iter().all(|id| self.replica(*id).status().leader == Some(leader));
+        let leader = self.status(*reachable.first()?).leader?;
+        let agreed = reachable.iter().all(|id| self.status(*id).leader == Some(leader));
         let replica = self.nodes[&leader].replica.as_ref()?;
         let status = replica.status();
         let ready = replica.raft().is_leader()
@@ -439,32 +345,11 @@ impl Cluster {
     pub(crate) fn settle(&mut self) {
         self.run_until("everything is applied everywhere", |cluster| {
             let up = cluster.up();
-            let applied = |id: &NodeId| cluster.replica(*id).status().applied_index;
-            let last = |id: &NodeId| cluster.replica(*id).status().last_index;
+            let applied = |id: &NodeId| cluster.status(*id).applied_index;
+            let last = |id: &NodeId| cluster.status(*id).last_index;
             up.iter().all(|id| applied(id) == applied(&up[0]) && last(id) == applied(id))
                 && up.iter().all(|id| cluster.replica(*id).in_flight() == Default::default())
         });
-    }
-
-    /// Every put that took effect, as (index, key, value): computed from the log alone.
-    pub(crate) fn effects(&self, id: NodeId) -> Vec<(Index, String, String)> {
-        let storage = self.replica(id).raft().storage();
-        let mut newest = BTreeMap::new();
-        let mut effects = Vec::new();
-        assert_eq!(storage.log_start().index, Index(0), "the log is whole");
-        for index in (1..=storage.last_index().0).map(Index) {
-            let entry = storage.entry(index).expect("memory works");
-            let Ok(Payload { id, write, .. }) = Payload::decode(entry.payload()) else { continue };
-            let number = (id.incarnation, id.seq);
-            if newest.get(&id.origin).is_some_and(|newest| *newest >= number) {
-                continue;
-            }
-            newest.insert(id.origin, number);
-            if let Command::Put { key, value, .. } = write.command {
-                effects.push((index, key, String::from_utf8(value).expect("tests write text")));
-            }
-        }
-        effects
     }
 
     /// The commands in the node's log, with their revisions and times.
@@ -480,15 +365,34 @@ impl Cluster {
 
     /// How many entries of the node's log are about the key.
     pub(crate) fn copies_in_log(&self, id: NodeId, key: &str) -> usize {
-        let storage = self.replica(id).raft().storage();
-        let about_key = |index: &u64| {
-            let entry = storage.entry(Index(*index)).expect("memory works");
-            Payload::decode(entry.payload()).is_ok_and(|payload| payload.write.command.key() == Some(key))
-        };
-        (storage.log_start().index.0 + 1..=storage.last_index().0).filter(about_key).count()
+        self.commands(id).iter().filter(|(_, _, command)| command.key() == Some(key)).count()
     }
 }
 
 pub(crate) fn is_forward(envelope: &Envelope) -> bool {
     matches!(envelope.message, Message::Forward { .. })
+}
+
+pub(crate) fn is_append_response(envelope: &Envelope) -> bool {
+    matches!(envelope.message, Message::AppendEntriesResponse { .. })
+}
+
+/// The settings of node `id` in a cluster of `founders` nodes that takes no snapshots.
+pub(crate) fn config(id: NodeId, founders: u64) -> ReplicaConfig {
+    let founders = voters(founders, ELECTION_TIMEOUT_MS);
+    ReplicaConfig {
+        beginning: beginning(id, &founders),
+        raft: Config {
+            id,
+            election_timeout_ms: ELECTION_TIMEOUT_MS,
+            commit_news_pause_ms: COMMIT_NEWS_PAUSE_MS,
+            seed: 1,
+            founders: Some(founders),
+        },
+        digest: 0,
+        snapshot_log_bytes: u64::MAX,
+        history_bytes: HISTORY_BYTES_DEFAULT,
+        // Work on many keys then takes several turns.
+        keys_per_turn: 1,
+    }
 }

@@ -1,17 +1,17 @@
-//! What clients do in a [`Cluster`]: requests in short, and their answers.
+//! Client requests to a [`Cluster`], and their replies.
 
 use keva::kv::command::{Command, Condition};
 use keva::kv::outcome::Applied;
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Consistency, NotApplied, Outcome, Reply, Request, Ticket};
 
-use super::{Cluster, PATIENCE_MS};
+use super::{Cluster, TIMEOUT_MS};
 
 pub(crate) fn put(key: &str, value: &str) -> Command {
     put_with_ttl(key, value, None)
 }
 
-/// A put after which the key lives for so many milliseconds.
+/// A put with a TTL in milliseconds.
 pub(crate) fn put_with_ttl(key: &str, value: &str, ttl_ms: Option<u64>) -> Command {
     let condition = Condition::default();
     Command::Put { key: key.into(), value: value.into(), content_type: None, condition, ttl_ms }
@@ -25,13 +25,8 @@ pub(crate) fn read_of(key: &str, consistency: Consistency) -> Request {
     Request::Read { key: key.into(), consistency }
 }
 
-/// What a write that took effect is answered with.
+/// The outcome of a write that took effect.
 pub(crate) const WRITTEN: Outcome = Outcome::Applied(Applied::Written);
-
-/// What a write is answered with whose condition does not hold.
-pub(crate) fn condition_failed(current: Option<Index>) -> Outcome {
-    Outcome::Applied(Applied::ConditionFailed { current })
-}
 
 pub(crate) fn not_applied(reason: NotApplied) -> Outcome {
     Outcome::NotApplied(reason)
@@ -48,12 +43,24 @@ pub(crate) fn value_in(reply: &Reply) -> Option<String> {
 }
 
 impl Cluster {
-    pub(crate) fn submit(&mut self, id: NodeId, request: Request, patience: u64) -> Ticket {
+    pub(crate) fn submit(&mut self, id: NodeId, request: Request, timeout_ms: u64) -> Ticket {
         self.last_ticket += 1;
         let (now, ticket) = (self.clock(id), Ticket(self.last_ticket));
         self.asked.insert(ticket);
-        self.replica_mut(id).submit(now, ticket, request, now.after(patience));
+        self.replica_mut(id).submit(now, ticket, request, now.after(timeout_ms));
         ticket
+    }
+
+    /// Submits a request and waits for its outcome.
+    #[track_caller]
+    pub(crate) fn ask(&mut self, id: NodeId, request: Request) -> Outcome {
+        let ticket = self.submit(id, request, TIMEOUT_MS);
+        self.await_reply(ticket).outcome
+    }
+
+    /// The outcome, if the request has been answered.
+    pub(crate) fn outcome(&self, ticket: Ticket) -> Option<Outcome> {
+        self.reply(ticket).map(|reply| reply.outcome.clone())
     }
 
     pub(crate) fn cancel(&mut self, id: NodeId, ticket: Ticket) {
@@ -62,11 +69,11 @@ impl Cluster {
     }
 
     pub(crate) fn start_write(&mut self, id: NodeId, key: &str, value: &str) -> Ticket {
-        self.submit(id, write_of(put(key, value)), PATIENCE_MS)
+        self.submit(id, write_of(put(key, value)), TIMEOUT_MS)
     }
 
     pub(crate) fn start_read(&mut self, id: NodeId, key: &str) -> Ticket {
-        self.submit(id, read_of(key, Consistency::Linearizable), PATIENCE_MS)
+        self.submit(id, read_of(key, Consistency::Linearizable), TIMEOUT_MS)
     }
 
     pub(crate) fn reply(&self, ticket: Ticket) -> Option<&Reply> {

@@ -1,16 +1,15 @@
-//! What a leader kept of an earlier office must not count in a later one.
+//! What a leader remembers from an earlier term must not count when it leads again.
 
 use keva::kv::command::Command;
 use keva::raft::message::Message;
 use keva::replica::io::{Outcome, Request};
 
-use crate::cluster::{
-    Cluster, ELECTION_TIMEOUT_MS, PATIENCE_MS, WRITTEN, is_forward, put_with_ttl, write_of,
-};
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, is_forward, put_with_ttl, write_of};
 
-/// A forwarded write gets into one leader's log only, and is cut off there. That leader leads again: it takes it again.
+/// A forwarded write reaches only the leader's log, and is truncated there. That node leads again, and accepts it
+/// again.
 #[test]
-fn a_write_of_a_lost_office_is_taken_again() {
+fn a_truncated_write_is_accepted_again() {
     let mut tried = 0;
     for seed in 0..12 {
         let (mut cluster, old) = Cluster::with_leader(3, 300 + seed);
@@ -34,9 +33,8 @@ fn a_write_of_a_lost_office_is_taken_again() {
         cluster.heal();
         cluster.lose(is_forward);
         cluster.run(ELECTION_TIMEOUT_MS);
-        let ticket = cluster.submit(new, Request::TransferLeader { to: Some(old) }, PATIENCE_MS);
-        assert_eq!(cluster.await_reply(ticket).outcome, Outcome::HandedOver(old));
-        assert_eq!(cluster.copies_in_log(old, "k"), 0, "it was cut off");
+        assert_eq!(cluster.ask(new, Request::TransferLeader { to: Some(old) }), Outcome::HandedOver(old));
+        assert_eq!(cluster.copies_in_log(old, "k"), 0, "the entry was truncated");
         assert_eq!(cluster.reply(write), None);
         cluster.heal();
         cluster.connect(writer, old);
@@ -45,19 +43,18 @@ fn a_write_of_a_lost_office_is_taken_again() {
     assert!(tried > 0);
 }
 
-/// A leader's entry that ends keys is cut off, far behind the end of the next leader's log. It leads again, and ends
-/// keys.
+/// A leader's expiry entry is truncated. Its index is far beyond the end of the next leader's log. The node leads
+/// again, and still expires keys.
 #[test]
-fn an_expiry_of_a_lost_office_holds_nothing_up() {
+fn a_truncated_expiry_blocks_no_later_one() {
     let (mut cluster, old) = Cluster::with_leader(3, 400);
     let asked_at = cluster.now;
-    let write = cluster.submit(old, write_of(put_with_ttl("k", "v", Some(1_000))), PATIENCE_MS);
-    assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
+    assert_eq!(cluster.ask(old, write_of(put_with_ttl("k", "v", Some(1_000)))), WRITTEN);
     cluster.settle();
     cluster.run(920 - (cluster.now - asked_at));
     cluster.isolate_as_lost(old);
     for number in 0..50 {
-        // Their time is up before they could be offered again.
+        // These time out before they could be sent again.
         cluster.submit(old, write_of(put_with_ttl(&format!("lost{number}"), "v", None)), 50);
     }
     let new = cluster.await_leader();
@@ -67,10 +64,8 @@ fn an_expiry_of_a_lost_office_holds_nothing_up() {
     cluster.run(2 * ELECTION_TIMEOUT_MS);
     cluster.heal();
     cluster.run(ELECTION_TIMEOUT_MS);
-    let ticket = cluster.submit(new, Request::TransferLeader { to: Some(old) }, PATIENCE_MS);
-    assert_eq!(cluster.await_reply(ticket).outcome, Outcome::HandedOver(old));
-    let write = cluster.submit(old, write_of(put_with_ttl("k2", "v", Some(300))), PATIENCE_MS);
-    assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
+    assert_eq!(cluster.ask(new, Request::TransferLeader { to: Some(old) }), Outcome::HandedOver(old));
+    assert_eq!(cluster.ask(old, write_of(put_with_ttl("k2", "v", Some(300)))), WRITTEN);
     cluster.run(400);
-    assert!(cluster.replica(old).store().get("k2").is_none(), "its life is over");
+    assert!(cluster.replica(old).store().get("k2").is_none(), "the key has expired");
 }
