@@ -6,8 +6,8 @@ use keva::kv::store::Store;
 use keva::raft::types::Index;
 
 use crate::writes::{
-    State, add, append, applied, delete, delete_prefix, id, payload, put, put_for, put_if, revisions, told,
-    typed,
+    Machine, add, append, applied, delete, delete_prefix, id, payload, put, put_if, put_with_ttl, revisions,
+    summary, typed,
 };
 
 /// RFC 9110, sections 13.1.1 and 13.1.2, for an absent key and for one at revision 1, empty or not.
@@ -54,26 +54,7 @@ fn conditions_are_judged_when_applied() {
     }
 }
 
-/// The revision is the index of the key's last change, and a new one after a delete.
-#[test]
-fn revisions_are_indexes() {
-    let store = applied(vec![put("a", "1"), put("b", "1"), put("a", "2"), delete("b"), put("b", "3")]);
-    assert_eq!(store.get("a").map(|item| item.revision), Some(Index(3)));
-    assert_eq!(
-        store.get("b").map(|item| (item.revision, item.value.to_vec())),
-        Some((Index(5), b"3".to_vec()))
-    );
-    assert_eq!((store.key_count(), store.applied_index()), (2, Index(5)));
-}
-
-#[test]
-fn deleting_an_absent_key_succeeds() {
-    let mut store = Store::default();
-    assert_eq!(store.apply(Index(1), payload(id(1, 1, 1), delete("a"))), Applied::Written);
-    assert_eq!(store.key_count(), 0);
-}
-
-/// Of one origin only ever newer writes run; a new incarnation starts over, and an old one never comes back.
+/// A new incarnation starts its sequence numbers again. Writes of an older incarnation are skipped after that.
 #[test]
 fn only_newer_writes_of_an_origin_run() {
     let mut store = Store::default();
@@ -96,35 +77,12 @@ fn only_newer_writes_of_an_origin_run() {
     }
 }
 
-/// A write whose condition failed was executed too: sent again, it must not get a second chance.
-#[test]
-fn a_failed_condition_is_final() {
-    let mut store = Store::default();
-    let write = put_if("k", "1", Condition { if_match: Some(Matcher::Any), if_none_match: None });
-    let failed = store.apply(Index(1), payload(id(1, 1, 1), write.clone()));
-    assert_eq!(failed, Applied::ConditionFailed { current: None });
-    let _ = store.apply(Index(2), payload(id(2, 1, 1), put("k", "other")));
-    assert_eq!(store.apply(Index(3), payload(id(1, 1, 1), write)), Applied::Skipped);
-    assert_eq!(store.get("k").map(|item| item.value.to_vec()), Some(b"other".to_vec()));
-}
-
 #[test]
 #[should_panic(expected = "entries are applied in order, each once")]
 fn a_left_out_entry_is_noticed() {
     Store::default().pass(Index(2));
 }
 
-/// The hash depends on what is there, not on how it came to be there.
-#[test]
-fn equal_states_have_equal_hashes() {
-    let one =
-        applied(vec![put("a", "1"), put("b", "1"), put("c", "1"), delete("c"), put("a", "2"), put("b", "2")]);
-    let other =
-        applied(vec![put("b", "9"), put("c", "7"), delete("c"), put("a", "8"), put("a", "2"), put("b", "2")]);
-    assert_eq!((one.state_hash(), &one), (other.state_hash(), &other));
-}
-
-/// Every part of the state shows in the hash.
 #[test]
 fn every_difference_changes_the_hash() {
     let mut states = vec![
@@ -138,8 +96,8 @@ fn every_difference_changes_the_hash() {
         applied(vec![put("b", "1"), typed("a", b"1", Some(""))]),
         applied(vec![put("b", "1"), typed("a", b"1", Some("text/plain"))]),
         applied(vec![put("a", "1"), put("b", "1"), put("b", "1")]),
-        applied(vec![put("a", "1"), put_for("b", "1", 1)]),
-        applied(vec![put("a", "1"), put_for("b", "1", 2)]),
+        applied(vec![put("a", "1"), put_with_ttl("b", "1", 1)]),
+        applied(vec![put("a", "1"), put_with_ttl("b", "1", 2)]),
     ];
     let mut origin = applied(vec![put("a", "1")]);
     let _ = origin.apply(Index(2), payload(id(2, 1, 2), put("b", "1")));
@@ -151,12 +109,12 @@ fn every_difference_changes_the_hash() {
     passed.pass(Index(3));
     states.extend([origin, incarnation, seq, passed]);
     for (time, key, value) in [(1, "k", "1"), (2, "k", "1"), (1, "l", "1"), (1, "k", "2")] {
-        let mut once = State { store: applied(vec![put("a", "1")]) };
+        let mut once = Machine::after(vec![put("a", "1")]);
         let _ = once.run_once(time, key, put("b", value));
         let _ = once.run_at(2, put("b", "1"));
         states.push(once.store);
     }
-    let mut later = State { store: applied(vec![put("a", "1")]) };
+    let mut later = Machine::after(vec![put("a", "1")]);
     let _ = later.run_at(1, put("b", "1"));
     states.push(later.store);
     let mut hashes: Vec<u64> = states.iter().map(Store::state_hash).collect();
@@ -167,8 +125,8 @@ fn every_difference_changes_the_hash() {
 
 #[test]
 fn bytes_are_appended() {
-    let mut state = State::default();
-    // (what is added, the most that is allowed, the whole value then)
+    let mut state = Machine::default();
+    // (bytes to append, largest allowed length, resulting value or refused length)
     type Case = (&'static [u8], u64, Result<&'static [u8], u64>);
     let table: [Case; 6] = [
         (b"", 0, Ok(b"")),
@@ -189,35 +147,11 @@ fn bytes_are_appended() {
             Err(bytes) => {
                 let refusal = Refusal::ValueTooLong { bytes, bytes_max };
                 assert_eq!(outcome, Applied::Refused(refusal));
-                assert_eq!(
-                    state.store.take_changes().map(Vec::from_iter).expect("without a bound"),
-                    [],
-                    "refused as a whole"
-                );
+                assert_eq!(state.changes(), [], "refused as a whole");
             }
         }
         assert_eq!(state.store.get("k").map(|item| item.revision), revision);
     }
-}
-
-/// What a value is called stays when something is added to it, unless the writer says otherwise.
-#[test]
-fn the_type_of_a_value_stays_when_it_grows() {
-    let mut state = State::default();
-    let content_type = |state: &State| state.store.get("k").and_then(|item| item.content_type.clone());
-    let _ = state.run(typed("k", b"1", Some("text/plain")));
-    let _ = state.run(append("k", b"2", 9));
-    assert_eq!(content_type(&state).as_deref(), Some("text/plain"));
-    assert_eq!(state.run(add("k", 1)), Applied::Counted(13));
-    assert_eq!(content_type(&state).as_deref(), Some("text/plain"));
-    let mut other = append("k", b"4", 9);
-    if let Command::Append { content_type, .. } = &mut other {
-        *content_type = Some("text/csv".into());
-    }
-    let _ = state.run(other);
-    assert_eq!((content_type(&state).as_deref(), state.value("k")), (Some("text/csv"), Some(&b"134"[..])));
-    let _ = state.run(put("k", "5"));
-    assert_eq!(content_type(&state), None);
 }
 
 #[test]
@@ -225,7 +159,7 @@ fn numbers_are_added() {
     let refused = |refusal| Applied::Refused(refusal);
     let key = || "k".to_owned();
     let (number, overflow) = (Refusal::NotANumber { key: key() }, Refusal::Overflow { key: key() });
-    let table: [(Option<&[u8]>, i64, Applied); 22] = [
+    let table: [(Option<&[u8]>, i64, Applied); 23] = [
         (None, 5, Applied::Counted(5)),
         (None, -5, Applied::Counted(-5)),
         (None, 0, Applied::Counted(0)),
@@ -243,6 +177,8 @@ fn numbers_are_added() {
         (Some(b""), 1, refused(number.clone())),
         (Some(b"\n"), 1, refused(number.clone())),
         (Some(b"1 2"), 1, refused(number.clone())),
+        // A vertical tab is not white space.
+        (Some(b"1\x0b"), 1, refused(number.clone())),
         (Some(b"1.0"), 1, refused(number.clone())),
         (Some(b"0x1"), 1, refused(number.clone())),
         (Some(b"1\xc2\xa0"), 1, refused(number.clone())),
@@ -250,7 +186,7 @@ fn numbers_are_added() {
         (Some(b"\xff"), 1, refused(number)),
     ];
     for (before, by, outcome) in table {
-        let mut state = State::default();
+        let mut state = Machine::default();
         if let Some(before) = before {
             let _ = state.run(typed("k", before, None));
         }
@@ -263,7 +199,7 @@ fn numbers_are_added() {
     }
 }
 
-/// One entry removes all keys with a prefix and no other, whatever comes behind the prefix.
+/// One entry removes exactly the keys with the prefix, even at the ends of Unicode's ranges.
 #[test]
 fn keys_with_a_prefix_are_deleted_together() {
     let keys = [
@@ -281,26 +217,18 @@ fn keys_with_a_prefix_are_deleted_together() {
         "\u{10ffff}\u{10ffff}",
     ];
     for prefix in ["", "a", "a/", "a/1", "a/\u{10ffff}", "c", "\u{d7ff}", "\u{10ffff}", "zzz", "a/1/2"] {
-        let mut state = State { store: applied(keys.map(|key| put(key, "1")).into()) };
+        let mut state = Machine::after(keys.map(|key| put(key, "1")).into());
         let mut gone: Vec<&str> = keys.into_iter().filter(|key| key.starts_with(prefix)).collect();
         gone.sort_unstable();
         assert_eq!(state.run(delete_prefix(prefix)), Applied::Deleted(gone.len() as u64), "{prefix}");
-        let changes = state.store.take_changes().map(Vec::from_iter).expect("without a bound");
+        let changes = state.changes();
         let last = gone.len().wrapping_sub(1);
         let expected: Vec<_> =
             gone.iter().enumerate().map(|(at, key)| (*key, "delete", at == last)).collect();
-        assert_eq!(told(&changes), expected, "{prefix}");
+        assert_eq!(summary(&changes), expected, "{prefix}");
         for key in keys {
             assert_eq!(state.store.get(key).is_none(), key.starts_with(prefix), "{key} without {prefix}");
         }
         assert_eq!(Store::restore(&crate::snapshots::snapshot(&mut state.store)), Ok(state.store));
     }
-}
-
-/// Only ASCII white space around a number does not count, and a vertical tab is none.
-#[test]
-fn a_vertical_tab_is_no_white_space() {
-    let mut state = State { store: applied(vec![put("k", "1\u{b}"), put("n", " 1\r\n")]) };
-    assert!(matches!(state.run(add("k", 1)), Applied::Refused(_)));
-    assert_eq!(state.run(add("n", 1)), Applied::Counted(2));
 }

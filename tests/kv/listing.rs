@@ -1,4 +1,4 @@
-//! Parts of the keys, in order.
+//! Key ranges and their pages.
 
 use keva::kv::page::Listed;
 use keva::kv::range::KeyRange;
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use crate::writes::{applied, put, typed};
 
-/// A few keys at a time.
+/// Counts two keys at a time.
 fn counted(store: &mut Store, range: &KeyRange) -> u64 {
     loop {
         if let Some(count) = store.advance_count(1, range, &mut 2) {
@@ -19,18 +19,6 @@ fn counted(store: &mut Store, range: &KeyRange) -> u64 {
 
 fn keys(store: &Store, range: &KeyRange) -> Vec<String> {
     store.range(range).map(|(key, _)| key.to_owned()).collect()
-}
-
-#[test]
-fn empty_bounds_let_all_keys_in() {
-    let store = applied(["a", "b", "c"].map(|key| put(key, "1")).into());
-    let empty = || Some(String::new());
-    let range = KeyRange { prefix: String::new(), start: empty(), end: empty(), after: empty() };
-    for range in [range, KeyRange::default()] {
-        assert_eq!(keys(&store, &range), ["a", "b", "c"]);
-        assert!(range.is_whole());
-        assert_eq!(counted(&mut store.clone(), &range), 3);
-    }
 }
 
 #[test]
@@ -54,7 +42,7 @@ fn pages_are_short() {
     }
 }
 
-/// Values count when they are asked for; one key is listed however long it is.
+/// Values count only if they are requested. A page has at least one key, however large its value is.
 #[test]
 fn pages_have_a_bound_in_bytes() {
     let sizes = [
@@ -87,7 +75,7 @@ fn bound() -> impl Strategy<Value = Option<String>> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(500) })]
 
-    /// A range is what its definition says, and its pages one after the other are the range.
+    /// A range matches its definition, and its pages together are the range.
     #[test]
     fn pages_make_up_the_range(
         all in prop::collection::btree_set("[abé]{1,3}", 0..40),

@@ -1,14 +1,15 @@
-//! The state machine alone, without a log: what commands do, and snapshots of it.
+//! The state machine without a log. `model` checks what commands do. The other modules check bounds, stored formats,
+//! and edge cases that random commands rarely hit.
 
 mod commands;
+mod expiry;
 mod history;
 mod idempotency;
-mod large;
 mod listing;
-mod lives;
 mod model;
 mod parts;
 mod payloads;
 mod snapshots;
+mod strategies;
 mod transactions;
 mod writes;

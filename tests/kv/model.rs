@@ -1,9 +1,9 @@
-//! Random commands against a few lines that say what they should do; snapshots at random points, written while the
-//! state goes on changing; and the changes, which must tell the whole story.
+//! Random commands against a simple model. Snapshots begin at random points, and are written while the state keeps
+//! changing. Replaying the changes must give the same state.
 
 use std::collections::BTreeMap;
 
-use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
+use keva::kv::command::{Command, Operation, Requirement, Transaction, Write};
 use keva::kv::history::{Change, ChangeKind, History};
 use keva::kv::items::Item;
 use keva::kv::outcome::Applied;
@@ -11,12 +11,13 @@ use keva::kv::payload::Payload;
 use keva::kv::range::KeyRange;
 use keva::kv::restore::Restore;
 use keva::kv::store::Store;
-use keva::limits::{IDEMPOTENCY_MS_MIN, VALUE_BYTES_MAX};
+use keva::limits::IDEMPOTENCY_MS_MIN;
 use keva::raft::types::Index;
 use keva::util::time::LogicalTime;
 use proptest::prelude::*;
 
 use crate::snapshots::{HEADER_BYTES, ITEM_HEADER_BYTES, RECORD_HEADER_BYTES, SESSION_BYTES, snapshot};
+use crate::strategies::{Inputs, command};
 use crate::writes::{expire, id};
 
 // ---- what should happen ---------------------------------------------------------------------------
@@ -31,12 +32,12 @@ struct Key {
 
 type Keys = BTreeMap<String, Key>;
 
-/// The state as plainly as can be.
+/// The state, in its simplest form.
 #[derive(Default)]
 struct Model {
     keys: Keys,
     time: u64,
-    /// By name: when, what, and the revision with the outcome.
+    /// By idempotency key: the time, the command, its revision and its outcome.
     names: BTreeMap<String, (u64, Command, u64, Applied)>,
 }
 
@@ -174,7 +175,7 @@ impl Model {
     }
 }
 
-/// For whatever reason: other tests say which.
+/// The model does not distinguish reasons for a refusal. Other tests check them.
 fn refused() -> Applied {
     Applied::Refused(keva::kv::outcome::Refusal::ResultTooLong)
 }
@@ -203,9 +204,9 @@ fn keys_of(items: impl IntoIterator<Item = (String, Item)>) -> Keys {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A command, the time since the last one, and a name.
+    /// A command, the time since the last one, and an idempotency key.
     Run(Command, u64, Option<u8>),
-    /// Expire what is over after so much time, as the leader does; some of it written since.
+    /// Expires the keys that are due after this time, as the leader does.
     Expire(u64),
     Pass,
     Begin,
@@ -213,88 +214,10 @@ enum Step {
     Abandon,
 }
 
-fn key() -> impl Strategy<Value = String> {
-    (0..3u8, 0..8u8).prop_map(|(part, key)| format!("{part}/{key}"))
-}
-
-fn value() -> impl Strategy<Value = Vec<u8>> {
-    prop_oneof![
-        2 => (0..40usize, any::<u8>()).prop_map(|(len, byte)| vec![byte; len]),
-        2 => (-9..99i64).prop_map(|number| format!("{number}\n").into_bytes()),
-        1 => Just(i64::MAX.to_string().into_bytes()),
-    ]
-}
-
-fn content_type() -> impl Strategy<Value = Option<String>> {
-    prop::option::weighted(0.3, "[a-c]{0,3}")
-}
-
-fn ttl() -> impl Strategy<Value = Option<u64>> {
-    prop::option::weighted(0.4, 1..50u64)
-}
-
-fn condition() -> impl Strategy<Value = Condition> {
-    let matcher = || {
-        prop::option::weighted(
-            0.15,
-            prop_oneof![
-                Just(Matcher::Any),
-                prop::collection::vec((1..40u64).prop_map(Index), 0..9).prop_map(Matcher::Revisions)
-            ],
-        )
-    };
-    (matcher(), matcher()).prop_map(|(if_match, if_none_match)| Condition { if_match, if_none_match })
-}
-
-fn operation() -> impl Strategy<Value = Operation> {
-    prop_oneof![
-        (key(), value(), content_type(), ttl()).prop_map(|(key, value, content_type, ttl_ms)| {
-            Operation::Put { key, value, content_type, ttl_ms }
-        }),
-        (key(), -3..9i64, ttl()).prop_map(|(key, by, ttl_ms)| Operation::Add { key, by, ttl_ms }),
-        key().prop_map(|key| Operation::Delete { key }),
-        key().prop_map(|key| Operation::Get { key }),
-    ]
-}
-
-fn transaction() -> impl Strategy<Value = Transaction> {
-    let requirement = prop_oneof![
-        (1..40u64).prop_map(|revision| Requirement::Revision(Index(revision))),
-        Just(Requirement::Absent),
-        Just(Requirement::Exists),
-        value().prop_map(Requirement::Value),
-    ];
-    let operations = || prop::collection::vec(operation(), 0..5);
-    (prop::collection::vec((key(), requirement), 0..2), operations(), prop::option::of(operations()))
-        .prop_map(|(conditions, then, otherwise)| Transaction { conditions, then, otherwise })
-}
-
-fn command() -> impl Strategy<Value = Command> {
-    let bytes_max = VALUE_BYTES_MAX as u64;
-    prop_oneof![
-        6 => (key(), value(), content_type(), condition(), ttl()).prop_map(
-            |(key, value, content_type, condition, ttl_ms)| {
-                Command::Put { key, value, content_type, condition, ttl_ms }
-            }
-        ),
-        3 => (key(), condition()).prop_map(|(key, condition)| Command::Delete { key, condition }),
-        2 => (key(), value(), content_type(), condition(), ttl()).prop_map(
-            move |(key, value, content_type, condition, ttl_ms)| {
-                Command::Append { key, value, content_type, condition, ttl_ms, bytes_max }
-            }
-        ),
-        2 => (key(), -3..9i64, condition(), ttl())
-            .prop_map(|(key, by, condition, ttl_ms)| Command::Add { key, by, condition, ttl_ms }),
-        1 => "(|[0-2]|[0-2]/[0-9]?)".prop_map(|prefix| Command::DeletePrefix { prefix }),
-        4 => transaction().prop_map(Command::Transaction),
-        1 => Just(Command::Tick),
-    ]
-}
-
 fn step() -> impl Strategy<Value = Step> {
     let elapsed = prop_oneof![20 => 0..9u64, 1 => Just(IDEMPOTENCY_MS_MIN / 2)];
     prop_oneof![
-        12 => (command(), elapsed, prop::option::weighted(0.4, 0..12u8))
+        12 => (command(Inputs::Colliding), elapsed, prop::option::weighted(0.4, 0..12u8))
             .prop_map(|(command, elapsed, name)| Step::Run(command, elapsed, name)),
         2 => (0..30u64).prop_map(Step::Expire),
         1 => Just(Step::Pass),
@@ -304,17 +227,17 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A state machine beside its model, and what has come of it.
+/// A state machine next to its model.
 struct Run {
     store: Store,
     model: Model,
     time: u64,
     longest_value: usize,
-    /// The keys as somebody knows them who has only seen the changes.
-    told: Keys,
+    /// The keys as a watcher knows them from the changes alone.
+    watched: Keys,
     history: History,
-    /// A snapshot in the making: the state when it began, the bytes so far.
-    making: Option<(Store, Vec<u8>)>,
+    /// The snapshot in progress: the state when it began, and the bytes so far.
+    draft: Option<(Store, Vec<u8>)>,
     /// The latest whole one, and every change since.
     newest: (Store, Vec<Change>),
 }
@@ -326,9 +249,9 @@ impl Run {
             model: Model::default(),
             time: 0,
             longest_value: 0,
-            told: Keys::new(),
+            watched: Keys::new(),
             history: History::new(Index(0), usize::MAX),
-            making: None,
+            draft: None,
             newest: (Store::default(), Vec::new()),
         }
     }
@@ -343,7 +266,7 @@ impl Run {
                 self.apply(n, Write { command, idempotency_key: name });
             }
             Step::Expire(elapsed) => {
-                // What a leader sees a little ahead, behind, or as it is; some keys with the wrong revision.
+                // The leader's time may be ahead of the log's. Some keys get a wrong revision.
                 let seen = LogicalTime(self.time + elapsed);
                 let mut keys = self.store.expired(seen, 5);
                 self.time += elapsed * (n % 2);
@@ -357,15 +280,15 @@ impl Run {
                 }
             }
             Step::Pass => self.store.pass(index),
-            Step::Begin if self.making.is_none() => {
-                self.making = Some((self.store.clone(), Vec::new()));
+            Step::Begin if self.draft.is_none() => {
+                self.draft = Some((self.store.clone(), Vec::new()));
                 assert_eq!(self.store.begin_snapshot(), self.store.snapshot_bytes());
             }
             Step::Begin => {}
             Step::Write(budget) => self.write_snapshot(budget),
             Step::Abandon => {
                 self.store.abandon_snapshot();
-                self.making = None;
+                self.draft = None;
             }
         }
     }
@@ -412,23 +335,23 @@ impl Run {
         self.history.push(changes);
         for number in first..self.history.next_number() {
             let change = self.history.get(number).expect("it was pushed");
-            replay(&mut self.told, change);
+            replay(&mut self.watched, change);
         }
-        assert_eq!(self.told, self.model.keys);
+        assert_eq!(self.watched, self.model.keys);
     }
 
     fn write_snapshot(&mut self, budget: usize) {
-        let Some((_, bytes)) = &mut self.making else { return };
+        let Some((_, bytes)) = &mut self.draft else { return };
         let before = bytes.len();
         let is_whole = self.store.write_snapshot(bytes, budget);
-        // A slice is short. What comes in one piece is an item or record, the header with the sessions, the
+        // A slice exceeds its budget by one piece at most: an item, a record, the header with the sessions, or the
         // trailer.
         let piece = (HEADER_BYTES + 3 * SESSION_BYTES).max(largest_part(self.longest_value));
         assert!(bytes.len() - before < budget.saturating_add(piece + 8), "{budget}: {piece}");
         if !is_whole {
             return;
         }
-        let (frozen, bytes) = self.making.take().expect("it was just written");
+        let (frozen, bytes) = self.draft.take().expect("it was just written");
         check_whole(&frozen, &bytes);
         // Another node, whose state is the snapshot before and the changes since.
         let range = KeyRange::default();
@@ -472,7 +395,7 @@ fn check_whole(frozen: &Store, bytes: &[u8]) {
     assert_eq!(restored.next_expiry(), frozen.next_expiry());
     // Another node, which took its snapshot in one go, has written the same bytes.
     assert_eq!(snapshot(&mut frozen.clone()), bytes);
-    // In any pieces it is the same.
+    // Restoring in pieces gives the same state.
     let mut restore = Restore::new(bytes.len() as u64);
     for piece in bytes.chunks(7) {
         restore.push(piece);
@@ -488,14 +411,12 @@ fn run(steps: Vec<Step>) {
     for (step, n) in steps.into_iter().chain(end).zip(1..) {
         run.step(step, n);
     }
-    assert!(run.making.is_none(), "every story ends with a whole snapshot");
+    assert!(run.draft.is_none(), "every run ends with a whole snapshot");
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(400) })]
 
-    /// The state is what the commands say, a snapshot is the state at its index, and the
-    /// changes tell all of it.
     #[test]
     fn the_state_machine_is_what_its_model_says(steps in prop::collection::vec(step(), 1..200)) {
         run(steps);

@@ -1,4 +1,4 @@
-//! Entries that are carried out in parts, and counts that go on while entries are applied.
+//! Entries that are applied over several turns, and counts that continue while entries are applied.
 
 use keva::kv::command::Write;
 use keva::kv::outcome::Applied;
@@ -9,13 +9,13 @@ use keva::util::time::LogicalTime;
 use proptest::prelude::*;
 
 use crate::snapshots::snapshot;
-use crate::writes::{State, applied, delete, delete_prefix, id, put, put_for};
+use crate::writes::{Machine, applied, delete, delete_prefix, id, put, put_with_ttl};
 
-/// Keys of which every other one has a life.
+/// Every second key has a TTL.
 fn filled<'a>(keys: impl Iterator<Item = &'a String>) -> Store {
     let command = |(n, key): (usize, &String)| match n % 2 {
         0 => put(key, "1"),
-        _ => put_for(key, "1", 1000 + n as u64),
+        _ => put_with_ttl(key, "1", 1000 + n as u64),
     };
     applied(keys.enumerate().map(command).collect())
 }
@@ -26,16 +26,16 @@ fn removal(store: &Store, prefix: &str, name: Option<&str>) -> Payload {
     Payload { id: id(1, 1, seq), time: LogicalTime(7), write }
 }
 
-/// Changes that are too many are not gathered, and said to be missing.
+/// Changes over the bound are not collected, and are reported as missing.
 #[test]
 fn too_many_changes_are_not_kept() {
     let keys = ["a", "b", "c", "d"];
-    let mut whole = State { store: applied(keys.map(|key| put(key, "1")).into()) };
-    let mut bounded = State { store: whole.store.clone() };
+    let mut whole = Machine::after(keys.map(|key| put(key, "1")).into());
+    let mut bounded = Machine { store: whole.store.clone() };
     let _ = whole.run(delete_prefix(""));
     let bytes = whole.store.changes_bytes();
     bounded.store.set_changes_max(bytes);
-    let mut too_small = State { store: bounded.store.clone() };
+    let mut too_small = Machine { store: bounded.store.clone() };
     too_small.store.set_changes_max(bytes - 1);
     let _ = (bounded.run(delete_prefix("")), too_small.run(delete_prefix("")));
     assert_eq!(
@@ -48,10 +48,10 @@ fn too_many_changes_are_not_kept() {
     assert_eq!(too_small.store.take_changes().map(|changes| changes.len()), Some(1), "the next entry's are");
 }
 
-/// One that nobody waits for any more is forgotten; another one's number begins anew.
+/// A count with a new ID starts from scratch, and so does a count after `stop_counting`.
 #[test]
 fn counts_are_told_apart() {
-    let mut state = State { store: applied(["a", "b", "c"].map(|key| put(key, "1")).into()) };
+    let mut state = Machine::after(["a", "b", "c"].map(|key| put(key, "1")).into());
     let all = KeyRange { start: Some("a".into()), ..KeyRange::default() };
     assert_eq!(state.store.advance_count(1, &all, &mut 2), None);
     let mut left = 9;
@@ -66,7 +66,7 @@ fn counts_are_told_apart() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(500) })]
 
-    /// A removal in parts comes to the same as one at once, and a snapshot from before does not see it.
+    /// A snapshot that began before the removal does not see it.
     #[test]
     fn a_removal_in_parts_is_the_same_as_at_once(
         keys in prop::collection::btree_set("[abc]{1,3}", 0..30),
@@ -111,7 +111,7 @@ proptest! {
         prop_assert_eq!(parts, whole);
     }
 
-    /// A count that took a while is that of the state at its end.
+    /// A count that takes several turns matches the state at its end.
     #[test]
     fn a_count_is_of_the_present_state(
         keys in prop::collection::btree_set("[abc]{1,3}", 0..30),
@@ -119,7 +119,7 @@ proptest! {
         changes in prop::collection::vec(("[abc]{1,3}", 0..3usize), 0..30),
         left in 1..4usize,
     ) {
-        let mut state = State { store: filled(keys.iter()) };
+        let mut state = Machine { store: filled(keys.iter()) };
         let range = KeyRange { end: Some("cb".into()), ..KeyRange::prefix(&prefix) };
         let mut changes = changes.into_iter();
         let count = loop {

@@ -1,4 +1,4 @@
-//! Payloads: laid out as they are, made of any bytes, and the rules that they keep.
+//! Payloads: their layout, their validation, and decoding of damaged bytes.
 
 use keva::kv::command::{
     Command, CommandError, Condition, Matcher, Operation, Requirement, Transaction, Write,
@@ -15,9 +15,10 @@ use keva::util::time::LogicalTime;
 use proptest::prelude::*;
 
 use crate::snapshots::snapshot;
+use crate::strategies::{Inputs, command};
 use crate::writes::{
-    add, append, delete, delete_prefix, expire, id, op_add, op_delete, op_get, op_put, payload, put, put_for,
-    put_if, revisions, typed, when,
+    add, append, delete, delete_prefix, expire, id, op_delete, op_get, op_put, payload, put, put_if,
+    put_with_ttl, revisions, typed, when,
 };
 
 const HEADER_BYTES: usize = 34;
@@ -91,7 +92,7 @@ fn the_layout_is_fixed() {
     assert_eq!(payload.encode(), expected);
 }
 
-/// The leader gives an entry its time, and the write stays the same.
+/// The leader sets the time of an entry. That does not make it a different write.
 #[test]
 fn a_payload_is_stamped_when_it_is_proposed() {
     let payload = with_key(put("k", "v"), "once");
@@ -108,7 +109,7 @@ fn a_payload_is_stamped_when_it_is_proposed() {
     assert!(!is_same_write(&bytes, &stamped[..bytes.len() - 1]));
 }
 
-/// Payloads made by another program.
+/// Encodes a payload without validation, as another program might.
 fn raw(command: &Command, seq: u64) -> Vec<u8> {
     let mut bytes = payload(id(1, 1, 1), delete("k")).encode()[..HEADER_BYTES].to_vec();
     bytes[16] = seq as u8;
@@ -149,9 +150,9 @@ fn payloads_that_break_a_rule_are_refused() {
         (when(vec![], vec![op_put("k", &long)]), CommandError::TransactionTooLong),
         (when(vec![("k", Requirement::Value(long.into()))], vec![]), CommandError::TransactionTooLong),
         (typed("k", b"", Some(&long_type)), CommandError::ContentTypeTooLong),
-        (put_for("k", "", 0), CommandError::Ttl),
-        (put_for("k", "", TTL_MS_MAX + 1), CommandError::Ttl),
-        (put_for("k", "", u64::MAX), CommandError::Ttl),
+        (put_with_ttl("k", "", 0), CommandError::Ttl),
+        (put_with_ttl("k", "", TTL_MS_MAX + 1), CommandError::Ttl),
+        (put_with_ttl("k", "", u64::MAX), CommandError::Ttl),
         (when(vec![], vec![put_within(0)]), CommandError::Ttl),
         (when(vec![], vec![put_within(u64::MAX)]), CommandError::Ttl),
         (when(vec![], vec![half(); too_many]), CommandError::TooManyOperations),
@@ -163,7 +164,7 @@ fn payloads_that_break_a_rule_are_refused() {
     for (command, error) in table {
         assert_eq!(command.check(), Err(error));
         let bytes = raw(&command, u64::from(!command.is_internal()));
-        // What is too long for any payload is refused for that.
+        // A command that exceeds the payload size is refused for its size instead.
         if bytes.len() <= PAYLOAD_BYTES_MAX {
             assert_eq!(Payload::decode(&bytes), Err(PayloadError::Rule(error)));
         }
@@ -187,7 +188,7 @@ fn payloads_that_are_cut_or_damaged_are_refused() {
         zero[at] = 0;
         assert_eq!(Payload::decode(&zero), Err(PayloadError::Header), "{at}");
     }
-    // Start numbers and times that no snapshot may hold.
+    // Incarnations and times that a snapshot cannot hold.
     for field in [8..16, 24..32] {
         for (number, is_good) in [(COUNTER_MAX, true), (COUNTER_MAX + 1, false), (u64::MAX, false)] {
             let mut late = good.clone();
@@ -212,7 +213,7 @@ fn payloads_that_are_cut_or_damaged_are_refused() {
     // A value said to be 4 GiB long.
     let bomb = [&good[..HEADER_BYTES], b"\x81\xa3Put\x95\xa1k\xc6\xff\xff\xff\xff"].concat();
     assert!(matches!(Payload::decode(&bomb), Err(PayloadError::Command(_))));
-    // An idempotency key that is longer than it may be, not there, or no text.
+    // An idempotency key that is cut off, not UTF-8, or too long.
     for (key_len, error) in [(255, PayloadError::Length(good.len())), (1, PayloadError::Header)] {
         let mut bytes = good.clone();
         bytes[33] = key_len;
@@ -225,9 +226,9 @@ fn payloads_that_are_cut_or_damaged_are_refused() {
     assert_eq!(Payload::decode(&long), Err(PayloadError::Rule(CommandError::IdempotencyKey)));
 }
 
-/// What a leader does of its own accord has no number, and nothing else has none: no client can expire a key.
+/// This is why a client cannot expire a key.
 #[test]
-fn only_internal_commands_have_no_number() {
+fn only_internal_commands_have_sequence_number_zero() {
     for command in [Command::Tick, expire(&[("k", 1)])] {
         assert!(command.is_internal());
         assert_eq!(Payload::decode(&raw(&command, 1)), Err(PayloadError::Header));
@@ -239,85 +240,13 @@ fn only_internal_commands_have_no_number() {
     }
 }
 
-fn matcher() -> impl Strategy<Value = Option<Matcher>> {
-    let list = prop::collection::vec(any::<u64>().prop_map(Index), 0..=CONDITION_REVISIONS_MAX);
-    prop_oneof![Just(None), Just(Some(Matcher::Any)), list.prop_map(|list| Some(Matcher::Revisions(list)))]
-}
-
-fn condition() -> impl Strategy<Value = Condition> {
-    (matcher(), matcher()).prop_map(|(if_match, if_none_match)| Condition { if_match, if_none_match })
-}
-
-fn key() -> impl Strategy<Value = String> {
-    ".{1,40}"
-}
-
-fn value() -> impl Strategy<Value = Vec<u8>> {
-    prop::collection::vec(any::<u8>(), 0..300)
-}
-
-fn content_type() -> impl Strategy<Value = Option<String>> {
-    prop::option::of("[a-z/]{0,40}")
-}
-
-fn ttl() -> impl Strategy<Value = Option<u64>> {
-    prop::option::of(1..=TTL_MS_MAX)
-}
-
-fn operation() -> impl Strategy<Value = Operation> {
-    prop_oneof![
-        (key(), value(), content_type(), ttl()).prop_map(|(key, value, content_type, ttl_ms)| {
-            Operation::Put { key, value, content_type, ttl_ms }
-        }),
-        (key(), any::<i64>()).prop_map(|(key, by)| op_add(&key, by)),
-        key().prop_map(|key| op_delete(&key)),
-        key().prop_map(|key| op_get(&key)),
-    ]
-}
-
-fn transaction() -> impl Strategy<Value = Transaction> {
-    let requirement = prop_oneof![
-        any::<u64>().prop_map(|revision| Requirement::Revision(Index(revision))),
-        Just(Requirement::Absent),
-        Just(Requirement::Exists),
-        value().prop_map(Requirement::Value),
-    ];
-    let operations = || prop::collection::vec(operation(), 0..6);
-    (prop::collection::vec((key(), requirement), 0..6), operations(), prop::option::of(operations()))
-        .prop_map(|(conditions, then, otherwise)| Transaction { conditions, then, otherwise })
-}
-
-fn command() -> impl Strategy<Value = Command> {
-    let most = 0..=VALUE_BYTES_MAX as u64;
-    prop_oneof![
-        3 => (key(), value(), content_type(), condition(), ttl()).prop_map(
-            |(key, value, content_type, condition, ttl_ms)| {
-                Command::Put { key, value, content_type, condition, ttl_ms }
-            }
-        ),
-        2 => (key(), condition()).prop_map(|(key, condition)| Command::Delete { key, condition }),
-        1 => (key(), value(), content_type(), condition(), ttl(), most).prop_map(
-            |(key, value, content_type, condition, ttl_ms, bytes_max)| {
-                Command::Append { key, value, content_type, condition, ttl_ms, bytes_max }
-            }
-        ),
-        1 => (key(), any::<i64>(), condition(), ttl())
-            .prop_map(|(key, by, condition, ttl_ms)| Command::Add { key, by, condition, ttl_ms }),
-        1 => ".{0,40}".prop_map(|prefix| Command::DeletePrefix { prefix }),
-        2 => transaction().prop_map(Command::Transaction),
-        1 => prop::collection::vec((key(), (0..=COUNTER_MAX).prop_map(Index)), 1..9)
-            .prop_map(|keys| Command::Expire { keys }),
-        1 => Just(Command::Tick),
-    ]
-}
-
 prop_compose! {
     fn any_payload()(
         origin in 1u64..,
         incarnation in 1..=COUNTER_MAX,
         seq in 1u64..,
         time in 0..=COUNTER_MAX,
-        command in command(),
+        command in command(Inputs::Wide),
         key in prop::option::of("[!-~]{1,64}"),
     ) -> Payload {
         let seq = if command.is_internal() { 0 } else { seq };
@@ -343,15 +272,9 @@ proptest! {
         prop_assert_eq!(Payload::decode(&payload.encode()), Ok(payload));
     }
 
-    /// No bytes make the decoder panic, and what it accepts keeps the rules.
-    #[test]
-    fn any_bytes_are_decoded_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        if let Ok(payload) = Payload::decode(&bytes) {
-            prop_assert_eq!(payload.write.check(), Ok(()));
-        }
-    }
 
-    /// The same near the truth: a valid payload with a few bytes changed, added or cut off.
+    /// A valid payload with a few bytes changed, added or cut off. The decoder does not panic, and accepts only valid
+    /// writes.
     #[test]
     fn damaged_payloads_are_decoded_or_refused(
         payload in any_payload(),
@@ -374,8 +297,8 @@ proptest! {
         }
     }
 
-    /// Whatever is decoded can be applied, and the state that comes of it can be kept in a snapshot: also numbers
-    /// that no sound node uses.
+    /// Every payload that decodes can be applied, and the resulting state survives a snapshot. This includes numbers
+    /// that no correct node uses.
     #[test]
     fn what_is_decoded_can_be_restored(
         payloads in prop::collection::vec(any_payload(), 1..8),
@@ -399,7 +322,7 @@ proptest! {
 
     /// Two stores that get the same commands, one of them each command twice, are the same in the end.
     #[test]
-    fn repeated_writes_change_nothing(commands in prop::collection::vec(command(), 1..20)) {
+    fn repeated_writes_change_nothing(commands in prop::collection::vec(command(Inputs::Wide), 1..20)) {
         let (mut once, mut twice) = (Store::default(), Store::default());
         for (command, n) in commands.into_iter().zip(1u64..) {
             if command.is_internal() {

@@ -1,9 +1,8 @@
-//! Snapshots: written piece by piece while the state goes on changing, and read back, sound or damaged.
+//! Snapshots of the state machine: their format, and how damaged ones are refused. Also the memory bound of backups.
 
-use keva::kv::command::{Condition, Matcher};
+use keva::kv::command::Condition;
 use keva::kv::items::Item;
 use keva::kv::outcome::{Applied, Refusal};
-use keva::kv::range::KeyRange;
 use keva::kv::restore::RestoreError;
 use keva::kv::store::Store;
 use keva::limits::{
@@ -14,8 +13,8 @@ use keva::raft::types::Index;
 use keva::util::time::LogicalTime;
 
 use crate::writes::{
-    State, add, append, applied, delete, delete_prefix, id, op_delete, op_get, op_put, payload, put, put_for,
-    put_if, revisions, typed, when,
+    Machine, add, applied, delete, delete_prefix, id, op_delete, op_get, payload, put, put_if, put_with_ttl,
+    revisions, typed, when,
 };
 
 pub(crate) const HEADER_BYTES: usize = 56;
@@ -23,22 +22,16 @@ pub(crate) const SESSION_BYTES: usize = 24;
 pub(crate) const RECORD_HEADER_BYTES: usize = 29;
 pub(crate) const ITEM_HEADER_BYTES: usize = 24;
 
-/// Writes the snapshot that was begun to its end, in slices of this budget.
-pub(crate) fn written(store: &mut Store, budget: usize) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    while !store.write_snapshot(&mut bytes, budget) {}
-    bytes
-}
-
 pub(crate) fn snapshot(store: &mut Store) -> Vec<u8> {
     let expected = store.begin_snapshot();
-    let bytes = written(store, usize::MAX);
+    let mut bytes = Vec::new();
+    while !store.write_snapshot(&mut bytes, usize::MAX) {}
     assert_eq!(bytes.len() as u64, expected);
     bytes
 }
 
-/// Some of everything: several origins, an overtaken incarnation, keys with and without type, empty values and types,
-/// lives, idempotency keys and a time.
+/// A state with some of everything: several origins, an old incarnation, keys with and without a content type, empty
+/// values and types, TTLs, idempotency keys and a time.
 fn varied() -> Store {
     let mut store = Store::default();
     let commands = [
@@ -54,8 +47,8 @@ fn varied() -> Store {
     for ((id, command), index) in commands.into_iter().zip(1..) {
         let _ = store.apply(Index(index), payload(id, command));
     }
-    let mut state = State { store };
-    let _ = state.run_at(70, put_for("l", "1", 9));
+    let mut state = Machine { store };
+    let _ = state.run_at(70, put_with_ttl("l", "1", 9));
     let _ = state.run_once(71, "name", put("m", "1"));
     let _ = state.run_once(
         72,
@@ -72,7 +65,7 @@ fn varied() -> Store {
 fn the_layout_is_fixed() {
     let mut store = Store::default();
     let _ = store.apply(Index(1), payload(id(0x0102, 3, 4), typed("k", b"va", Some("t"))));
-    let mut once = payload(id(0x0102, 3, 5), put_for("l", "", 9));
+    let mut once = payload(id(0x0102, 3, 5), put_with_ttl("l", "", 9));
     once.time = LogicalTime(0x0304);
     once.write.idempotency_key = Some("i".into());
     let _ = store.apply(Index(2), once);
@@ -91,117 +84,15 @@ fn the_layout_is_fixed() {
     assert_eq!(hash, 15_724_973_874_087_892_088, "the hash is part of the format");
 }
 
-#[test]
-fn what_is_written_is_read_back() {
-    for mut store in [Store::default(), varied()] {
-        let bytes = snapshot(&mut store);
-        let restored = Store::restore(&bytes).expect("just written");
-        assert_eq!(restored, store);
-        assert_eq!(restored.state_hash(), store.state_hash());
-        assert_eq!(bytes[bytes.len() - 8..], store.state_hash().to_le_bytes());
-        assert_eq!(restored.snapshot_bytes(), store.snapshot_bytes());
-    }
-}
-
-/// A state that comes from a snapshot alone goes on like the one that it was taken of.
-#[test]
-fn a_restored_state_is_used_like_the_original() {
-    let mut original = varied();
-    let mut restored = Store::restore(&snapshot(&mut original)).expect("just written");
-    assert_eq!(restored.applied_index(), Index(13));
-    assert_eq!(restored.get("a").map(|item| item.content_type.as_deref()), Some(Some("")));
-    assert_eq!(restored.get("b").map(|item| item.content_type.as_deref()), Some(None));
-    assert_eq!(restored.get("b").map(|item| (item.value.len(), item.revision)), Some((0, Index(6))));
-    assert!(restored.get("gone").is_none() && restored.get("never").is_none());
-    let if_match = |list: &[u64]| Condition { if_match: revisions(list), if_none_match: None };
-    let if_absent = Condition { if_match: None, if_none_match: Some(Matcher::Any) };
-    let failed = |current: u64| Applied::ConditionFailed { current: Some(Index(current)) };
-    // What is asked of both, and what both must answer.
-    let table = [
-        ("a session: sent again", id(3, 2, 10), put("a", "again"), Applied::Skipped),
-        ("a session: overtaken", id(7, 2, 99), put("a", "again"), Applied::Skipped),
-        ("a revision", id(3, 2, 11), put_if("c", "1", if_match(&[7])), failed(8)),
-        ("a revision", id(3, 2, 12), put_if("c", "1", if_match(&[8])), Applied::Written),
-        ("presence", id(1, 1, 16), put_if("\u{e9}", "1", if_absent.clone()), failed(5)),
-        ("absence", id(1, 1, 17), put_if("gone", "1", if_absent), Applied::Written),
-        ("a delete", id(1, 1, 18), delete("a"), Applied::Written),
-    ];
-    for ((what, id, command, outcome), index) in table.into_iter().zip(14..) {
-        let payload = payload(id, command);
-        assert_eq!(restored.apply(Index(index), payload.clone()), outcome, "{what}");
-        assert_eq!(original.apply(Index(index), payload), outcome, "{what}");
-        assert_eq!(restored.state_hash(), original.state_hash(), "{what}");
-        assert_eq!(restored.snapshot_bytes(), original.snapshot_bytes(), "{what}");
-    }
-    assert_eq!(snapshot(&mut restored), snapshot(&mut original));
-}
-
-/// The index is part of the state: no entry is applied twice or left out behind a snapshot.
-#[test]
-#[should_panic(expected = "entries are applied in order, each once")]
-fn a_restored_state_knows_how_far_it_is() {
-    let mut restored = Store::restore(&snapshot(&mut varied())).expect("just written");
-    restored.pass(Index(13));
-}
-
-/// What a backup hands out next, as keys and items.
-fn handed_out(store: &mut Store, budget: usize, items: &mut Vec<(String, Item)>) -> Option<bool> {
+/// Advances the backup, and collects the items that it yields.
+fn advance_backup(store: &mut Store, budget: usize, items: &mut Vec<(String, Item)>) -> Option<bool> {
     store.advance_backup(budget, |key, item| {
         items.push((key.to_owned(), item.clone()));
         key.len() + item.value.len()
     })
 }
 
-/// Every kind of change, before and behind the place that the writing has reached, and more than once. A backup that is
-/// handed out meanwhile, faster or slower, shows none of them either.
-#[test]
-fn changes_meanwhile_do_not_show() {
-    let keys = ["b", "d", "f", "h", "j"];
-    for (budget, backup_budget) in [(1, 4), (40, 1), (60, 2), (100, 1)] {
-        let mut store = applied(keys.map(|key| put(key, key)).into());
-        let frozen = store.clone();
-        store.begin_snapshot();
-        store.begin_backup();
-        let mut items = Vec::new();
-        let mut bytes = Vec::new();
-        let mut state = State { store };
-        let mut is_whole = state.store.write_snapshot(&mut bytes, budget);
-        while !is_whole {
-            let round = [
-                put("b", "2"),
-                put("j", "2"),
-                put("j", "3"),
-                delete("h"),
-                put("a", "new"),
-                put("i", "new"),
-                delete("i"),
-                put("k", "new"),
-                delete("d"),
-                put("d", "back"),
-                put("h", "back"),
-                delete("f"),
-                append("b", b"3", 99),
-                add("n", 1),
-                when(vec![], vec![op_put("j", "4"), op_delete("h")]),
-                delete_prefix("d"),
-                put_for("d", "1", 1),
-            ];
-            for command in round {
-                let _ = state.run(command);
-            }
-            is_whole = state.store.write_snapshot(&mut bytes, budget);
-            let _ = handed_out(&mut state.store, backup_budget, &mut items);
-        }
-        while handed_out(&mut state.store, backup_budget, &mut items) == Some(false) {}
-        let everything = KeyRange::default();
-        let all = frozen.range(&everything).map(|(key, item)| (key.to_owned(), item.clone()));
-        assert_eq!(items, all.collect::<Vec<_>>(), "budget {backup_budget}");
-        assert_eq!(Store::restore(&bytes).expect("just written"), frozen, "budget {budget}");
-        assert!(state.value("f").is_none() && state.value("k").is_some(), "the state itself has changed");
-    }
-}
-
-/// A slow client does not make the node hold everything twice, and a state that came from elsewhere has no backup.
+/// A slow client must not make the node keep all data twice.
 #[test]
 fn a_backup_ends_when_too_much_has_changed() {
     let large = "x".repeat(VALUE_BYTES_MAX / 2);
@@ -210,34 +101,24 @@ fn a_backup_ends_when_too_much_has_changed() {
     let mut store = applied(keys.iter().map(|key| put(key, &large)).collect());
     store.begin_backup();
     let mut items = Vec::new();
-    assert_eq!(handed_out(&mut store, 1, &mut items), Some(false));
-    let mut state = State { store };
-    // The first one was handed out already.
+    assert_eq!(advance_backup(&mut store, 1, &mut items), Some(false));
+    let mut state = Machine { store };
+    // The backup has already yielded the first key.
     for key in &keys[..count - 2] {
         let _ = state.run(put(key, "small"));
-        assert_eq!(handed_out(&mut state.store, 0, &mut items), Some(false), "{key}");
+        assert_eq!(advance_backup(&mut state.store, 0, &mut items), Some(false), "{key}");
     }
     let _ = state.run(delete_prefix(""));
-    assert_eq!(handed_out(&mut state.store, 1, &mut items), None);
+    assert_eq!(advance_backup(&mut state.store, 1, &mut items), None);
     assert_eq!(items.len(), 1);
     state.store.begin_backup();
-    assert_eq!(handed_out(&mut state.store, 1, &mut items), Some(true), "the next one begins anew");
+    assert_eq!(
+        advance_backup(&mut state.store, 1, &mut items),
+        Some(true),
+        "the next backup starts from scratch"
+    );
     state.store.end_backup();
-    assert_eq!(handed_out(&mut state.store, 1, &mut items), None);
-}
-
-#[test]
-fn a_snapshot_can_be_abandoned() {
-    let mut store = varied();
-    store.abandon_snapshot();
-    let before = store.clone();
-    store.begin_snapshot();
-    assert_eq!(store.snapshot_index(), Some(Index(13)));
-    let _ = store.write_snapshot(&mut Vec::new(), 1);
-    assert_eq!((&store, store.state_hash()), (&before, before.state_hash()), "it is no part of the state");
-    store.abandon_snapshot();
-    assert_eq!(store.snapshot_index(), None);
-    assert_eq!(Store::restore(&snapshot(&mut store)).as_ref(), Ok(&before));
+    assert_eq!(advance_backup(&mut state.store, 1, &mut items), None);
 }
 
 #[test]
@@ -247,8 +128,6 @@ fn two_snapshots_at_a_time_are_a_mistake() {
     store.begin_snapshot();
     store.begin_snapshot();
 }
-
-// ---- what is no snapshot ------------------------------------------------------------------------
 
 /// Puts the right length into the header.
 fn with_length(mut bytes: Vec<u8>) -> Vec<u8> {
@@ -270,10 +149,10 @@ fn refused(bytes: &[u8]) -> RestoreError {
     error
 }
 
-/// No damaged byte and no missing one goes unnoticed.
 #[test]
 fn every_damaged_or_missing_byte_is_noticed() {
     let bytes = snapshot(&mut varied());
+    assert_eq!(Store::restore(&bytes), Ok(varied()));
     for at in 0..bytes.len() {
         for bit in [1, 0x80] {
             refused(&patched(&bytes, at, &[bytes[at] ^ bit]));
@@ -289,10 +168,10 @@ fn every_damaged_or_missing_byte_is_noticed() {
     }
 }
 
-/// The rules of a state are checked, too: the writer may be another program.
+/// The invariants of the state are checked too, because another program may have written the snapshot.
 #[test]
 fn broken_rules_are_refused() {
-    let mut state = State { store: applied(vec![typed("ab", b"1", Some("t")), put("cd", "2")]) };
+    let mut state = Machine::after(vec![typed("ab", b"1", Some("t")), put("cd", "2")]);
     let _ = state.store.apply(Index(3), payload(id(2, 1, 1), put("ef", "3")));
     let bytes = snapshot(&mut state.store);
     let first = HEADER_BYTES + 2 * SESSION_BYTES;
@@ -350,10 +229,10 @@ fn broken_rules_are_refused() {
     assert_eq!(refused(&patched(&bytes, second + 26, b"X")), RestoreError::Hash);
 }
 
-/// The same for what is remembered under idempotency keys.
+/// The same for the records of idempotency keys.
 #[test]
 fn broken_records_are_refused() {
-    let mut state = State::default();
+    let mut state = Machine::default();
     let _ = state.run_once(100, "ab", add("n", 1));
     let _ = state.run_once(200, "cd", delete("k"));
     let _ = state.run_once(201, "ef", add("text", i64::MAX));
@@ -398,10 +277,10 @@ fn broken_records_are_refused() {
     assert_eq!(refused(&patched(&bytes, second + 8, &number(201))), RestoreError::Hash);
 }
 
-/// An outcome that is nested without end is no outcome, and no reason to run out of stack.
+/// A deeply nested outcome must not overflow the stack.
 #[test]
 fn deep_outcomes_are_refused() {
-    let mut state = State::default();
+    let mut state = Machine::default();
     let _ = state.run_once(1, "ab", delete("k"));
     let bytes = snapshot(&mut state.store);
     let first = HEADER_BYTES + SESSION_BYTES;

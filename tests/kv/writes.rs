@@ -1,4 +1,4 @@
-//! Short ways to write commands, and a state machine that numbers them itself.
+//! Short ways to build commands, and a state machine that numbers its own entries.
 
 use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
 use keva::kv::history::{Change, ChangeKind};
@@ -21,24 +21,14 @@ pub(crate) fn put_if(key: &str, value: &str, condition: Condition) -> Command {
     Command::Put { key: key.into(), value: value.into(), content_type: None, condition, ttl_ms: None }
 }
 
-pub(crate) fn put_for(key: &str, value: &str, ttl_ms: u64) -> Command {
-    Command::Put {
-        key: key.into(),
-        value: value.into(),
-        content_type: None,
-        condition: Condition::default(),
-        ttl_ms: Some(ttl_ms),
-    }
+pub(crate) fn put_with_ttl(key: &str, value: &str, ttl_ms: u64) -> Command {
+    let (condition, ttl_ms) = (Condition::default(), Some(ttl_ms));
+    Command::Put { key: key.into(), value: value.into(), content_type: None, condition, ttl_ms }
 }
 
 pub(crate) fn typed(key: &str, value: &[u8], content_type: Option<&str>) -> Command {
-    Command::Put {
-        key: key.into(),
-        value: value.into(),
-        content_type: content_type.map(Into::into),
-        condition: Condition::default(),
-        ttl_ms: None,
-    }
+    let (content_type, condition) = (content_type.map(Into::into), Condition::default());
+    Command::Put { key: key.into(), value: value.into(), content_type, condition, ttl_ms: None }
 }
 
 pub(crate) fn delete(key: &str) -> Command {
@@ -78,10 +68,6 @@ pub(crate) fn op_put(key: &str, value: &str) -> Operation {
     Operation::Put { key: key.into(), value: value.into(), content_type: None, ttl_ms: None }
 }
 
-pub(crate) fn op_add(key: &str, by: i64) -> Operation {
-    Operation::Add { key: key.into(), by, ttl_ms: None }
-}
-
 pub(crate) fn op_delete(key: &str) -> Operation {
     Operation::Delete { key: key.into() }
 }
@@ -94,22 +80,18 @@ pub(crate) fn revisions(list: &[u64]) -> Option<Matcher> {
     Some(Matcher::Revisions(list.iter().copied().map(Index).collect()))
 }
 
-/// Without a time.
+/// A payload with time 0.
 pub(crate) fn payload(id: WriteId, command: Command) -> Payload {
     Payload { id, time: LogicalTime(0), write: command.into() }
 }
 
-/// Applies commands of one origin from index 1.
+/// Applies commands of one origin, starting at index 1.
 pub(crate) fn applied(commands: Vec<Command>) -> Store {
-    let mut state = State::default();
-    for command in commands {
-        let _ = state.run(command);
-    }
-    state.store
+    Machine::after(commands).store
 }
 
-/// What a change says, short: the key and its value, or why it has none, and whether it is the entry's last.
-pub(crate) fn told(changes: &[Change]) -> Vec<(&str, &str, bool)> {
+/// For each change: its key, its kind, and whether it is the last one of its entry.
+pub(crate) fn summary(changes: &[Change]) -> Vec<(&str, &str, bool)> {
     let kind = |change: &Change| match &change.kind {
         ChangeKind::Put(_) => "put",
         ChangeKind::Delete => "delete",
@@ -120,12 +102,25 @@ pub(crate) fn told(changes: &[Change]) -> Vec<(&str, &str, bool)> {
 
 /// A state machine whose entries come one after the other, from one origin.
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct Machine {
     pub(crate) store: Store,
 }
 
-impl State {
-    /// Without a time.
+impl Machine {
+    pub(crate) fn after(commands: Vec<Command>) -> Machine {
+        let mut state = Machine::default();
+        for command in commands {
+            let _ = state.run(command);
+        }
+        state
+    }
+
+    /// Takes the changes of the last entry.
+    pub(crate) fn changes(&mut self) -> Vec<Change> {
+        self.store.take_changes().map(Vec::from_iter).expect("the changes have no bound")
+    }
+
+    /// Applies a command with time 0.
     pub(crate) fn run(&mut self, command: Command) -> Applied {
         self.run_at(0, command)
     }
@@ -134,7 +129,7 @@ impl State {
         self.write(time, command.into())
     }
 
-    /// With an idempotency key.
+    /// Applies a command with an idempotency key.
     pub(crate) fn run_once(&mut self, time: u64, key: &str, command: Command) -> Applied {
         self.write(time, Write { command, idempotency_key: Some(key.into()) })
     }
@@ -148,9 +143,5 @@ impl State {
 
     pub(crate) fn value(&self, key: &str) -> Option<&[u8]> {
         self.store.get(key).map(|item| &*item.value)
-    }
-
-    pub(crate) fn expires_at(&self, key: &str) -> Option<u64> {
-        self.store.get(key).and_then(|item| item.expires_at).map(|end| end.0)
     }
 }

@@ -1,0 +1,65 @@
+//! Which keys expire, and in which order.
+
+use keva::kv::command::Command;
+use keva::kv::outcome::Applied;
+use keva::raft::types::Index;
+use keva::util::time::LogicalTime;
+
+use crate::writes::{Machine, expire, put, put_with_ttl, summary};
+
+fn times(state: &Machine) -> (u64, Option<u64>) {
+    (state.store.logical_time().0, state.store.next_expiry().map(|end| end.0))
+}
+
+fn expired(state: &Machine, now: u64, max: usize) -> Vec<(String, u64)> {
+    let expired = state.store.expired(LogicalTime(now), max);
+    expired.into_iter().map(|(key, revision)| (key, revision.0)).collect()
+}
+
+#[test]
+fn the_earliest_expiry_comes_first() {
+    let mut state = Machine::default();
+    for (key, ttl) in [("d", 5), ("a", 9), ("c", 5), ("b", 7)] {
+        let _ = state.run(put_with_ttl(key, "1", ttl));
+    }
+    let all = [("c", 3), ("d", 1), ("b", 4), ("a", 2)].map(|(key, revision)| (key.to_owned(), revision));
+    for (now, max, count) in
+        [(4, 9, 0), (5, 9, 2), (6, 9, 2), (7, 9, 3), (9, 9, 4), (9, 3, 3), (9, 1, 1), (9, 0, 0)]
+    {
+        assert_eq!(expired(&state, now, max), all[..count], "{now} {max}");
+    }
+}
+
+/// An entry removes a key only if it names the key's current revision and the TTL is over.
+#[test]
+fn only_what_is_over_and_unchanged_expires() {
+    let mut state = Machine::default();
+    for key in ["a", "b", "c", "d", "e"] {
+        let _ = state.run_at(10, put_with_ttl(key, "1", 10));
+    }
+    let _ = state.run_at(11, put_with_ttl("b", "2", 9)); // renewed, and due at the same time
+    let _ = state.run_at(11, put("c", "2")); // no TTL any more
+    let _ = state.run_at(11, put_with_ttl("d", "2", 90));
+    // One millisecond too early.
+    assert_eq!(state.run_at(19, expire(&[("a", 1)])), Applied::Written);
+    assert_eq!((state.store.key_count(), state.changes()), (5, vec![]));
+    let named =
+        [("e", 5), ("d", 4), ("d", 8), ("c", 3), ("c", 7), ("b", 2), ("a", 1), ("absent", 1), ("a", 1)];
+    assert_eq!(state.run_at(20, expire(&named)), Applied::Written);
+    let changes = state.changes();
+    assert_eq!(summary(&changes), [("a", "expire", false), ("e", "expire", true)]);
+    assert!(changes.iter().all(|change| change.revision == Index(10)));
+    assert_eq!(["b", "c", "d"].map(|key| state.value(key)), [Some(&b"2"[..]); 3]);
+    assert_eq!(times(&state), (20, Some(20)));
+    assert_eq!(expired(&state, 20, 9), [("b".to_owned(), 6)]);
+}
+
+#[test]
+fn internal_commands_use_no_sequence_numbers() {
+    let mut state = Machine::after(vec![put("a", "1")]);
+    let newest = state.store.sessions().clone();
+    let _ = state.run_at(1, Command::Tick);
+    let _ = state.run_at(2, Command::Tick);
+    assert_eq!((state.store.sessions(), times(&state).0), (&newest, 2));
+    assert_eq!(state.changes(), []);
+}

@@ -1,0 +1,86 @@
+//! Random commands for property tests.
+
+use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction};
+use keva::limits::{CONDITION_REVISIONS_MAX, COUNTER_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
+use keva::raft::types::Index;
+use proptest::collection::vec;
+use proptest::option::weighted;
+use proptest::prelude::*;
+
+/// What commands are made of.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Inputs {
+    /// Few keys and small numbers, so that commands affect one another.
+    Colliding,
+    /// The whole valid range of each field.
+    Wide,
+}
+
+impl Inputs {
+    fn pick<T>(self, colliding: T, wide: T) -> T {
+        if self == Inputs::Colliding { colliding } else { wide }
+    }
+}
+
+pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
+    let key = || inputs.pick("[0-2]/[0-7]", ".{1,40}");
+    let value = || {
+        let colliding = prop_oneof![
+            2 => (0..40usize, any::<u8>()).prop_map(|(len, byte)| vec![byte; len]),
+            2 => (-9..99i64).prop_map(|number| format!("{number}\n").into_bytes()),
+            1 => Just(i64::MAX.to_string().into_bytes()),
+        ];
+        inputs.pick(colliding.boxed(), vec(any::<u8>(), 0..300).boxed())
+    };
+    let content_type = || weighted(0.3, inputs.pick("[a-c]{0,3}", "[a-z/]{0,40}"));
+    let ttl = || weighted(0.4, 1..=inputs.pick(49, TTL_MS_MAX));
+    let by = || inputs.pick((-3..9i64).boxed(), any::<i64>().boxed());
+    let revision = || inputs.pick((1..40u64).boxed(), any::<u64>().boxed()).prop_map(Index);
+    let matcher = || {
+        let list = vec(revision(), 0..=inputs.pick(8, CONDITION_REVISIONS_MAX)).prop_map(Matcher::Revisions);
+        weighted(inputs.pick(0.15, 0.67), prop_oneof![Just(Matcher::Any), list])
+    };
+    let condition =
+        || (matcher(), matcher()).prop_map(|(if_match, if_none_match)| Condition { if_match, if_none_match });
+    let operation = prop_oneof![
+        (key(), value(), content_type(), ttl()).prop_map(|(key, value, content_type, ttl_ms)| {
+            Operation::Put { key, value, content_type, ttl_ms }
+        }),
+        (key(), by(), ttl()).prop_map(|(key, by, ttl_ms)| Operation::Add { key, by, ttl_ms }),
+        key().prop_map(|key| Operation::Delete { key }),
+        key().prop_map(|key| Operation::Get { key }),
+    ];
+    let requirement = prop_oneof![
+        revision().prop_map(Requirement::Revision),
+        Just(Requirement::Absent),
+        Just(Requirement::Exists),
+        value().prop_map(Requirement::Value),
+    ];
+    let operations = vec(operation, 0..inputs.pick(5, 6));
+    let conditions = vec((key(), requirement), 0..inputs.pick(2, 6));
+    let transaction = (conditions, operations.clone(), prop::option::of(operations))
+        .prop_map(|(conditions, then, otherwise)| Transaction { conditions, then, otherwise });
+    // The model does not refuse appends because of their length.
+    let bytes_max = inputs.pick(VALUE_BYTES_MAX as u64, 0)..=VALUE_BYTES_MAX as u64;
+    prop_oneof![
+        6 => (key(), value(), content_type(), condition(), ttl()).prop_map(
+            |(key, value, content_type, condition, ttl_ms)| {
+                Command::Put { key, value, content_type, condition, ttl_ms }
+            }
+        ),
+        3 => (key(), condition()).prop_map(|(key, condition)| Command::Delete { key, condition }),
+        2 => (key(), value(), content_type(), condition(), ttl(), bytes_max).prop_map(
+            |(key, value, content_type, condition, ttl_ms, bytes_max)| {
+                Command::Append { key, value, content_type, condition, ttl_ms, bytes_max }
+            }
+        ),
+        2 => (key(), by(), condition(), ttl())
+            .prop_map(|(key, by, condition, ttl_ms)| Command::Add { key, by, condition, ttl_ms }),
+        1 => inputs.pick("(|[0-2]|[0-2]/[0-9]?)", ".{0,40}").prop_map(|prefix| Command::DeletePrefix { prefix }),
+        4 => transaction.prop_map(Command::Transaction),
+        1 => vec((key(), (0..=inputs.pick(40, COUNTER_MAX)).prop_map(Index)), 1..9)
+            .prop_map(|keys| Command::Expire { keys }),
+        1 => Just(Command::Tick),
+    ]
+    .boxed()
+}
