@@ -1,14 +1,8 @@
-//! The protocol: as stories in [`stories`], and as tables where a rule is a function of a state and a message: one row,
-//! one situation, one expected answer. Messages are written as in the stories. `Covers:` names requirements, and with
-//! `S` scenarios, as in the table of `stories.rs`.
+//! The protocol: golden scripts in [`stories`], and tests of a single node for rules that no story shows. Messages are
+//! written as in the stories.
 
 mod elections;
 mod quorum;
 mod replication;
 mod snapshots;
 mod stories;
-
-use keva::raft::types::Term;
-
-/// The hard state of the tables' disks, where it matters: later than every entry.
-const LATE_TERM: Term = Term(9);

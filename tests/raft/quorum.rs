@@ -1,5 +1,4 @@
-//! Majorities against tables that other implementations use (the cases of etcd's `majority_commit` and
-//! `majority_vote`), and against the definition, for every small cluster.
+//! Majorities, compared with their definition for every small cluster.
 
 use std::collections::BTreeMap;
 
@@ -7,56 +6,12 @@ use keva::limits::NODES_MAX;
 use keva::raft::quorum::{VoteResult, majority, reached_by_majority, vote_result};
 use keva::raft::types::NodeId;
 
-/// The index that a majority has, by what each voter has; 0 where nothing is known.
-const COMMITS: [(&[u64], u64); 16] = [
-    (&[0], 0),
-    (&[12], 12),
-    (&[0, 0], 0),
-    (&[12, 0], 0),
-    (&[12, 5], 5),
-    (&[0, 0, 0], 0),
-    (&[12, 0, 0], 0),
-    (&[12, 5, 0], 5),
-    (&[12, 5, 6], 6),
-    (&[12, 5, 4], 5),
-    (&[5, 5, 0], 5),
-    (&[5, 5, 12], 5),
-    (&[100, 101, 103], 101),
-    (&[101, 104, 103, 103, 0], 103),
-    (&[101, 102, 103, 103, 0], 102),
-    (&[101, 102, 103, 103, 104], 103),
-];
-
-/// How a vote stands: `y` for, `n` against, `_` not heard from.
-const VOTES: [(&str, VoteResult); 21] = [
-    ("_", VoteResult::Pending),
-    ("n", VoteResult::Lost),
-    ("y", VoteResult::Won),
-    ("__", VoteResult::Pending),
-    ("n_", VoteResult::Lost),
-    ("y_", VoteResult::Pending),
-    ("ny", VoteResult::Lost),
-    ("yy", VoteResult::Won),
-    ("___", VoteResult::Pending),
-    ("n__", VoteResult::Pending),
-    ("y__", VoteResult::Pending),
-    ("nn_", VoteResult::Lost),
-    ("yn_", VoteResult::Pending),
-    ("yy_", VoteResult::Won),
-    ("yyn", VoteResult::Won),
-    ("nyn", VoteResult::Lost),
-    ("yyny___", VoteResult::Pending),
-    ("_yy_nyn", VoteResult::Pending),
-    ("yyny_ny", VoteResult::Won),
-    ("yy_nynn", VoteResult::Pending),
-    ("yynynnn", VoteResult::Lost),
-];
-
-/// Voters with numbers that are neither small nor contiguous, as real ones are.
+/// Voters with IDs that are neither small nor contiguous, like real ones.
 fn voters(count: usize) -> Vec<NodeId> {
     (1..=count as u64).map(|node| NodeId(node.wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect()
 }
 
+/// One character per voter: `y` granted, `n` refused, `_` no response.
 fn result_of(text: &str) -> VoteResult {
     let voters = voters(text.len());
     let heard = voters.iter().zip(text.chars()).filter(|(_, vote)| *vote != '_');
@@ -77,26 +32,12 @@ fn every(count: usize, choices: usize) -> impl Iterator<Item = Vec<usize>> {
     })
 }
 
-/// Whether some majority of the voters, taken as a set, is inside `members`. By trying every set of voters.
+/// Whether `members` contains a majority of the voters, found by trying every subset.
 fn contains_a_majority(count: usize, members: &[bool]) -> bool {
     (0..1_u32 << count).any(|set| {
         let is_majority = 2 * set.count_ones() as usize > count;
         is_majority && (0..count).all(|voter| set & (1 << voter) == 0 || members[voter])
     })
-}
-
-#[test]
-fn commit_table() {
-    for (indexes, expected) in COMMITS {
-        assert_eq!(reached_by_majority(&mut indexes.to_vec()), expected, "{indexes:?}");
-    }
-}
-
-#[test]
-fn vote_table() {
-    for (votes, expected) in VOTES {
-        assert_eq!(result_of(votes), expected, "{votes}");
-    }
 }
 
 /// The definition: the largest value such that the voters with at least that much contain a majority. All clusters of
@@ -115,8 +56,8 @@ fn commits_of_all_small_clusters() {
     assert_eq!(count, 4 + 16 + 64 + 256 + 1024 + 4096);
 }
 
-/// The definition: won when those who said yes contain a majority, lost when no majority is left without somebody who
-/// said no. All clusters of up to the largest size, all states of the vote.
+/// The definition: a vote is won when the granting voters contain a majority, and lost when every majority has a
+/// refusing voter. All clusters of up to seven nodes, all states of the vote.
 #[test]
 fn votes_of_all_small_clusters() {
     for size in 1..=NODES_MAX.min(7) {
@@ -135,7 +76,7 @@ fn votes_of_all_small_clusters() {
     }
 }
 
-/// What everything rests on: any two majorities share a voter, and one voter less is no majority.
+/// Any two majorities share a voter, and a set with one voter less is not a majority.
 #[test]
 fn majorities_overlap() {
     for size in 1..=NODES_MAX {
