@@ -1,4 +1,4 @@
-//! `keva check` and the reading of everything now and then: damage is found and named, and nothing sound is blamed.
+//! `keva check` and the periodic scrub: they find and name damage, and report nothing on a sound directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,14 +12,15 @@ use keva::raft::storage::{NodeStorage, Storage, StorageError};
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use keva::storage::{CheckReport, DataDir, LogStorage, Region, check, check_files, watch_for_bus_errors};
 
-use support::sim_disk::{Faults, SimDisk};
+use crate::helpers::{cut_power_after, names_with, new_node, new_sole_voter, sync_fully};
+use support::sim_disk::SimDisk;
 use support::storage_fixture::{
     SMALL_SEGMENT_BYTES, append, append_synced, must_open, must_open_alone, open, options, set_term,
     take_snapshot,
 };
 
 const SNAPSHOT: &str = "snap-00000000000000000030-00000000000000000001.snap";
-/// Bytes in front of a snapshot's content.
+/// Bytes before a snapshot's content.
 const SNAPSHOT_HEADER_BYTES: u64 = 4096;
 
 fn open_at(path: &Path, seed: u64) -> Result<LogStorage<DataDir>, StorageError> {
@@ -37,12 +38,10 @@ fn fill<D: keva::storage::Directory>(storage: &mut LogStorage<D>) {
     storage
         .set_hard_state(HardState { term: Term(4), vote: Some(NodeId(3)), commit_index: Index(80) })
         .unwrap();
-    while storage.is_dirty() {
-        storage.sync().unwrap();
-    }
+    sync_fully(storage);
 }
 
-/// Flips a bit of a file of a running node: what rots in memory, or on a disk whose bytes are read anew.
+/// Flips a bit in a file of a running node, as bad memory or a bad disk would.
 fn flip(path: &Path, offset: u64) {
     let file = fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
     let mut byte = [0];
@@ -59,12 +58,7 @@ fn segment_paths(directory: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// The names of the segments of a simulated disk, oldest first.
-fn segment_names(disk: &SimDisk) -> Vec<String> {
-    disk.names().into_iter().filter(|name| name.starts_with("seg-")).collect()
-}
-
-/// Housekeeping for more than one pass.
+/// Runs maintenance for more than one scrub pass.
 fn pass<D: keva::storage::Directory>(storage: &mut LogStorage<D>) -> Result<(), StorageError> {
     for _ in 0..2 * SCRUB_PAUSE_CALLS {
         storage.maintain(true)?;
@@ -72,8 +66,8 @@ fn pass<D: keva::storage::Directory>(storage: &mut LogStorage<D>) -> Result<(), 
     Ok(())
 }
 
-/// A bit that flips under a running node is found by the next pass, wherever it is, and named with file, place and
-/// entries. Space behind the records is nobody's.
+/// The next pass finds a flipped bit anywhere, and names the file, the offset and the entries. Unused space after the
+/// records is not checked.
 #[test]
 fn a_pass_finds_a_flipped_bit() {
     let scratch = tempfile::tempdir().unwrap();
@@ -116,22 +110,20 @@ fn a_pass_finds_a_flipped_bit() {
         assert!(error.to_string().contains("one of the two copies"), "{error}");
         drop(storage);
         storage = open_at(scratch.path(), 3).unwrap();
-        assert_eq!(storage.hard_state().vote, Some(NodeId(3)), "the start mends it");
+        assert_eq!(storage.hard_state().vote, Some(NodeId(3)), "the start repairs it");
         pass(&mut storage).unwrap();
     }
-    // Nobody's bytes.
+    // Unused space.
     let size = fs::metadata(&segments[0]).unwrap().len();
     flip(&segments[0], size - 1);
     pass(&mut storage).unwrap();
 }
 
-/// What a pass has not reached yet is not reported; what it has behind it is found by the next one. Appends,
-/// removals and syncs between its slices do not confuse it.
+/// Appends, truncations and syncs between the slices of a pass cause no false report. Damage in a part that the pass
+/// has already read is found by the next pass.
 #[test]
-fn a_pass_goes_on_beside_the_work() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+fn a_pass_runs_between_other_operations() {
+    let (_, mut storage) = new_node(1);
     let mut rng = keva::util::rng::Rng::new(3);
     for round in 0..3000_u32 {
         match rng.range(0, 12) {
@@ -148,7 +140,7 @@ fn a_pass_goes_on_beside_the_work() {
     let mut storage = open_at(scratch.path(), 1).unwrap();
     fill(&mut storage);
     pass(&mut storage).unwrap();
-    // Restart the pass, let it get behind the first segment, then damage that.
+    // Damage the first segment at different points of a pass.
     let oldest = segment_paths(scratch.path()).remove(0);
     for calls_before in 0..4 {
         for _ in 0..calls_before {
@@ -163,7 +155,7 @@ fn a_pass_goes_on_beside_the_work() {
     }
 }
 
-fn verdict(disk: &SimDisk) -> CheckReport {
+fn check_unchanged(disk: &SimDisk) -> CheckReport {
     let before: BTreeMap<_, _> =
         disk.names().into_iter().map(|name| (name.clone(), disk.bytes(&name))).collect();
     let operations = disk.operations();
@@ -183,18 +175,18 @@ fn sample() -> SimDisk {
 }
 
 fn assert_unsound(disk: &SimDisk, parts: &[&str]) {
-    let report = verdict(disk);
+    let report = check_unchanged(disk);
     assert!(!report.is_sound(), "{report}");
     for part in parts {
         assert!(report.to_string().contains(part), "{part} is missing in:\n{report}");
     }
 }
 
-/// A sound directory, as a node leaves it in any way.
+/// A directory is sound however the node has left it.
 #[test]
 fn sound_directories() {
     let disk = sample();
-    let report = verdict(&disk);
+    let report = check_unchanged(&disk);
     assert!(report.is_sound(), "{report}");
     let text = report.to_string();
     for part in [
@@ -210,23 +202,22 @@ fn sound_directories() {
     }
     let quiet = check_files(disk.directory(), false).unwrap().to_string();
     assert!(quiet.len() < text.len() && !quiet.contains("60@1  command"), "{quiet}");
-    // What lies ready to be overwritten is not read.
+    // Spare files are not read.
     let copy = disk.fork();
     for name in ["spare-1.tmp", "snapshot.tmp"] {
         copy.put(name, &[0; SMALL_SEGMENT_BYTES]);
         copy.make_unreadable(name, 5000);
     }
-    assert!(verdict(&copy).is_sound());
+    assert!(check_unchanged(&copy).is_sound());
     // After a clean stop, and right after a first start.
     must_open(&disk, 2).close().unwrap();
-    assert!(verdict(&disk).to_string().contains("last stop clean"));
+    assert!(check_unchanged(&disk).to_string().contains("last stop clean"));
     let disk = SimDisk::default();
     drop(must_open_alone(&disk, 1));
-    assert!(verdict(&disk).is_sound());
+    assert!(check_unchanged(&disk).is_sound());
 }
 
-/// A torn tail is no damage: nobody was promised what was in it. So after each power cut the verdict is that of a
-/// start.
+/// A torn tail is not damage, because its entries were never acknowledged. The check and a start agree on that.
 #[test]
 fn torn_tails_are_sound() {
     let mut torn = 0;
@@ -237,7 +228,7 @@ fn torn_tails_are_sound() {
             let mut storage = must_open_alone(&disk, 1);
             set_term(&mut storage, 1);
             append_synced(&mut storage, 1, &[b"one"]);
-            disk.set_faults(Faults { crash_at: Some(disk.operations() + crash_at), ..Faults::default() });
+            cut_power_after(&disk, crash_at);
             let mut rng = keva::util::rng::Rng::new(crash_at * 8 + mode);
             for _ in 0..30 {
                 let payload = vec![5; rng.range(0, 1500) as usize];
@@ -247,7 +238,7 @@ fn torn_tails_are_sound() {
             }
             drop(storage);
             disk.crash(&mut |outcomes| if mode == 0 { 0 } else { rng.range(0, outcomes as u64) as usize });
-            let report = verdict(&disk);
+            let report = check_unchanged(&disk);
             torn += usize::from(report.to_string().contains("torn tail"));
             assert!(report.is_sound(), "{report}");
             must_open(&disk, 2);
@@ -260,7 +251,7 @@ fn torn_tails_are_sound() {
 #[test]
 fn unsound_directories() {
     let disk = sample();
-    let names = segment_names(&disk);
+    let names = names_with(&disk, "seg-");
     assert!(names.len() > 3, "{names:?}");
     let at = |name: &str| format!("problem: /sim/{name} is damaged at byte 4096: the entries ");
     disk.flip(&names[1], 4096 + 60, 1);
@@ -280,7 +271,7 @@ fn unsound_directories() {
 
     let disk = sample();
     disk.flip("hard-state", 4096 + 72, 1);
-    let report = verdict(&disk);
+    let report = check_unchanged(&disk);
     let noted = report.to_string().contains("the second of the two copies is damaged");
     assert!(report.is_sound() && noted, "{report}");
     assert!(open(&disk.fork(), 2).is_ok());
@@ -306,12 +297,10 @@ fn unsound_directories() {
     assert_unsound(&disk, &["keva.id cannot be read", "nobody knows whose files"]);
 }
 
-/// The verdict is that of a start, for a flipped bit in every byte.
+/// Flips a bit in every seventh byte of every file.
 #[test]
-fn the_verdict_is_that_of_a_start() {
-    let disk = SimDisk::default();
-    let mut storage = must_open_alone(&disk, 1);
-    set_term(&mut storage, 1);
+fn the_check_agrees_with_a_start() {
+    let (disk, mut storage) = new_sole_voter(0);
     append_synced(&mut storage, 1, &[&[1; 976], &[2; 976], &[3; 976], b"four", b"five"]);
     storage.truncate_suffix(Index(4)).unwrap();
     append_synced(&mut storage, 1, &[b"new"]);
@@ -328,7 +317,7 @@ fn the_verdict_is_that_of_a_start() {
     }
 }
 
-/// A directory that is in use, or that is none, is said to be so; a check leaves no trace.
+/// A directory that is empty, missing or in use is reported as such. The check changes no file.
 #[test]
 fn directories_that_are_not_checked() {
     let scratch = tempfile::tempdir().unwrap();
@@ -349,7 +338,7 @@ fn directories_that_are_not_checked() {
 
 const BUS_ERROR_FILE: &str = "KEVA_TEST_BUS_ERROR_FILE";
 
-/// A file that shrinks under its map ends the process with a line that says so.
+/// A mapped file that shrinks ends the process with an explanation.
 #[test]
 fn a_bus_error_is_reported() {
     if let Some(path) = std::env::var_os(BUS_ERROR_FILE) {

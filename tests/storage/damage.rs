@@ -1,29 +1,25 @@
-//! Disks that lose or change what they were given, files in the wrong place, and files of a newer Keva: every one is
-//! reported or harmless, and nothing that was durable is ever cut away in silence.
+//! Disks that lose or change data, misplaced files, and files of a newer Keva. Each case is reported or harmless, and
+//! no durable entry is dropped silently.
 
 use keva::raft::storage::{Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
+use keva::raft::types::{EntryId, HardState, Index, Term};
 use keva::storage::{LogStorage, StorageOptions, salvage};
 use keva::util::rng::Rng;
 
-use support::sim_disk::{Faults, SimDisk};
+use crate::helpers::{FIRST, SECOND, VOTE, cut_power_after, damage, new_sole_voter, refusal};
+use support::sim_disk::SimDisk;
 use support::storage_fixture::{
     append, append_synced, contents, entry_bytes, must_open, must_open_alone, open, options, set_term,
     snapshot_contents, take_snapshot,
 };
 
-const FIRST: &str = "seg-0000000001.log";
-const SECOND: &str = "seg-0000000002.log";
-const VOTE: HardState = HardState { term: Term(5), vote: Some(NodeId(3)), commit_index: Index(0) };
 const ENTRIES: usize = 11;
-/// Entries that something on the disk says to be durable, when the last stop was no clean one.
+/// Entries that the disk itself shows to be durable after an unclean stop.
 const KNOWN_DURABLE: usize = 9;
 
-/// Two segments with entries of several terms; the last two entries are one batch, behind which nothing was written.
+/// Two segments with entries of several terms. The last two entries are one batch, and nothing was written after it.
 fn sample(clean: bool) -> (SimDisk, Vec<(u64, Vec<u8>)>) {
-    let disk = SimDisk::default();
-    let mut storage = must_open_alone(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_sole_voter(0);
     append_synced(&mut storage, 1, &[&[1; 976], &[0; 976], &[3; 976]]);
     set_term(&mut storage, 2);
     append_synced(&mut storage, 2, &[&[4; 976], b"five"]);
@@ -43,25 +39,8 @@ fn sample(clean: bool) -> (SimDisk, Vec<(u64, Vec<u8>)>) {
     (disk, all)
 }
 
-fn refused(disk: &SimDisk) -> String {
-    match open(disk, 9) {
-        Err(StorageError::Refused(reason)) => reason,
-        Err(other) => panic!("expected a refusal, not: {other}"),
-        Ok(_) => panic!("expected a refusal"),
-    }
-}
-
-fn damaged(disk: &SimDisk) -> (String, u64, String) {
-    match open(disk, 9) {
-        Err(StorageError::Damaged { file, offset, detail }) => (file, offset, detail),
-        Err(other) => panic!("expected damage, not: {other}"),
-        Ok(_) => panic!("expected damage"),
-    }
-}
-
-/// Opens a damaged copy: it is either reported, or shows the whole log, or has lost entries of which nothing says that
-/// they were durable. Returns whether it was opened, and with how many entries.
-/// `wiped` says that the damage is zeros, which look like an end that was never written.
+/// Opens a damaged copy. The damage must be reported, or the log must keep at least `least` entries. Returns the number
+/// of entries if the copy opens. `wiped` means that the damage is zeros, which look like the end of the log.
 fn check_damaged(
     disk: &SimDisk,
     all: &[(u64, Vec<u8>)],
@@ -85,7 +64,7 @@ fn check_damaged(
     }
 }
 
-/// What is saved from damaged files is everything, or it is said that it is not, and was there at some time.
+/// Salvage returns all entries, or it reports a loss and returns a prefix of the log.
 #[test]
 fn a_part_is_never_saved_as_the_whole() {
     for (clean, has_hard_state) in [(true, true), (true, false), (false, true), (false, false)] {
@@ -130,7 +109,7 @@ fn a_part_is_never_saved_as_the_whole() {
     }
 }
 
-/// The snapshot makes up for nothing that came after it.
+/// A snapshot does not make up for entries after it.
 #[test]
 fn writes_after_a_snapshot_are_missed() {
     let (disk, all) = sample(false);
@@ -170,7 +149,7 @@ fn a_flipped_bit_in_every_byte() {
                     Some(left) if left == all.len() => harmless += 1,
                     Some(_) => cut += 1,
                 }
-                assert!(name != "hard-state" || outcome == Some(ENTRIES), "one bad slot is used by no one");
+                assert!(name != "hard-state" || outcome == Some(ENTRIES), "one bad slot is harmless");
             }
         }
         assert!(reported > 4000 && harmless > 8000, "{reported} reported, {harmless} harmless, {cut} cut");
@@ -221,7 +200,7 @@ fn files_of_another_size() {
     }
 }
 
-/// What the message says: file, place, entries.
+/// The error names the file, the offset and the entries.
 #[test]
 fn damage_is_described() {
     let (disk, all) = sample(false);
@@ -229,7 +208,7 @@ fn damage_is_described() {
     let place = second.windows(5).position(|bytes| bytes == b"seven").unwrap();
     disk.flip(SECOND, place, 1);
     let before = disk.bytes(SECOND);
-    let (file, offset, detail) = damaged(&disk);
+    let (file, offset, detail) = damage(&disk);
     assert_eq!((file.as_str(), offset), ("/sim/seg-0000000002.log", place as u64 - 48));
     assert!(detail.contains("the entries 7 to 9 cannot be read"), "{detail}");
     assert_eq!(disk.bytes(SECOND), before, "nothing is changed on the disk");
@@ -237,47 +216,34 @@ fn damage_is_described() {
     // In a segment that has a successor, the successor says what is missing.
     let (disk, _) = sample(false);
     disk.flip(FIRST, 4096 + 40, 1);
-    let (file, offset, detail) = damaged(&disk);
+    let (file, offset, detail) = damage(&disk);
     assert_eq!((file.as_str(), offset), ("/sim/seg-0000000001.log", 4096));
     assert!(detail.starts_with("the entries 1 to 4 cannot be read"), "{detail}");
 }
 
-/// What the hard state knows to be durable is no torn tail, though no later record says so.
+/// An entry up to the stored commit index is not a torn tail, even if no later record shows that it was durable.
 #[test]
 fn the_hard_state_is_a_durable_mark() {
-    let disk = SimDisk::default();
-    let mut storage = must_open_alone(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_sole_voter(0);
     append_synced(&mut storage, 1, &[b"one", b"two"]);
     storage.set_hard_state(HardState { term: Term(1), vote: None, commit_index: Index(2) }).unwrap();
     storage.sync().unwrap();
     drop(storage);
     disk.flip(FIRST, 4096 + 64 + 48, 1);
-    assert!(damaged(&disk).2.contains("the entries 2 to 2"));
-}
-
-/// Both slots bad: no start, instead of term 0 and no vote.
-#[test]
-fn both_slots_bad() {
-    let (disk, _) = sample(false);
-    disk.flip("hard-state", 70, 1);
-    disk.flip("hard-state", 4096 + 70, 1);
-    assert!(damaged(&disk).2.contains("neither copy"));
+    assert!(damage(&disk).2.contains("the entries 2 to 2"));
 }
 
 /// An older copy of the hard state is not believed when the log knows a newer term.
 #[test]
 fn an_older_hard_state_put_back() {
-    let disk = SimDisk::default();
-    let mut storage = must_open_alone(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_sole_voter(0);
     append_synced(&mut storage, 1, &[b"one"]);
     let old = disk.bytes("hard-state");
     set_term(&mut storage, 2);
     append_synced(&mut storage, 2, &[b"two"]);
     drop(storage);
     disk.put("hard-state", &old);
-    assert!(damaged(&disk).2.contains("it knows term 1, but the log has an entry of term 2"));
+    assert!(damage(&disk).2.contains("it knows term 1, but the log has an entry of term 2"));
 }
 
 /// Segments of another working directory, or in each other's place.
@@ -287,14 +253,14 @@ fn segments_in_the_wrong_place() {
     drop(must_open(&foreign, 2));
     let (disk, _) = sample(false);
     disk.put(FIRST, &foreign.bytes(FIRST));
-    let reason = refused(&disk);
+    let reason = refusal(&disk);
     assert!(reason.contains(&format!("{FIRST} belongs to another working directory")), "{reason}");
     let (disk, _) = sample(false);
     let (first, second) = (disk.bytes(FIRST), disk.bytes(SECOND));
     disk.put(FIRST, &second);
     disk.put(SECOND, &first);
-    assert!(refused(&disk).contains("under a wrong name"));
-    // A block that the disk has put in the wrong place is damage, which other nodes can make good.
+    assert!(refusal(&disk).contains("under a wrong name"));
+    // A misdirected block is damage, which other nodes can repair.
     let (disk, _) = sample(false);
     let mut misdirected = first.clone();
     misdirected[..4096].copy_from_slice(&second[..4096]);
@@ -304,10 +270,10 @@ fn segments_in_the_wrong_place() {
     assert!(matches!(error, StorageError::Damaged { .. }));
     let (disk, _) = sample(false);
     disk.put("seg-0000000002 (copy).log", &second);
-    assert!(refused(&disk).contains("not a name that Keva gives"));
+    assert!(refusal(&disk).contains("not a name that Keva gives"));
 }
 
-/// Each file that can be missing, is missed.
+/// Every missing file is noticed.
 #[test]
 fn missing_files() {
     let without = |name: &str| {
@@ -316,25 +282,23 @@ fn missing_files() {
         disk.delete(name);
         disk
     };
-    assert!(refused(&without("keva.id")).contains("no keva.id"));
-    assert!(refused(&without("hard-state")).contains("no hard-state"));
-    assert!(damaged(&without(FIRST)).2.contains("the log begins with entry 5"));
-    let (file, _, detail) = damaged(&without(SECOND));
+    assert!(refusal(&without("keva.id")).contains("no keva.id"));
+    assert!(refusal(&without("hard-state")).contains("no hard-state"));
+    assert!(damage(&without(FIRST)).2.contains("the log begins with entry 5"));
+    let (file, _, detail) = damage(&without(SECOND));
     assert!(file.ends_with(SECOND) && detail.contains("the file is missing"), "{file}: {detail}");
     let disk = without(SECOND);
     disk.delete(FIRST);
-    assert!(damaged(&disk).2.contains("no segment of the log"));
+    assert!(damage(&disk).2.contains("no segment of the log"));
     disk.delete("hard-state");
     disk.delete("keva.id");
     assert!(open(&disk, 3).unwrap().1.first_start, "nothing is left, so this is a first start");
 }
 
-/// The newest segment is missed too, however long ago the term changed.
+/// A missing newest segment is noticed, however long ago the term changed.
 #[test]
 fn the_newest_segment_is_missed() {
-    let disk = SimDisk::default();
-    let mut storage = must_open_alone(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_sole_voter(0);
     for number in 0..6 {
         append_synced(&mut storage, 1, &[&[number; 3000]]);
     }
@@ -342,30 +306,26 @@ fn the_newest_segment_is_missed() {
     let newest = disk.names().pop().expect("there are files");
     assert_eq!(newest, "seg-0000000006.log");
     disk.delete(&newest);
-    let (file, _, detail) = damaged(&disk);
+    let (file, _, detail) = damage(&disk);
     assert!(file.ends_with(&newest) && detail.contains("the file is missing"), "{file}: {detail}");
 }
 
 /// A middle segment that is gone leaves a gap.
 #[test]
 fn a_gap_in_the_log() {
-    let disk = SimDisk::default();
-    let mut storage = must_open_alone(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_sole_voter(0);
     for _ in 0..4 {
         append_synced(&mut storage, 1, &[&[1; 3000]]);
     }
     drop(storage);
     disk.delete(SECOND);
-    assert!(damaged(&disk).2.contains("the entries 2 to 2 cannot be read"));
+    assert!(damage(&disk).2.contains("the entries 2 to 2 cannot be read"));
 }
 
-/// Removed entries stay removed, also when a file that held only removed ones comes back.
+/// Truncated entries stay removed, even if their deleted segment reappears.
 #[test]
 fn a_void_segment_that_comes_back() {
-    let disk = SimDisk::default();
-    let mut storage = must_open_alone(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_sole_voter(0);
     append_synced(&mut storage, 1, &[&[1; 3000], &[2; 3000], &[3; 3000]]);
     let void = disk.bytes(SECOND);
     storage.truncate_suffix(Index(1)).unwrap();
@@ -380,18 +340,16 @@ fn a_void_segment_that_comes_back() {
     assert!(!disk.names().contains(&SECOND.to_string()));
 }
 
-/// When the disk lost the write that cleared a torn tail, the old records there still do not come back: the
-/// chain tells them from the new ones, in the same segment and from one to the next.
+/// The disk loses the write that cleared a torn tail. The checksum chain still separates the old records from the new
+/// ones, within a segment and between segments.
 #[test]
 fn old_records_that_a_lost_write_brings_back() {
-    let disk = SimDisk::default();
-    let mut storage = must_open_alone(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_sole_voter(0);
     append_synced(&mut storage, 1, &[&[1; 1000]]);
     for payload in [[2; 1000], [3; 1000]] {
         append(&mut storage, 1, &payload).unwrap();
     }
-    disk.set_faults(Faults { crash_at: Some(disk.operations() + 1), ..Faults::default() });
+    cut_power_after(&disk, 1);
     assert!(storage.sync().is_err());
     drop(storage);
     // The torn batch: entry 2 is damaged, entry 3 is whole.
@@ -414,15 +372,16 @@ fn old_records_that_a_lost_write_brings_back() {
     let mut bytes = disk.bytes(FIRST);
     bytes[4096 + 1056..third + 1056].copy_from_slice(&old[4096 + 1056..third + 1056]);
     disk.put(FIRST, &bytes);
-    assert!(damaged(&disk).2.contains("it does not continue seg-0000000001.log"));
+    assert!(damage(&disk).2.contains("it does not continue seg-0000000001.log"));
 }
 
+/// Updates the checksum of a header.
 fn restamp(block: &mut [u8]) {
     let crc = crc32c::crc32c(&block[12..]);
     block[8..12].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Files of a newer format are refused with both versions, never cut or overwritten.
+/// Files of a newer format are refused, and the error names both versions.
 #[test]
 fn files_of_a_newer_keva() {
     let (disk, _) = sample(false);
@@ -430,7 +389,7 @@ fn files_of_a_newer_keva() {
     segment[14..16].copy_from_slice(&7_u16.to_le_bytes());
     restamp(&mut segment[..4096]);
     disk.put(SECOND, &segment);
-    assert!(refused(&disk).contains("has format version 7, and this Keva starts nodes on version 2"));
+    assert!(refusal(&disk).contains("has format version 7, and this Keva starts nodes on version 2"));
 
     let (disk, _) = sample(false);
     let mut hard_state = disk.bytes("hard-state");
@@ -439,13 +398,13 @@ fn files_of_a_newer_keva() {
         restamp(&mut hard_state[slot..slot + 512]);
     }
     disk.put("hard-state", &hard_state);
-    assert!(refused(&disk).contains("has format version 7"));
+    assert!(refusal(&disk).contains("has format version 7"));
 
     let (disk, _) = sample(false);
     let text = String::from_utf8(disk.bytes("keva.id")).unwrap();
     let newer = text.replace("format_version = 2", "format_version = 3\nsomething_new = 3");
     disk.put("keva.id", newer.as_bytes());
-    assert!(refused(&disk).contains("has format version 3, and this Keva starts nodes on version 2"));
+    assert!(refusal(&disk).contains("has format version 3, and this Keva starts nodes on version 2"));
 }
 
 /// An undamaged entry of an unknown kind is a newer Keva's, not a torn tail.
@@ -462,10 +421,10 @@ fn an_entry_of_a_newer_keva() {
     let covered = [&segment[88..96], &(place as u64).to_le_bytes(), &segment[place + 4..place + 48]].concat();
     segment[place..place + 4].copy_from_slice(&crc32c::crc32c(&covered).to_le_bytes());
     disk.put(SECOND, &segment);
-    assert!(refused(&disk).contains("only a newer Keva can read"));
+    assert!(refusal(&disk).contains("only a newer Keva can read"));
 }
 
-/// A directory is its node's, whatever file the node is started with.
+/// A directory belongs to one node, whatever the configuration says.
 #[test]
 fn another_node() {
     let disk = SimDisk::default();
@@ -475,10 +434,9 @@ fn another_node() {
     assert!(text.contains("belongs to the node \"a\"") && text.contains("\"b\""), "{text}");
 }
 
-/// Reads name the entry they were asked for, and refuse one that is not there.
 #[test]
 #[should_panic(expected = "entry 12 is not in the log")]
-fn a_read_behind_the_end() {
+fn a_read_after_the_end_panics() {
     let (disk, _) = sample(false);
     let _ = must_open(&disk, 2).entry(Index(12));
 }
@@ -493,7 +451,7 @@ fn the_report() {
     assert_eq!((storage.term(Index(0)), storage.term(Index(12))), (Some(Term(0)), None));
     assert_eq!(storage.log_start(), EntryId::default());
     append(&mut storage, 5, &[7; 900]).unwrap();
-    disk.set_faults(Faults { crash_at: Some(disk.operations() + 1), ..Faults::default() });
+    cut_power_after(&disk, 1);
     assert!(storage.sync().is_err());
     let mut blocks = 0;
     disk.crash(&mut |outcomes| {
@@ -506,7 +464,7 @@ fn the_report() {
     assert!(text.contains("bytes of a torn tail at byte") && text.contains(SECOND), "{text}");
 }
 
-/// A number that nothing can follow is damage, whatever its checksum says; it is never added to.
+/// A counter at its maximum is damage even with a valid checksum, because it could not be incremented.
 #[test]
 fn impossible_numbers_are_damage() {
     let with_number = |name: &str, block: usize, size: usize, field: usize| {
@@ -514,14 +472,13 @@ fn impossible_numbers_are_damage() {
         let mut bytes = disk.bytes(name);
         let block = &mut bytes[block..block + size];
         block[field..field + 8].copy_from_slice(&u64::MAX.to_le_bytes());
-        let crc = crc32c::crc32c(&block[12..]);
-        block[8..12].copy_from_slice(&crc.to_le_bytes());
+        restamp(block);
         disk.put(name, &bytes);
         disk
     };
     for field in [48, 56, 64, 72] {
         let disk = with_number(SECOND, 0, 4096, field);
-        assert_eq!(damaged(&disk).1, 0, "field {field} of a segment");
+        assert_eq!(damage(&disk).1, 0, "field {field} of a segment");
     }
     for field in [48, 56, 64, 80, 88, 96, 112, 120] {
         let disk = with_number("hard-state", 0, 512, field);

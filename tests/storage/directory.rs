@@ -1,7 +1,7 @@
 //! The storage on a real directory.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -52,10 +52,9 @@ fn everything_is_there_after_a_restart() {
     assert_eq!(fs::metadata(path.join("hard-state")).unwrap().permissions().mode() & 0o777, 0o600);
 }
 
-/// A file that is made longer or shorter keeps what is in it, and has all its space.
+/// A resized file keeps its content, and all its space is allocated.
 #[test]
 fn a_file_changes_its_size() {
-    use std::os::unix::fs::MetadataExt;
     let scratch = tempfile::tempdir().unwrap();
     let mut directory = DataDir::open(scratch.path()).unwrap();
     let region = directory.create("snapshot.tmp", 10_000).unwrap();
@@ -67,13 +66,8 @@ fn a_file_changes_its_size() {
         assert_eq!(region.size(), size);
         assert!(region.read(0, 8_000).iter().all(|byte| *byte == 7), "{size}");
         assert!(region.read(size.min(10_000), size.saturating_sub(10_000)).iter().all(|byte| *byte == 0));
-        let metadata = fs::metadata(scratch.path().join("snapshot.tmp")).unwrap();
-        assert!(metadata.blocks() * 512 >= size as u64, "{size} bytes in {} blocks", metadata.blocks());
-        assert!(
-            metadata.blocks() * 512 < size as u64 + (1 << 20),
-            "{size} bytes in {} blocks",
-            metadata.blocks()
-        );
+        let allocated = fs::metadata(scratch.path().join("snapshot.tmp")).unwrap().blocks() as usize * 512;
+        assert!((size..size + (1 << 20)).contains(&allocated), "{allocated} bytes allocated for {size}");
         let writer = DataDir::writer(&region);
         writer.write_at(size - 1, &[0]).unwrap();
         writer.sync().unwrap();
@@ -81,10 +75,9 @@ fn a_file_changes_its_size() {
     assert!(directory.resize("missing", 1).is_err());
 }
 
-/// Files have all their space from the start, at the size they keep.
+/// A new segment has its final size, and all its space is allocated.
 #[test]
 fn space_is_allocated() {
-    use std::os::unix::fs::MetadataExt;
     let scratch = tempfile::tempdir().unwrap();
     let storage = LogStorage::open(
         DataDir::open(scratch.path()).unwrap(),
@@ -109,10 +102,9 @@ fn the_largest_entry() {
     assert_eq!(contents(&storage), [(1, b"before".to_vec()), (1, large), (1, b"after".to_vec())]);
 }
 
-/// Bytes that change under a running node are found by the read that meets them.
+/// A read detects bytes that changed under a running node.
 #[test]
 fn a_read_checks_what_it_reads() {
-    use std::os::unix::fs::FileExt;
     let scratch = tempfile::tempdir().unwrap();
     let mut storage = open(scratch.path(), 1);
     set_term(&mut storage, 1);
@@ -126,13 +118,13 @@ fn a_read_checks_what_it_reads() {
         error.to_string().contains("entry 2 cannot be read: the entry's checksum does not match"),
         "{error}"
     );
-    // An undamaged entry in the wrong place is as bad.
+    // A valid entry at the wrong offset is damage too.
     file.write_all_at(&first, 4096 + 64 + 16).unwrap();
     let error = storage.entry(Index(2)).unwrap_err();
     assert!(error.to_string().contains("entry 2 was expected there, not 1@1"), "{error}");
 }
 
-/// An operator may remove what was set aside, also while the node runs.
+/// An operator may remove files that were set aside, even while the node runs.
 #[test]
 fn a_file_that_is_gone_already_is_removed() {
     let scratch = tempfile::tempdir().unwrap();
@@ -145,7 +137,8 @@ fn a_file_that_is_gone_already_is_removed() {
     assert!(!storage.has_set_aside());
 }
 
-/// A second process is refused and told who has the directory; a number left behind blocks nobody, not even 1.
+/// A second process is refused, and is told the PID of the holder. A stale PID in the file blocks nothing, not even PID
+/// 1.
 #[test]
 fn the_lock() {
     let scratch = tempfile::tempdir().unwrap();
@@ -168,7 +161,7 @@ fn the_lock() {
     DataDir::open(path).unwrap();
 }
 
-/// A child process has all files of its parent until it begins its own program, and keeps no lock.
+/// A child process shares its parent's open files until it calls `exec`. That must not keep the lock held.
 #[test]
 fn a_child_keeps_no_lock() {
     let (scratch, is_over) = (tempfile::tempdir().unwrap(), AtomicBool::new(false));
@@ -185,7 +178,7 @@ fn a_child_keeps_no_lock() {
     outcome.unwrap();
 }
 
-/// What the system refuses is said with the path.
+/// The error names the path.
 #[test]
 fn a_directory_that_cannot_be_made() {
     let scratch = tempfile::tempdir().unwrap();
@@ -195,8 +188,8 @@ fn a_directory_that_cannot_be_made() {
     assert!(text.contains("cannot make the working directory") && text.contains("file/below"), "{text}");
 }
 
-/// Empty files and foreign files in a node's directory are no obstacle; files that are not whole are. A new node
-/// does not settle among foreign files.
+/// Foreign files in a node's directory are ignored, but an incomplete `keva.id` is refused. A new node refuses a
+/// directory with foreign files.
 #[test]
 fn other_files_are_left_alone() {
     let scratch = tempfile::tempdir().unwrap();
@@ -205,7 +198,7 @@ fn other_files_are_left_alone() {
     assert!(matches!(refused, Err(StorageError::Refused(reason)) if reason.contains("\"README\"")));
     assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 1, "nothing is made");
     fs::remove_file(scratch.path().join("README")).unwrap();
-    // What a start that was cut short has left, and what is there for other reasons.
+    // Leftovers of an interrupted start, and files that are expected there.
     fs::create_dir(scratch.path().join("lost+found")).unwrap();
     for name in ["spare-1.tmp", "LOCK", ".profile", "keva.toml"] {
         fs::write(scratch.path().join(name), "half").unwrap();

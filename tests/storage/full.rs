@@ -1,21 +1,22 @@
-//! Full disks: what would make the data grow is refused in time, what must go on goes on as long as the reserve lasts,
-//! nothing is lost, and space that comes back is used.
+//! Full disks: growth is refused in time, upkeep continues while the reserve lasts, nothing is lost, and freed space is
+//! used again.
 
 use keva::raft::storage::{NodeStorage, Purpose, Storage};
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use keva::util::rng::Rng;
 
+use crate::helpers::{leave_space, new_node, sync_fully};
 use support::sim_disk::{Faults, SimDisk};
 use support::storage_fixture::{
-    SMALL_SEGMENT_BYTES, SimStorage, append, contents, must_open, open, set_term, take_snapshot,
+    SMALL_SEGMENT_BYTES, SimStorage, append, contents, must_open, open, take_snapshot,
 };
 
 /// Bytes of the entry around a payload.
 const ENTRY_HEADER_BYTES: usize = 32;
-/// Most bytes of records in a usual segment.
-const ROOM: usize = SMALL_SEGMENT_BYTES - 4096;
+/// The most bytes of records in a normal segment.
+const SEGMENT_CAPACITY: usize = SMALL_SEGMENT_BYTES - 4096;
 
-/// What a node does beside its turns.
+/// The maintenance that a node does between turns.
 fn maintain(storage: &mut SimStorage) {
     storage.maintain(true).unwrap();
     storage.prepare().unwrap();
@@ -26,7 +27,7 @@ fn has_spare(disk: &SimDisk) -> bool {
     disk.names().iter().any(|name| name.starts_with("spare") && disk.len_of(name) == SMALL_SEGMENT_BYTES)
 }
 
-/// Appends if there is room, durably, and says whether there was.
+/// Appends and syncs if there is space, and returns whether there was.
 fn append_reserved(storage: &mut SimStorage, payload: &[u8], purpose: Purpose) -> bool {
     if !storage.reserve(ENTRY_HEADER_BYTES + payload.len(), purpose).unwrap() {
         return false;
@@ -36,12 +37,10 @@ fn append_reserved(storage: &mut SimStorage, payload: &[u8], purpose: Purpose) -
     true
 }
 
-/// A storage on a disk with room for this many more segments, filled until growth is refused.
+/// A storage on a disk with space for this many more segments, filled until growth is refused.
 fn filled(segments: usize) -> (SimDisk, SimStorage, Vec<(u64, Vec<u8>)>) {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
-    disk.set_faults(Faults { free_bytes: Some(segments * SMALL_SEGMENT_BYTES), ..Faults::default() });
+    let (disk, mut storage) = new_node(1);
+    leave_space(&disk, segments * SMALL_SEGMENT_BYTES);
     let mut number = 0;
     while append_reserved(&mut storage, &[number; 900], Purpose::Growth) {
         number += 1;
@@ -52,8 +51,8 @@ fn filled(segments: usize) -> (SimDisk, SimStorage, Vec<(u64, Vec<u8>)>) {
     (disk, storage, all)
 }
 
-/// Growth stops while a whole segment is left; upkeep goes on until that is used up, and then is refused as well,
-/// never an error. Nothing is lost, then and over a restart, and space that comes back is noticed.
+/// Growth stops while one whole segment is left. Upkeep uses that segment, and is then refused too, without an error.
+/// Nothing is lost, even over a restart, and freed space is noticed.
 #[test]
 fn a_disk_that_gets_full() {
     for segments in 1..6 {
@@ -66,10 +65,10 @@ fn a_disk_that_gets_full() {
             upkeep += 1;
             assert!(upkeep < 100, "the reserve never ends");
         }
-        assert!(upkeep >= ROOM / 400, "only {upkeep} entries fitted into the reserve");
+        assert!(upkeep >= SEGMENT_CAPACITY / 400, "only {upkeep} entries fitted into the reserve");
         assert!(!has_spare(&disk), "nothing is left: {:?}", disk.names());
         assert_eq!((contents(&storage), storage.is_full()), (all.clone(), true));
-        // The hard state has its place.
+        // The hard state needs no new space.
         let hard_state = HardState { term: Term(9), vote: Some(NodeId(2)), commit_index: Index(1) };
         storage.set_hard_state(hard_state).unwrap();
         storage.sync().unwrap();
@@ -84,7 +83,7 @@ fn a_disk_that_gets_full() {
         maintain(&mut storage);
         assert!(!storage.is_full() && has_spare(&disk));
         assert!(storage.reserve(100, Purpose::Growth).unwrap());
-        append(&mut storage, 9, b"there is room again").unwrap();
+        append(&mut storage, 9, b"there is space again").unwrap();
         storage.sync().unwrap();
         assert_eq!(storage.last_index().0, all.len() as u64 + 1);
     }
@@ -101,7 +100,7 @@ fn the_reserve_outlives_a_restart() {
         if power_cut {
             disk.crash_losing_all();
         }
-        disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
+        leave_space(&disk, 0);
         let (mut storage, report) = open(&disk, 2).unwrap();
         assert_eq!(contents(&storage), all);
         assert!(!report.removed.iter().any(|name| name.starts_with("spare")), "{report}");
@@ -119,11 +118,9 @@ fn the_reserve_outlives_a_restart() {
 fn what_is_reserved_can_be_appended() {
     for seed in 0..400 {
         let mut rng = Rng::new(seed);
-        let disk = SimDisk::default();
-        let mut storage = must_open(&disk, seed);
-        set_term(&mut storage, 1);
+        let (disk, mut storage) = new_node(seed);
         let free = rng.range(0, 12 * SMALL_SEGMENT_BYTES as u64) as usize;
-        disk.set_faults(Faults { free_bytes: Some(free), ..Faults::default() });
+        leave_space(&disk, free);
         let mut expected = 0;
         for step in 0..120 {
             let purpose = [Purpose::Growth, Purpose::Upkeep][rng.range(0, 2) as usize];
@@ -159,13 +156,13 @@ fn what_is_reserved_can_be_appended() {
     }
 }
 
-/// A larger entry that finds no space does not take that of a smaller one, which has a file of its own already.
+/// A refused large entry does not take the file that was already prepared for a smaller one.
 #[test]
 fn a_refusal_takes_nothing_away() {
     let (disk, mut storage, _) = filled(2);
     while append_reserved(&mut storage, &[0xee; 300], Purpose::Upkeep) {}
     let (entry, larger) = (vec![7; 5000], 10_000);
-    disk.set_faults(Faults { free_bytes: Some(2 * SMALL_SEGMENT_BYTES), ..Faults::default() });
+    leave_space(&disk, 2 * SMALL_SEGMENT_BYTES);
     let calls = (0..200).take_while(|_| !storage.reserve(entry.len(), Purpose::Upkeep).unwrap()).count();
     assert!(calls < 200, "the space was never seen");
     storage.prepare().unwrap();
@@ -173,21 +170,19 @@ fn a_refusal_takes_nothing_away() {
     assert!(append_reserved(&mut storage, &entry, Purpose::Upkeep));
 }
 
-/// Files of former segments are no place for a large entry, and make room for one.
+/// Reusable segment files are too small for a large entry, so they are removed to make space for it.
 #[test]
 fn a_large_entry_gets_the_space_of_former_segments() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_node(1);
     while storage.last_index() < Index(20) {
         assert!(append_reserved(&mut storage, &[1; 900], Purpose::Growth));
     }
     take_snapshot(&mut storage, EntryId::new(Term(1), Index(20)), b"twenty", false).unwrap();
-    disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
+    leave_space(&disk, 0);
     assert!(append_reserved(&mut storage, &[7; 5000], Purpose::Upkeep), "{:?}", disk.names());
 }
 
-/// A full disk is not asked again for every write that is refused.
+/// A refused write does not probe the disk every time.
 #[test]
 fn a_full_disk_is_asked_now_and_then() {
     let (disk, mut storage, _) = filled(3);
@@ -205,9 +200,7 @@ fn a_full_disk_is_asked_now_and_then() {
 /// A file that was made for a large entry which then did not come does not keep its space.
 #[test]
 fn an_unused_large_file_is_removed() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_node(1);
     assert!(storage.reserve(100, Purpose::Growth).unwrap());
     let usual = disk.names();
     assert!(storage.reserve(100_000, Purpose::Growth).unwrap());
@@ -217,18 +210,14 @@ fn an_unused_large_file_is_removed() {
     assert_eq!(disk.names(), usual);
 }
 
-/// A node that has nothing to do writes nothing and syncs nothing, however often it is asked.
+/// Maintenance of an idle storage neither writes nor syncs.
 #[test]
 fn an_idle_node_writes_nothing() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_node(1);
     for number in 0..20 {
         append(&mut storage, 1, &[number; 900]).unwrap();
     }
-    while storage.is_dirty() {
-        storage.sync().unwrap();
-    }
+    sync_fully(&mut storage);
     maintain(&mut storage);
     let (operations, bytes) = (disk.operations(), disk.bytes_written());
     for _ in 0..3000 {
@@ -237,16 +226,14 @@ fn an_idle_node_writes_nothing() {
     assert_eq!((disk.operations(), disk.bytes_written(), storage.is_dirty()), (operations, bytes, false));
 }
 
-/// The only file that a full disk has may still be filled with zeros. They must not come after the entries.
+/// The only spare file of a full disk may still be being filled with zeros. The zeros must not overwrite entries.
 #[test]
 fn a_file_that_is_being_filled_is_waited_for() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_node(1);
     storage.start_helper(std::sync::Arc::new(|| {})).unwrap();
     storage.prepare().unwrap();
     assert_eq!(disk.waiting_work().len(), 1, "a file is being filled");
-    disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
+    leave_space(&disk, 0);
     while storage.reserve(ENTRY_HEADER_BYTES + 900, Purpose::Upkeep).unwrap() {
         append(&mut storage, 1, &[7; 900]).unwrap();
     }

@@ -1,10 +1,11 @@
-//! The log, the hard state and the snapshots on disk: over crashes, damage, full disks and hardware that lies.
+//! The log, the hard state and the snapshots on disk, under crashes, damage, full disks and faulty hardware.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
 
 mod check;
 mod damage;
 mod directory;
 mod full;
+mod helpers;
 mod model;
 mod recover;
 mod repair;

@@ -5,12 +5,11 @@ use keva::limits::LOG_BUFFER_BYTES_MAX;
 use keva::raft::storage::{NodeStorage, Storage, StorageError};
 use keva::raft::types::{HardState, Index, NodeId, Term};
 
+use crate::helpers::{cut_power_after, leave_space, new_node, sync_fully};
 use support::parallel::for_each;
 use support::sim_disk::{Faults, SimDisk};
 use support::storage_driver::Driver;
-use support::storage_fixture::{
-    SMALL_SEGMENT_BYTES, append, append_synced, contents, must_open, open, set_term,
-};
+use support::storage_fixture::{SMALL_SEGMENT_BYTES, append, append_synced, contents, must_open, open};
 
 /// A random run with random faults.
 fn run(seed: u64) {
@@ -94,7 +93,7 @@ fn a_crash_at_every_disk_operation() {
     }
 }
 
-/// Where each record of a segment ends, found by comparing the segment before and after each append.
+/// The offsets at which records with these payload sizes end.
 fn record_ends(payload_bytes: &[usize], start: usize) -> Vec<usize> {
     let mut end = start;
     payload_bytes
@@ -113,16 +112,14 @@ fn every_subset_of_the_blocks_of_a_batch() {
         [&[700, 100, 1200], &[10, 10, 10, 10, 2000], &[1536, 464, 464, 464], &[3300]];
     for (number, lens) in batches.iter().enumerate() {
         for zeros in [false, true] {
-            let disk = SimDisk::default();
-            let mut storage = must_open(&disk, number as u64);
-            set_term(&mut storage, 1);
+            let (disk, mut storage) = new_node(number as u64);
             append_synced(&mut storage, 1, &[b"one", b"two"]);
             let start = record_ends(&[3, 3], 4096)[1];
             let byte = if zeros { 0 } else { 0xa5 };
             for len in *lens {
                 append(&mut storage, 1, &vec![byte; *len]).unwrap();
             }
-            disk.set_faults(Faults { crash_at: Some(disk.operations() + 1), ..Faults::default() });
+            cut_power_after(&disk, 1);
             assert!(storage.sync().is_err(), "the power goes before the sync");
             drop(storage);
             check_every_subset(&disk, "seg-0000000001.log", &record_ends(lens, start));
@@ -155,7 +152,7 @@ fn check_every_subset(disk: &SimDisk, segment: &str, ends: &[usize]) {
         let mut storage = must_open(&disk, 7);
         assert_eq!(storage.last_index().0, 2 + expected as u64, "blocks {digits:?}");
         recovered[expected] += 1;
-        // Nothing is left behind the end, and what is written there next is all there is.
+        // The segment is cleared after the recovered end, so no old record follows the next append.
         let end = if expected == 0 { start } else { ends[expected - 1] };
         assert!(disk.bytes(segment)[end..].iter().all(|byte| *byte == 0), "blocks {digits:?}");
         append_synced(&mut storage, 1, &[b"next"]);
@@ -172,33 +169,13 @@ fn check_every_subset(disk: &SimDisk, segment: &str, ends: &[usize]) {
     );
 }
 
-/// What a failed sync left only in the cache is on the disk after the next start.
-#[test]
-fn recovery_does_not_trust_the_cache() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
-    append_synced(&mut storage, 1, &[b"one"]);
-    append(&mut storage, 1, b"two").unwrap();
-    disk.set_faults(Faults { sync_error_at: Some(disk.syncs()), ..Faults::default() });
-    assert!(matches!(storage.sync(), Err(StorageError::Io { .. })));
-    drop(storage);
-    let (storage, report) = open(&disk, 2).unwrap();
-    assert_eq!((storage.last_index(), report.rewritten_bytes > 0), (Index(2), true), "the cache has it");
-    drop(storage);
-    disk.crash_losing_all();
-    assert_eq!(contents(&must_open(&disk, 3)).len(), 2, "the disk must have it as well");
-}
-
 /// What is too long to wait in the buffer is written before the sync, and must be synced all the same.
 #[test]
 fn what_left_the_buffer_early_is_durable() {
     for (count, bytes) in
         [(1, LOG_BUFFER_BYTES_MAX), (4, LOG_BUFFER_BYTES_MAX / 4), (1, 3 * LOG_BUFFER_BYTES_MAX)]
     {
-        let disk = SimDisk::default();
-        let mut storage = must_open(&disk, 1);
-        set_term(&mut storage, 1);
+        let (disk, mut storage) = new_node(1);
         let payload = vec![7; bytes];
         for _ in 0..count {
             append(&mut storage, 1, &payload).unwrap();
@@ -214,17 +191,15 @@ fn what_left_the_buffer_early_is_durable() {
 #[test]
 #[should_panic(expected = "nothing else is written")]
 fn a_failed_sync_is_final() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_node(1);
     append(&mut storage, 1, b"one").unwrap();
     disk.set_faults(Faults { sync_error_at: Some(disk.syncs()), ..Faults::default() });
     assert!(storage.sync().is_err());
     let _ = append(&mut storage, 1, b"two");
 }
 
-/// A vote is in both slots as soon as the storage says that nothing is dirty any more: then no power cut and
-/// no rot of one slot takes it back.
+/// When the storage is no longer dirty, the vote is in both slots. It then survives a power cut plus damage to one
+/// slot.
 #[test]
 fn a_vote_outlives_either_slot() {
     for slot in [0, 4096] {
@@ -233,7 +208,7 @@ fn a_vote_outlives_either_slot() {
         let vote = HardState { term: Term(7), vote: Some(NodeId(2)), commit_index: Index(0) };
         storage.set_hard_state(vote).unwrap();
         storage.sync().unwrap();
-        assert!(storage.is_dirty(), "the second slot is left for a sync that nobody waits for");
+        assert!(storage.is_dirty(), "the second slot is left for a later sync");
         storage.sync().unwrap();
         assert!(!storage.is_dirty());
         drop(storage);
@@ -246,12 +221,8 @@ fn a_vote_outlives_either_slot() {
 /// A plain append costs one sync and about its own bytes; a clean storage costs none.
 #[test]
 fn what_an_append_costs() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
-    while storage.is_dirty() {
-        storage.sync().unwrap();
-    }
+    let (disk, mut storage) = new_node(1);
+    sync_fully(&mut storage);
     let (syncs, operations, bytes) = (disk.syncs(), disk.operations(), disk.bytes_written());
     for _ in 0..10 {
         append(&mut storage, 1, b"a value").unwrap();
@@ -264,18 +235,16 @@ fn what_an_append_costs() {
     assert_eq!(disk.operations() - operations, 2, "nothing was dirty");
 }
 
-/// A commit index that is ahead of the own disk is not written before the disk has the entry.
+/// The stored commit index never exceeds the durable log.
 #[test]
 fn the_commit_index_never_passes_the_log() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_node(1);
     append_synced(&mut storage, 1, &[b"one"]);
     append(&mut storage, 1, b"two").unwrap();
     let hard_state = HardState { term: Term(2), vote: None, commit_index: Index(2) };
     storage.set_hard_state(hard_state).unwrap();
     // The second copy, the first slot, its sync, and its copy: then the power goes before the log is written.
-    disk.set_faults(Faults { crash_at: Some(disk.operations() + 4), ..Faults::default() });
+    cut_power_after(&disk, 4);
     assert!(storage.sync().is_err());
     assert_eq!(storage.hard_state(), hard_state);
     drop(storage);
@@ -285,26 +254,23 @@ fn the_commit_index_never_passes_the_log() {
     assert_eq!(storage.last_index(), Index(1));
 }
 
-/// What is committed is never removed.
 #[test]
 #[should_panic(expected = "entry 2 is committed and must stay")]
 fn committed_entries_are_not_removed() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+    let (_, mut storage) = new_node(1);
     append_synced(&mut storage, 1, &[b"one", b"two", b"three"]);
     storage.set_hard_state(HardState { term: Term(1), vote: None, commit_index: Index(2) }).unwrap();
     let _ = storage.truncate_suffix(Index(1));
 }
 
-/// The start counter grows at every start, also when the one before crashed while counting.
+/// The incarnation grows at every start, even if the previous start crashed while it stored its own.
 #[test]
 fn the_incarnation_never_repeats() {
     let disk = SimDisk::default();
     let mut last = must_open(&disk, 1).process_id().incarnation;
     assert_eq!(last.0, 1);
     for start in 0..12 {
-        disk.set_faults(Faults { crash_at: Some(disk.operations() + start), ..Faults::default() });
+        cut_power_after(&disk, start);
         let opened = open(&disk, start).map(|(storage, _)| storage.process_id().incarnation);
         disk.crash_losing_all();
         if let Ok(incarnation) = opened {
@@ -315,18 +281,16 @@ fn the_incarnation_never_repeats() {
     assert!(last.0 > 1);
 }
 
-/// A full disk refuses the spare, then the append; what is there can still be started and read.
+/// On a full disk, preparing a spare fails first, and then an append. The node can still start and read its log.
 #[test]
 fn a_full_disk() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
-    disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
+    let (disk, mut storage) = new_node(1);
+    leave_space(&disk, 0);
     storage.maintain(true).unwrap();
     assert!(storage.is_full());
-    let room = SMALL_SEGMENT_BYTES - 4096;
-    append_synced(&mut storage, 1, &[&vec![1; room / 2]]);
-    let error = append(&mut storage, 1, &vec![1; room / 2]).unwrap_err();
+    let capacity = SMALL_SEGMENT_BYTES - 4096;
+    append_synced(&mut storage, 1, &[&vec![1; capacity / 2]]);
+    let error = append(&mut storage, 1, &vec![1; capacity / 2]).unwrap_err();
     assert!(
         matches!(&error, StorageError::Io { source, .. } if source.kind() == std::io::ErrorKind::StorageFull),
         "{error}"
@@ -338,17 +302,15 @@ fn a_full_disk() {
     disk.set_faults(Faults::default());
     storage.maintain(true).unwrap();
     assert!(!storage.is_full());
-    disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
-    append_synced(&mut storage, 1, &[&vec![1; room / 2]]);
+    leave_space(&disk, 0);
+    append_synced(&mut storage, 1, &[&vec![1; capacity / 2]]);
     assert_eq!(contents(&storage).len(), 2);
 }
 
 /// A log of any length is opened, and kept open, with a few descriptors: most systems allow a process only 1,024.
 #[test]
 fn a_long_log_needs_few_descriptors() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_node(1);
     for number in 0..60 {
         append_synced(&mut storage, 1, &[&[number; 3000]]);
     }
@@ -358,7 +320,7 @@ fn a_long_log_needs_few_descriptors() {
     let mut storage = must_open(&disk, 2);
     append_synced(&mut storage, 1, &[&[60; 3000]]);
     assert_eq!(contents(&storage).len(), 61);
-    // Nor do the entries that come during a sync, each in a segment of its own, keep the older ones open.
+    // Entries that arrive during a sync, each in its own segment, do not keep older segments open either.
     storage.start_helper(std::sync::Arc::new(|| {})).unwrap();
     for number in 61..120 {
         append(&mut storage, 1, &[number; 3000]).unwrap();

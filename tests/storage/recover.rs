@@ -1,4 +1,4 @@
-//! A new cluster out of one node's directory: there, or not there, whenever the power is cut.
+//! `keva recover` makes a new cluster from one node's directory, atomically even under power cuts.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use keva::storage::LogStorage;
 use keva::util::rng::Rng;
 use keva::util::time::LogicalTime;
 
-use crate::repair::cut_everywhere;
+use crate::helpers::cut_everywhere;
 use support::members::member;
 use support::sim_disk::SimDisk;
 use support::storage_fixture::{SimStorage, must_open};
@@ -28,13 +28,8 @@ fn sample() -> (SimDisk, NodeId) {
     let own = storage.number();
     let members = [own, NodeId(2), NodeId(3)].map(|id| member(id, 1_000)).to_vec();
     let put = |seq| {
-        let command = Command::Put {
-            key: format!("k{seq}"),
-            value: b"v".to_vec(),
-            content_type: None,
-            condition: Condition::default(),
-            ttl_ms: None,
-        };
+        let (key, value, condition) = (format!("k{seq}"), b"v".to_vec(), Condition::default());
+        let command = Command::Put { key, value, content_type: None, condition, ttl_ms: None };
         let id = WriteId { origin: own, incarnation: Incarnation(1), seq };
         Payload { id, time: LogicalTime(5), write: command.into() }.encode()
     };
@@ -98,7 +93,7 @@ fn a_power_cut_leaves_one_cluster_or_the_other() {
     assert!(outcomes[0] > 0 && outcomes[1] > 0, "{outcomes:?}");
 }
 
-/// A node that was removed knows that for good, also one that was still joining; until its data becomes a new cluster.
+/// A node remembers its removal over restarts, until its data is recovered as a new cluster.
 #[test]
 fn a_removal_is_remembered() {
     let (disk, own) = sample();

@@ -1,22 +1,20 @@
-//! A node that has lost something, or may have, starts over: its files are set aside, and nothing is thrown away. It has
-//! another number from then on, which has promised nothing; nobody speaks for the old one any more.
+//! A node that may have lost data starts from scratch. Its files are set aside, not deleted. It gets a new ID, which
+//! has no votes or acknowledgements to honour, and the old ID is never used again.
 
 use keva::raft::storage::{NodeStorage, Purpose, Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
+use keva::raft::types::{EntryId, HardState, Index, Term};
 use keva::storage::{LogStorage, salvage};
-use keva::util::rng::Rng;
 
-use support::sim_disk::{Faults, SimDisk};
+use crate::helpers::{
+    FIRST, SECOND, VOTE, cut_everywhere, cut_power_after, leave_space, names_with, new_node, sync_fully,
+};
+use support::sim_disk::SimDisk;
 use support::storage_fixture::{
     SMALL_SEGMENT_BYTES, SimStorage, append_synced, contents, must_open, must_open_alone, open, options,
     set_term, snapshot_contents, take_snapshot,
 };
 
-const FIRST: &str = "seg-0000000001.log";
-const SECOND: &str = "seg-0000000002.log";
-const VOTE: HardState = HardState { term: Term(5), vote: Some(NodeId(3)), commit_index: Index(0) };
-
-/// The same disk, of the only node of its cluster, and the error with which that one does not start.
+/// The error that a start would give if this were the disk of the only voter.
 fn error_alone(disk: &SimDisk) -> String {
     let disk = disk.fork();
     let mut slots = disk.bytes("hard-state");
@@ -29,7 +27,7 @@ fn error_alone(disk: &SimDisk) -> String {
     open(&disk, 2).map(drop).unwrap_err().to_string()
 }
 
-/// It has another number, and nothing that it may have promised under the old one.
+/// The node has a new ID, an empty log and no vote.
 fn assert_started_over(storage: &SimStorage, what: &str) {
     assert_ne!(storage.number(), must_open(&sample(), 1).number(), "{what}");
     assert_eq!((storage.hard_state(), storage.last_index()), (HardState::default(), Index(0)), "{what}");
@@ -44,15 +42,11 @@ fn has_begun(disk: &SimDisk) -> bool {
 
 /// Two segments and a vote.
 fn sample() -> SimDisk {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_node(1);
     append_synced(&mut storage, 1, &[&[1; 976], &[2; 976], &[3; 976], &[4; 976]]);
     storage.set_hard_state(HardState { commit_index: Index(3), ..VOTE }).unwrap();
     append_synced(&mut storage, 5, &[b"five", b"six"]);
-    while storage.is_dirty() {
-        storage.sync().unwrap();
-    }
+    sync_fully(&mut storage);
     drop(storage);
     disk
 }
@@ -63,42 +57,7 @@ fn damaged_sample() -> SimDisk {
     disk
 }
 
-/// Brings the disk to each state that a power cut during `action` can leave, and shows it with what `action` returned.
-pub(crate) fn cut_everywhere<T>(
-    disk: &SimDisk,
-    mut action: impl FnMut(&SimDisk) -> Result<T, StorageError>,
-    mut check: impl FnMut(&SimDisk, Option<T>, &str),
-) {
-    let mut points = 0;
-    loop {
-        let mut finished = false;
-        for (crash_after, mode) in
-            [false, true].into_iter().flat_map(|after| (0..6).map(move |mode| (after, mode)))
-        {
-            let disk = disk.fork();
-            let crash_at = Some(disk.operations() + points);
-            disk.set_faults(Faults { crash_at, crash_after, ..Faults::default() });
-            let result = action(&disk);
-            assert!(disk.is_dead() || result.is_ok());
-            finished = !disk.is_dead();
-            let mut rng = Rng::new(points << 8 | mode);
-            disk.crash(&mut |outcomes| match mode {
-                0 => 0,
-                1 => outcomes - 1,
-                _ => rng.range(0, outcomes as u64) as usize,
-            });
-            let what = format!("operation {points}, carried out: {crash_after}, mode {mode}");
-            check(&disk, result.ok(), &what);
-        }
-        if finished {
-            break;
-        }
-        points += 1;
-    }
-    assert!(points > 2, "only {points} operations");
-}
-
-/// A damaged log is set aside, all of it, and the node says why. A node that nobody else stands in for refuses.
+/// The whole log is set aside, and the report says why. The only voter refuses to start instead.
 #[test]
 fn a_damaged_log_is_set_aside() {
     let disk = damaged_sample();
@@ -119,7 +78,7 @@ fn a_damaged_log_is_set_aside() {
         assert!(text.contains(part), "{part} is missing in: {text}");
     }
     assert!(!text.contains("put the undamaged file back"), "{text}");
-    // It goes on like any other.
+    // The node then works normally.
     set_term(&mut storage, 5);
     append_synced(&mut storage, 5, &[b"one", b"two"]);
     let number = storage.number();
@@ -129,7 +88,7 @@ fn a_damaged_log_is_set_aside() {
     assert!(report.set_aside.is_none(), "{report}");
     assert!(salvage(disk.directory(), false).is_err(), "the other nodes have more");
     assert_eq!(contents(&salvage(disk.directory(), true).expect("it is sound").storage).len(), 2);
-    // Once it has everything, nobody needs the old files.
+    // The old files are removed when the node has caught up.
     for (has_all, is_there) in [(false, true), (true, false)] {
         for _ in 0..20 {
             storage.maintain(has_all).unwrap();
@@ -138,8 +97,8 @@ fn a_damaged_log_is_set_aside() {
     }
 }
 
-/// A directory that went back in time is set aside like a damaged one, once that is known. The only voter refuses: it
-/// has the best that there is.
+/// A directory that is found to be an older copy is set aside like a damaged one. The only voter refuses instead,
+/// because no node has better data.
 #[test]
 fn an_older_copy_is_set_aside() {
     let disk = sample();
@@ -154,11 +113,8 @@ fn an_older_copy_is_set_aside() {
             if done.is_some() || storage.last_index() == Index(0) {
                 assert_started_over(&storage, what);
             } else {
-                assert_eq!(
-                    (storage.hard_state().term, storage.last_index()),
-                    (VOTE.term, Index(6)),
-                    "{what}"
-                );
+                let found = (storage.hard_state().term, storage.last_index());
+                assert_eq!(found, (VOTE.term, Index(6)), "{what}");
             }
         },
     );
@@ -174,7 +130,8 @@ fn an_older_copy_is_set_aside() {
     assert_eq!(must_open(&disk, 3).last_index(), Index(6));
 }
 
-/// A directory knows which processes it had, and so an older copy of it, that others mean another one.
+/// A directory remembers its recent process IDs. An older copy can therefore tell that peers know a process that it
+/// never had.
 #[test]
 fn a_copy_does_not_know_later_processes() {
     let disk = sample();
@@ -184,43 +141,39 @@ fn a_copy_does_not_know_later_processes() {
         let (storage, other) = (must_open(&disk, 100 + start), must_open(&copy, 200 + start));
         assert!(storage.may_have_had(later) && storage.may_have_had(storage.process_id()));
         assert!(other.process_id().incarnation >= later.incarnation);
-        // Nobody remembers for ever.
+        // Only the last 32 processes are remembered.
         assert_eq!(other.may_have_had(later), start >= 32, "after {start} more starts");
         drop((storage, other));
         copy = copy.fork();
     }
 }
 
-/// A power cut at any point of it. Before the standing is durable nothing is moved; afterwards each start
-/// goes on, to the same end; no file of the log is lost, and no vote.
+/// No file is moved before the decision is durable. After that, each start continues the work. No log file is lost.
 #[test]
 fn setting_aside_outlives_every_power_cut() {
     let disk = damaged_sample();
     let originals = [disk.bytes(FIRST), disk.bytes(SECOND)];
+    let has_originals = |disk: &SimDisk| {
+        originals.iter().all(|original| disk.names().iter().any(|name| disk.bytes(name) == *original))
+    };
     let mut moved_partly = 0;
     cut_everywhere(
         &disk,
         |disk| open(disk, 2).map(drop),
         |disk, _, what| {
-            let moved = disk.names().iter().filter(|name| name.starts_with("damaged")).count();
-            let kept = originals
-                .iter()
-                .all(|original| disk.names().iter().any(|name| disk.bytes(name) == *original));
-            assert!(kept, "{what}: a file is gone");
+            let moved = names_with(disk, "damaged").len();
+            assert!(has_originals(disk), "{what}: a file is gone");
             assert!(moved == 0 || has_begun(disk), "{what}: moved before that was durable");
             moved_partly += u64::from(moved == 1);
             let rounds = [0, 1, 2, 5, 9];
             for crash_at in rounds {
                 let disk = disk.fork();
-                disk.set_faults(Faults { crash_at: Some(disk.operations() + crash_at), ..Faults::default() });
+                cut_power_after(&disk, crash_at);
                 let _ = open(&disk, 3);
                 disk.crash(&mut |outcomes| outcomes - 1);
                 let mut storage = must_open(&disk, 4);
                 assert_started_over(&storage, what);
-                let kept = originals
-                    .iter()
-                    .all(|original| disk.names().iter().any(|name| disk.bytes(name) == *original));
-                assert!(kept, "{what}: a file is gone");
+                assert!(has_originals(&disk), "{what}: a file is gone");
                 set_term(&mut storage, 5);
                 append_synced(&mut storage, 5, &[b"one"]);
                 drop(storage);
@@ -232,7 +185,7 @@ fn setting_aside_outlives_every_power_cut() {
     assert!(moved_partly > 0, "no cut came between two files");
 }
 
-/// The second damage replaces the first one's files; there is one set at most.
+/// Files that are set aside replace the earlier ones.
 #[test]
 fn one_set_of_damaged_files_at_most() {
     let disk = damaged_sample();
@@ -262,7 +215,7 @@ fn an_unreadable_sector() {
         let storage = must_open(&disk, 3);
         assert_started_over(&storage, name);
         drop(storage);
-        assert_eq!(must_open(&disk, 4).last_index(), Index(0), "the unreadable file is in nobody's way");
+        assert_eq!(must_open(&disk, 4).last_index(), Index(0), "the unreadable file blocks no start");
     }
 }
 
@@ -280,7 +233,7 @@ fn missing_segments() {
     }
 }
 
-/// What only an operator can mend is still refused: a lost vote, a lost identity, foreign files.
+/// A lost vote, a lost identity and foreign files need an operator, so the node refuses to start.
 #[test]
 fn what_is_not_repaired() {
     let refuses = |change: &dyn Fn(&SimDisk), expected: &str| {
@@ -308,12 +261,10 @@ fn what_is_not_repaired() {
     );
 }
 
-/// A damaged snapshot that the log does not make up for goes with the log, and comes back from a leader.
+/// If the log cannot replace a damaged snapshot, both are set aside, and the leader sends a snapshot.
 #[test]
 fn a_damaged_snapshot_is_set_aside() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_node(1);
     for number in 0..20 {
         append_synced(&mut storage, 1, &[&[number; 976]]);
     }
@@ -343,14 +294,14 @@ fn a_damaged_snapshot_is_set_aside() {
     assert_eq!(snapshot_contents(&storage), Some((last, vec![7; 3000])));
 }
 
-/// What was set aside gives its space to what the other nodes send, when the disk has no other.
+/// On a full disk, the files that were set aside are removed to make space for the data from other nodes.
 #[test]
 fn a_repair_on_a_full_disk() {
     let full = |disk: &SimDisk| {
-        disk.set_faults(Faults { free_bytes: Some(SMALL_SEGMENT_BYTES), ..Faults::default() });
+        leave_space(disk, SMALL_SEGMENT_BYTES);
         let mut storage = must_open(disk, 2);
         set_term(&mut storage, 5);
-        let kept = disk.names().iter().filter(|name| name.starts_with("damaged")).count();
+        let kept = names_with(disk, "damaged").len();
         assert_eq!(kept, 2, "the new log's first segment took all the space");
         storage
     };
@@ -368,12 +319,10 @@ fn a_repair_on_a_full_disk() {
     assert_eq!(snapshot_contents(&storage), Some((last, vec![7; 3000])));
 }
 
-/// A full disk is no obstacle when the node holds files of former segments: the new log begins in one of them.
+/// On a full disk, the new log begins in a reused segment file.
 #[test]
 fn a_repair_on_a_full_disk_uses_a_former_segment() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+    let (disk, mut storage) = new_node(1);
     for number in 1..=14 {
         append_synced(&mut storage, 1, &[&[number; 970]]);
     }
@@ -395,7 +344,7 @@ fn a_repair_on_a_full_disk_uses_a_former_segment() {
                 assert!(disk.names().iter().any(|name| name.starts_with("damaged")));
             }
             drop(started);
-            disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
+            leave_space(disk, 0);
             let mut storage = must_open(disk, 3);
             assert!(storage.has_set_aside() && contents(&storage).is_empty(), "{what}");
             set_term(&mut storage, 1);

@@ -1,25 +1,21 @@
-//! Files of segments that are used again as they are: what their earlier life left passes for nothing, neither for a
-//! record nor for damage; and what a snapshot takes the place of is space.
+//! Segment files are reused without clearing. Their stale bytes count neither as records nor as damage.
 
 use keva::raft::storage::{NodeStorage, Purpose, Storage};
-use keva::raft::types::{EntryId, Index, Term};
+use keva::raft::types::Index;
 use keva::storage::{LogStorage, StorageOptions, check_files};
 use keva::util::rng::Rng;
 
-use support::sim_disk::{Faults, SimDisk};
+use crate::helpers::{cut_power_after, id, leave_space, names_with, new_node, new_sole_voter, sync_fully};
+use support::sim_disk::SimDisk;
 use support::storage_fixture::{
-    SimStorage, append, append_synced, contents, must_open, must_open_alone, open, options, set_term,
-    snapshot_contents, take_snapshot,
+    SimStorage, append, append_synced, contents, must_open, open, options, set_term, snapshot_contents,
+    take_snapshot,
 };
 
 const SEGMENT_BYTES: usize = 8192;
 /// Four records to a segment.
 const PAYLOAD_BYTES: usize = 970;
 const RECORD_BYTES: usize = 1024;
-
-fn id(term: u64, index: u64) -> EntryId {
-    EntryId::new(Term(term), Index(index))
-}
 
 fn payload(number: u8) -> Vec<u8> {
     vec![number; PAYLOAD_BYTES]
@@ -29,24 +25,16 @@ fn newest(disk: &SimDisk) -> String {
     disk.names().into_iter().rfind(|name| name.starts_with("seg-")).unwrap()
 }
 
-fn begins_with(disk: &SimDisk, prefix: &str) -> Vec<String> {
-    disk.names().into_iter().filter(|name| name.starts_with(prefix)).collect()
-}
-
-/// A log whose newest segment is a former one: 14 entries, those up to 14 in a snapshot, then two to fill a segment and
-/// `behind` ones in the former segment, all durable.
-fn in_a_former_segment(disk: &SimDisk, behind: u8) -> SimStorage {
-    let mut storage = must_open_alone(disk, 1);
-    set_term(&mut storage, 1);
-    for number in 1..=14 {
-        append_synced(&mut storage, 1, &[&payload(number)]);
-    }
+/// A durable log whose newest segment is a reused file: 14 entries in a snapshot, two that fill their segment, and
+/// `extra` entries in the reused file.
+fn in_a_reused_segment(extra: u8) -> (SimDisk, SimStorage) {
+    let (disk, mut storage) = new_sole_voter(14);
     take_snapshot(&mut storage, id(1, 14), b"everything", false).unwrap();
-    assert!(!begins_with(disk, "spare-").is_empty(), "{:?}", disk.names());
-    for number in 15..17 + behind {
+    assert!(!names_with(&disk, "spare-").is_empty(), "{:?}", disk.names());
+    for number in 15..17 + extra {
         append_synced(&mut storage, 1, &[&payload(number)]);
     }
-    storage
+    (disk, storage)
 }
 
 /// Where the records of the newest segment end, when it has `records`.
@@ -58,15 +46,13 @@ fn has_stale_bytes(disk: &SimDisk, records: usize) -> bool {
     disk.bytes(&newest(disk))[end(records)..].iter().any(|byte| *byte != 0)
 }
 
-/// What an earlier life of the file left is no torn tail: not after a stop, not after a crash; and a start
-/// leaves it alone.
+/// Stale bytes are not a torn tail, after a clean stop or after a crash. A start does not overwrite them.
 #[test]
-fn what_an_earlier_life_left_says_nothing() {
-    for behind in 1..4 {
+fn stale_bytes_are_ignored() {
+    for extra in 1..4 {
         for clean in [true, false] {
-            let disk = SimDisk::default();
-            let storage = in_a_former_segment(&disk, behind);
-            assert!(has_stale_bytes(&disk, behind.into()), "there is something to be taken for a record");
+            let (disk, storage) = in_a_reused_segment(extra);
+            assert!(has_stale_bytes(&disk, extra.into()), "there is something to be taken for a record");
             let all = contents(&storage);
             if clean {
                 storage.close().unwrap();
@@ -77,28 +63,25 @@ fn what_an_earlier_life_left_says_nothing() {
             let report = check_files(disk.directory(), false).unwrap();
             assert!(report.is_sound() && !report.to_string().contains("torn"), "{report}");
             assert!(!report.to_string().contains("that are no entry"), "{report}");
-            let stale = disk.bytes(&newest(&disk))[end(behind.into())..].to_vec();
+            let stale = disk.bytes(&newest(&disk))[end(extra.into())..].to_vec();
             let (storage, report) = open(&disk, 2).unwrap();
             assert!(report.torn.is_none() && report.removed.is_empty(), "{report}");
             assert_eq!(contents(&storage), all);
-            assert_eq!(disk.bytes(&newest(&disk))[end(behind.into())..], stale, "nothing was written there");
+            assert_eq!(disk.bytes(&newest(&disk))[end(extra.into())..], stale, "nothing was written there");
         }
     }
 }
 
-/// A power cut while records are written into a former segment, with every outcome for every block: what
-/// was durable is there, what follows is what was written, and nothing comes back later.
+/// Each block has a random outcome. Durable entries survive, the rest is a prefix of what was written, and no lost
+/// entry reappears later.
 #[test]
-fn power_cuts_in_a_former_segment() {
+fn power_cuts_in_a_reused_segment() {
     let mut torn = 0;
     for seed in 0..400 {
         let mut rng = Rng::new(seed);
-        let disk = SimDisk::default();
+        let (disk, mut storage) = in_a_reused_segment(1);
         disk.tear_blocks();
-        let mut storage = in_a_former_segment(&disk, 1);
-        while storage.is_dirty() {
-            storage.sync().unwrap();
-        }
+        sync_fully(&mut storage);
         let mut all = contents(&storage);
         let durable = all.len();
         let mut written = all.clone();
@@ -108,7 +91,7 @@ fn power_cuts_in_a_former_segment() {
             written.push((1, payload));
         }
         // The write is done, the sync is not.
-        disk.set_faults(Faults { crash_at: Some(disk.operations() + 1), ..Faults::default() });
+        cut_power_after(&disk, 1);
         assert!(storage.sync().is_err());
         drop(storage);
         disk.crash(&mut |outcomes| rng.range(0, outcomes as u64) as usize);
@@ -118,7 +101,7 @@ fn power_cuts_in_a_former_segment() {
         torn += usize::from(report.torn.is_some());
         all = contents(&storage);
         assert!(all.len() >= durable && written.starts_with(&all), "seed {seed}: {} entries", all.len());
-        // What is written next is shorter, and old records may begin right behind it.
+        // The next entry is shorter, so old records may begin right after it.
         append_synced(&mut storage, 1, &[&[7; 3]]);
         all.push((1, vec![7; 3]));
         drop(storage);
@@ -128,11 +111,10 @@ fn power_cuts_in_a_former_segment() {
     assert!(torn > 50, "only {torn} torn tails were noticed");
 }
 
-/// What was durable and is damaged is not cut away as a torn tail, however much there is behind the records.
+/// Damage to durable entries is not mistaken for a torn tail, whatever stale bytes follow the records.
 #[test]
-fn damage_in_a_former_segment() {
-    let disk = SimDisk::default();
-    drop(in_a_former_segment(&disk, 3));
+fn damage_in_a_reused_segment() {
+    let (disk, _) = in_a_reused_segment(3);
     let name = newest(&disk);
     for offset in (end(0)..end(2)).step_by(37) {
         let copy = disk.fork();
@@ -144,7 +126,7 @@ fn damage_in_a_former_segment() {
         let report = check_files(copy.directory(), false).unwrap();
         assert_eq!(report.is_sound(), outcome.is_ok(), "byte {offset}: {report}");
     }
-    // The header of a former segment.
+    // The header of the reused segment.
     for offset in (0..200).step_by(3) {
         let copy = disk.fork();
         copy.flip(&name, offset, 1);
@@ -152,10 +134,10 @@ fn damage_in_a_former_segment() {
     }
 }
 
-/// Entries that were removed again, and were durable before, say nothing about those that came in their place,
-/// though they are in the same file and have the same numbers: the file has another salt.
+/// Truncated entries that were once durable do not affect their replacements, although they have the same indexes and
+/// are in the same file. The file has a new salt.
 #[test]
-fn removed_entries_in_a_former_segment() {
+fn truncated_entries_in_a_reused_segment() {
     let disk = SimDisk::default();
     let options = StorageOptions { log_margin_bytes: 0, ..options(1) };
     let mut storage = LogStorage::open(disk.directory(), options).unwrap().0;
@@ -168,7 +150,7 @@ fn removed_entries_in_a_former_segment() {
     storage.truncate_suffix(Index(5)).unwrap();
     set_term(&mut storage, 2);
     take_snapshot(&mut storage, id(1, 5), b"five", false).unwrap();
-    assert_eq!(begins_with(&disk, "spare-").len(), 2, "{:?}", disk.names());
+    assert_eq!(names_with(&disk, "spare-").len(), 2, "{:?}", disk.names());
     append_synced(&mut storage, 2, &[&payload(106)]);
     storage.truncate_suffix(Index(5)).unwrap();
     append_synced(&mut storage, 2, &[&payload(107)]);
@@ -190,8 +172,7 @@ fn removed_entries_in_a_former_segment() {
     }
 }
 
-/// A file never gets the salt that it had, and no two segments have the same, though all starts draw the same
-/// numbers.
+/// A reused file gets a new salt, even if every start draws the same random numbers.
 #[test]
 fn no_two_segments_have_the_same_salt() {
     let disk = SimDisk::default();
@@ -218,12 +199,10 @@ fn no_two_segments_have_the_same_salt() {
     assert!(files > 12 && reused > 6, "{reused} of {files}");
 }
 
-/// The log's bytes are written once: no file that is used again is filled with anything.
+/// The log's bytes are written once: a reused file is not filled with zeros first.
 #[test]
-fn a_former_segment_is_not_filled() {
-    let disk = SimDisk::default();
-    let mut storage = must_open(&disk, 1);
-    set_term(&mut storage, 1);
+fn a_reused_segment_is_not_filled() {
+    let (disk, mut storage) = new_node(1);
     let (mut written, mut records) = (0, 0);
     for round in 0..40_u64 {
         let before = disk.bytes_written();
@@ -238,23 +217,21 @@ fn a_former_segment_is_not_filled() {
         let last = id(1, storage.last_index().0);
         take_snapshot(&mut storage, last, b"everything", false).unwrap();
     }
-    // A header of as many bytes for every four records of such a small segment, and two copies of the hard state.
+    // Each small segment adds a header as large as its four records, and two copies of the hard state.
     assert!(written <= 2 * records + records / 4, "{written} bytes for {records} of records");
     assert!(disk.names().len() < 12, "{:?}", disk.names());
 }
 
-/// On a full disk what a snapshot takes the place of is space: for the log, and for the next snapshot.
+/// On a full disk, the segments that a snapshot covers become space for the log and for the next snapshot.
 #[test]
 fn what_is_covered_is_space() {
     let prepare = || {
-        let disk = SimDisk::default();
-        let mut storage = must_open(&disk, 1);
-        set_term(&mut storage, 1);
+        let (disk, mut storage) = new_node(1);
         for number in 0..80 {
             append_synced(&mut storage, 1, &[&payload(number)]);
         }
         assert!(storage.begin_snapshot(id(1, 70), 3000).unwrap());
-        disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
+        leave_space(&disk, 0);
         storage.append_snapshot(&[1; 3000]).unwrap();
         let _ = storage.finish_snapshot(None).unwrap();
         (disk, storage)
@@ -265,7 +242,7 @@ fn what_is_covered_is_space() {
         append_synced(&mut storage, 1, &[&payload(9)]);
         appended += 1;
     }
-    // Eighteen files less the margin's, and the one that is left for what makes the data smaller.
+    // Eighteen files, minus those of the margin and the reserve for upkeep.
     assert!(appended >= 12 * 4, "only {appended} entries: {:?}", disk.names());
     assert!(storage.reserve(PAYLOAD_BYTES, Purpose::Upkeep).unwrap() && storage.is_full());
 

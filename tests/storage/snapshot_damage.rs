@@ -1,50 +1,32 @@
-//! Snapshots that are damaged, missing, or in the wrong place: found, told, and made up for where the log can.
+//! Damaged, missing and misplaced snapshots are reported. The log replaces them where it can.
 
 use keva::limits::SNAPSHOT_CHUNK_BYTES;
-use keva::raft::storage::{Storage, StorageError};
-use keva::raft::types::{EntryId, Index, Term};
+use keva::raft::storage::Storage;
+use keva::raft::types::Index;
 use keva::storage::{DataDir, LogStorage, StorageOptions};
-use keva::util::rng::Rng;
 
+use crate::helpers::{content, damage, id, new_sole_voter, refusal, snapshot_name};
 use support::sim_disk::SimDisk;
 use support::storage_fixture::{
     append, append_synced, contents, must_open, open, options, set_term, snapshot_contents, take_snapshot,
-    with_entries,
 };
 
-fn id(term: u64, index: u64) -> EntryId {
-    EntryId::new(Term(term), Index(index))
-}
-
-fn content(len: usize, seed: u64) -> Vec<u8> {
-    let mut rng = Rng::new(seed);
-    (0..len).map(|_| rng.next_u64() as u8).collect()
-}
-
-fn snapshot_name(last: EntryId) -> String {
-    format!("snap-{:020}-{:020}.snap", last.index.0, last.term.0)
-}
-
 fn damaged(disk: &SimDisk) -> String {
-    match open(disk, 9) {
-        Err(StorageError::Damaged { file, detail, .. }) => format!("{file}: {detail}"),
-        Err(other) => panic!("expected damage, not: {other}"),
-        Ok((_, report)) => panic!("expected damage, not: {report}"),
-    }
+    let (file, _, detail) = damage(disk);
+    format!("{file}: {detail}")
 }
 
 /// A disk with a snapshot up to entry 18 and the log from 13 to 22.
 fn sample() -> (SimDisk, Vec<u8>) {
-    let disk = SimDisk::default();
+    let (disk, mut storage) = new_sole_voter(22);
     let all = content(SNAPSHOT_CHUNK_BYTES + 100, 10);
-    let mut storage = with_entries(&disk, 22);
     take_snapshot(&mut storage, id(1, 18), &all, false).unwrap();
     storage.sync().unwrap();
     drop(storage);
     (disk, all)
 }
 
-/// No flipped bit in header, content or table passes; behind the table nothing matters.
+/// A flipped bit in the header, the content or the checksum table is found. Bytes after the table do not matter.
 #[test]
 fn a_flipped_bit_is_found() {
     let (disk, all) = sample();
@@ -62,7 +44,7 @@ fn a_flipped_bit_is_found() {
     assert_eq!(snapshot_contents(&must_open(&disk, 2)), Some((id(1, 18), all)));
 }
 
-/// Bytes that rot under a running node are found by the read that meets them.
+/// A read detects bytes that changed under a running node.
 #[test]
 fn a_read_checks_what_it_reads() {
     let scratch = tempfile::tempdir().unwrap();
@@ -82,11 +64,10 @@ fn a_read_checks_what_it_reads() {
     assert!(error.to_string().contains("the chunk from byte 262144 on"), "{error}");
 }
 
-/// While the log still reaches back to the snapshot before, a damaged newest is no loss.
+/// This works while the log still reaches back to the previous snapshot.
 #[test]
-fn the_snapshot_before_helps() {
-    let disk = SimDisk::default();
-    let mut storage = with_entries(&disk, 14);
+fn the_previous_snapshot_replaces_a_damaged_one() {
+    let (disk, mut storage) = new_sole_voter(14);
     take_snapshot(&mut storage, id(1, 2), b"two", false).unwrap();
     let (older, name) = (disk.bytes(&snapshot_name(id(1, 2))), snapshot_name(id(1, 4)));
     take_snapshot(&mut storage, id(1, 4), b"four", false).unwrap();
@@ -94,7 +75,7 @@ fn the_snapshot_before_helps() {
     let all = contents(&storage);
     drop(storage);
     disk.put(&snapshot_name(id(1, 2)), &older);
-    // Both are there: the newest holds, and the other one goes.
+    // Both exist: the newest is used, and the other is removed.
     let both = disk.fork();
     let (storage, report) = open(&both, 2).unwrap();
     assert_eq!(snapshot_contents(&storage), Some((id(1, 4), b"four".to_vec())));
@@ -106,13 +87,13 @@ fn the_snapshot_before_helps() {
     assert_eq!(contents(&storage), all);
     let text = report.to_string();
     assert!(text.contains("newest damaged") && report.removed == [name.clone()], "{text}");
-    // Without the one before, the log from the first entry on does it.
+    // Without the previous snapshot, a log that starts at entry 1 is enough.
     let alone = both.fork();
     alone.flip(&name, 4096, 1);
     let storage = must_open(&alone, 2);
     assert_eq!((storage.snapshot(), contents(&storage)), (None, all));
 
-    // A log that begins behind the one before does not.
+    // A log that starts after the previous snapshot is not enough.
     let (disk, _) = sample();
     disk.put(&snapshot_name(id(1, 2)), &older);
     disk.flip(&snapshot_name(id(1, 18)), 4096, 1);
@@ -120,7 +101,7 @@ fn the_snapshot_before_helps() {
     assert!(text.contains(&snapshot_name(id(1, 18))) && text.contains("up to entry 18"), "{text}");
 }
 
-/// A gap between snapshot and log is never stepped over.
+/// A gap between the snapshot and the log is always reported.
 #[test]
 fn a_gap() {
     let (disk, _) = sample();
@@ -132,7 +113,7 @@ fn a_gap() {
     let snapshot = snapshot_name(id(1, 18));
     let text = damaged(&without(&[&snapshot]));
     assert!(text.contains("begins with entry 13, but entry 1 is needed"), "{text}");
-    // What the snapshot covers is not missed; what is behind it is.
+    // A missing segment matters only if it has entries after the snapshot.
     let storage = must_open(&without(&["seg-0000000004.log"]), 2);
     assert_eq!((storage.log_start(), storage.last_index()), (id(1, 16), Index(22)));
     let text = damaged(&without(&["seg-0000000004.log", "seg-0000000005.log"]));
@@ -141,7 +122,7 @@ fn a_gap() {
     assert!(text.contains("the file is missing"), "{text}");
 }
 
-/// Damage in a segment that the snapshot covers wholly is no loss: that segment goes.
+/// A damaged segment that the snapshot covers completely is simply removed.
 #[test]
 fn damage_under_the_snapshot() {
     type Spoil = fn(&SimDisk, &str);
@@ -157,21 +138,16 @@ fn damage_under_the_snapshot() {
         assert_eq!((storage.log_start(), contents(&storage).len()), (id(1, 16), 6));
         assert_eq!(report.removed.first().map(String::as_str), Some(covered));
         assert!(!disk.names().contains(&covered.to_owned()));
-        // In one that it covers in part it is.
+        // Damage in a partly covered segment is a loss.
         let (disk, _) = sample();
         spoil(&disk, "seg-0000000005.log");
         assert!(damaged(&disk).contains(text));
     }
 }
 
-/// Snapshots of another node or under another's name, and a snapshot without its directory.
+/// A snapshot of another node, one with a wrong name, and one without the other files of its directory.
 #[test]
 fn snapshots_in_the_wrong_place() {
-    let refused = |disk: &SimDisk| match open(disk, 9) {
-        Err(StorageError::Refused(reason)) => reason,
-        Err(other) => panic!("expected a refusal, not: {other}"),
-        Ok(_) => panic!("expected a refusal"),
-    };
     let (disk, _) = sample();
     let name = snapshot_name(id(1, 18));
     let other = SimDisk::default();
@@ -182,26 +158,26 @@ fn snapshots_in_the_wrong_place() {
     take_snapshot(&mut foreign, id(1, 1), b"foreign", false).unwrap();
     let copy = disk.fork();
     copy.put(&name, &other.bytes(&snapshot_name(id(1, 1))));
-    assert!(refused(&copy).contains("belongs to another working directory"));
+    assert!(refusal(&copy).contains("belongs to another working directory"));
     let copy = disk.fork();
     let moved = SimDisk::default();
     for file in disk.names() {
         let as_named = if file == name { snapshot_name(id(1, 21)) } else { file.clone() };
         moved.put(&as_named, &disk.bytes(&file));
     }
-    assert!(refused(&moved).contains("under a wrong name"));
+    assert!(refusal(&moved).contains("under a wrong name"));
     // The disk has put a block in the wrong place: the other snapshot is good.
     copy.put(&snapshot_name(id(1, 21)), &disk.bytes(&name));
     assert!(open(&copy, 9).is_ok());
     let copy = disk.fork();
     copy.put("snap-18-1.snap", b"");
-    assert!(refused(&copy).contains("not a name that Keva gives"));
+    assert!(refusal(&copy).contains("not a name that Keva gives"));
     for gone in [&["keva.id"][..], &["hard-state"], &["keva.id", "hard-state"]] {
         let copy = disk.fork();
         gone.iter().for_each(|name| copy.delete(name));
         for segment in disk.names().iter().filter(|name| name.starts_with("seg-")) {
             copy.delete(segment);
         }
-        refused(&copy);
+        refusal(&copy);
     }
 }

@@ -1,12 +1,12 @@
-//! The space that snapshots take: how much the directory holds at any moment, how it is given back, and what happens
-//! when the disk is full just then.
+//! The space that snapshots take, how it is freed, and what happens when the disk is full.
 
 use keva::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_SLACK_BYTES};
 use keva::raft::storage::{NodeStorage, Purpose, SnapshotMeta, SnapshotProgress, Storage};
 use keva::raft::types::{EntryId, Index, Term};
 
+use crate::helpers::{leave_space, new_sole_voter};
 use support::sim_disk::{Faults, SimDisk};
-use support::storage_fixture::{append_synced, snapshot_contents, take_snapshot, with_entries};
+use support::storage_fixture::{append_synced, snapshot_contents, take_snapshot};
 
 fn id(index: u64) -> EntryId {
     EntryId::new(Term(1), Index(index))
@@ -22,7 +22,7 @@ fn snapshot_files(disk: &SimDisk) -> usize {
     disk.names().iter().filter(is_one).map(|name| disk.len_of(name)).sum()
 }
 
-/// Two roomy files for contents of this length, and what a file may be larger than that.
+/// The bound for two snapshot files with contents of this length, including their slack.
 fn two_files(len: usize) -> usize {
     2 * (len + len / 16 + SNAPSHOT_SLACK_BYTES + 5000)
 }
@@ -32,8 +32,7 @@ fn two_files(len: usize) -> usize {
 #[test]
 fn snapshots_take_twice_the_data() {
     const MIB: usize = 1 << 20;
-    let disk = SimDisk::default();
-    let mut storage = with_entries(&disk, 30);
+    let (disk, mut storage) = new_sole_voter(30);
     let mut before = 0;
     for (number, len) in [8, 8, 10, 5, 6, 12, 1, 3, 9, 2].into_iter().enumerate() {
         take_snapshot(&mut storage, id(number as u64 + 1), &content(len * MIB, 1), false).unwrap();
@@ -43,14 +42,13 @@ fn snapshots_take_twice_the_data() {
     }
 }
 
-/// When the leader's snapshot finds no space and another leader has the entries instead, nothing is refused for
-/// ever; a snapshot of the node's own that found no space is still wanted then.
+/// The leader's snapshot does not fit, and the next leader sends entries instead. The disk then no longer counts as
+/// full, unless a snapshot of the node's own is still waiting for space.
 #[test]
 fn a_received_snapshot_without_space_is_not_waited_for() {
     for wants_own in [false, true] {
-        let disk = SimDisk::default();
-        let mut storage = with_entries(&disk, 12);
-        disk.set_faults(Faults { free_bytes: Some(20_000), ..Faults::default() });
+        let (disk, mut storage) = new_sole_voter(12);
+        leave_space(&disk, 20_000);
         if wants_own {
             assert!(!storage.begin_snapshot(id(9), 1_000_000).unwrap());
         }
@@ -70,12 +68,11 @@ fn a_received_snapshot_without_space_is_not_waited_for() {
 /// The file kept for the next snapshot stays when the data has grown and there is no space to make it longer.
 #[test]
 fn a_file_that_is_too_short_is_kept() {
-    let disk = SimDisk::default();
-    let mut storage = with_entries(&disk, 12);
+    let (disk, mut storage) = new_sole_voter(12);
     for last in [3, 6] {
         take_snapshot(&mut storage, id(last), &content(100_000, 1), false).unwrap();
     }
-    disk.set_faults(Faults { free_bytes: Some(20_000), ..Faults::default() });
+    leave_space(&disk, 20_000);
     assert!(!storage.begin_snapshot(id(9), 200_000).unwrap());
     assert!(storage.is_full());
     take_snapshot(&mut storage, id(9), &content(120_000, 2), false).unwrap();
@@ -84,15 +81,14 @@ fn a_file_that_is_too_short_is_kept() {
     assert_eq!(snapshot_contents(&storage), Some((id(10), content(90_000, 3))));
 }
 
-/// What a bad part of the disk does not give back goes somewhere else the next time, also where it cannot be read
-/// at all; on a full disk the space of the bad file is used again.
+/// After a bad or unreadable sector, the next draft goes into another file. On a full disk the space of the bad file is
+/// reused.
 #[test]
 fn a_bad_file_is_not_used_again() {
     let all = content(3 * SNAPSHOT_CHUNK_BYTES, 7);
     for place in [100, 4096 + 100, 4096 + 2 * SNAPSHOT_CHUNK_BYTES + 100] {
         for unreadable in [false, true] {
-            let disk = SimDisk::default();
-            let mut storage = with_entries(&disk, 12);
+            let (disk, mut storage) = new_sole_voter(12);
             take_snapshot(&mut storage, id(3), &all, false).unwrap();
             assert!(storage.begin_snapshot(id(6), all.len() as u64).unwrap());
             let spoil = if unreadable { SimDisk::make_unreadable } else { SimDisk::make_bad };
@@ -103,7 +99,7 @@ fn a_bad_file_is_not_used_again() {
             assert!(storage.snapshot_draft().is_none() && disk.names().contains(&"snapshot.tmp".into()));
             let full = place == 100 && !unreadable;
             if full {
-                disk.set_faults(Faults { free_bytes: Some(5000), ..Faults::default() });
+                leave_space(&disk, 5000);
             }
             take_snapshot(&mut storage, id(6), &all, false).unwrap();
             assert_eq!(snapshot_contents(&storage), Some((id(6), all.clone())));
@@ -113,11 +109,10 @@ fn a_bad_file_is_not_used_again() {
     }
 }
 
-/// A snapshot that came over the network and is not what the leader said says nothing about the file.
+/// A received snapshot with a wrong checksum does not mark its file as bad.
 #[test]
 fn a_file_is_not_to_blame_for_the_network() {
-    let disk = SimDisk::default();
-    let mut storage = with_entries(&disk, 12);
+    let (disk, mut storage) = new_sole_voter(12);
     take_snapshot(&mut storage, id(3), b"three", false).unwrap();
     assert!(storage.begin_snapshot(id(14), 5).unwrap());
     storage.append_snapshot(b"other").unwrap();

@@ -1,28 +1,13 @@
-//! Snapshots on disk: crashes at every step of taking and installing one, damage, full disks, and what is removed.
+//! Snapshots on disk: crashes at every step of taking or installing one, full disks, and log compaction.
 
 use keva::limits::SNAPSHOT_CHUNK_BYTES;
 use keva::raft::storage::{NodeStorage, SnapshotProgress, Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, Term};
-use keva::util::rng::Rng;
+use keva::raft::types::{Index, Term};
 
-use support::sim_disk::{Faults, SimDisk};
+use crate::helpers::{content, id, leave_space, new_sole_voter, snapshot_name};
+use support::sim_disk::Faults;
 use support::storage_driver::Driver;
-use support::storage_fixture::{
-    append_synced, contents, must_open, open, snapshot_contents, take_snapshot, with_entries,
-};
-
-fn id(term: u64, index: u64) -> EntryId {
-    EntryId::new(Term(term), Index(index))
-}
-
-fn content(len: usize, seed: u64) -> Vec<u8> {
-    let mut rng = Rng::new(seed);
-    (0..len).map(|_| rng.next_u64() as u8).collect()
-}
-
-fn snapshot_name(last: EntryId) -> String {
-    format!("snap-{:020}-{:020}.snap", last.index.0, last.term.0)
-}
+use support::storage_fixture::{contents, must_open, open, snapshot_contents, take_snapshot};
 
 /// What is done to a storage that holds 14 entries in four segments, the last two of them not yet durable.
 type Story = fn(&mut Driver) -> Result<(), StorageError>;
@@ -33,13 +18,13 @@ fn own_snapshot(driver: &mut Driver) -> Result<(), StorageError> {
 
 fn install_over_another_log(driver: &mut Driver) -> Result<(), StorageError> {
     driver.take_snapshot(id(2, 13), &content(5000, 2), true)?;
-    driver.append(b"behind it")?;
+    driver.append(b"after it")?;
     driver.storage().sync()
 }
 
 fn install_over_a_shorter_log(driver: &mut Driver) -> Result<(), StorageError> {
     driver.take_snapshot(id(2, 40), &content(300_000, 3), true)?;
-    driver.append(b"behind it")?;
+    driver.append(b"after it")?;
     driver.storage().sync()
 }
 
@@ -47,7 +32,7 @@ fn install_into_the_same_log(driver: &mut Driver) -> Result<(), StorageError> {
     driver.take_snapshot(id(1, 13), &content(10, 4), true)
 }
 
-/// Segments and snapshots that are used again, full of what they held before.
+/// Segment and snapshot files are reused with their old content.
 fn files_used_again(driver: &mut Driver) -> Result<(), StorageError> {
     driver.take_snapshot(id(1, 9), &content(3000, 5), false)?;
     driver.storage().prepare()?;
@@ -99,7 +84,7 @@ fn a_crash_at_every_disk_operation_of_a_snapshot() {
     }
 }
 
-/// Returns whether the story came to its end.
+/// Returns whether the story finished before the crash.
 fn crash_in(story: Story, crash_at: u64, seed: u64) -> bool {
     let mut driver = Driver::new(seed, Faults::default());
     prepare_story(&mut driver);
@@ -123,11 +108,10 @@ fn crash_in(story: Story, crash_at: u64, seed: u64) -> bool {
     finished
 }
 
-/// Whole segments under the snapshot go, but for the margin; their files are those of the next ones.
+/// Segments that the snapshot covers are removed, except for the margin. Their files become spares.
 #[test]
 fn covered_segments_are_removed() {
-    let disk = SimDisk::default();
-    let mut storage = with_entries(&disk, 22);
+    let (disk, mut storage) = new_sole_voter(22);
     assert_eq!(disk.names().len(), 2 + 6, "{:?}", disk.names());
     assert_eq!(storage.log_bytes(), 5 * 8192 + 2 * 1024);
     take_snapshot(&mut storage, id(1, 18), b"the first eighteen", false).unwrap();
@@ -152,33 +136,12 @@ fn covered_segments_are_removed() {
     );
 }
 
-/// With snapshots now and then, the directory stays as small as it was.
-#[test]
-fn the_directory_stays_small() {
-    let disk = SimDisk::default();
-    let mut storage = with_entries(&disk, 1);
-    for round in 1..60_u64 {
-        for number in 0..7 {
-            append_synced(&mut storage, 1, &[&[number; 900]]);
-        }
-        let last = storage.last_index();
-        take_snapshot(&mut storage, id(1, last.0), &content(10_000, round), false).unwrap();
-        storage.prepare().unwrap();
-        let names = disk.names();
-        let bytes: usize = names.iter().map(|name| disk.len_of(name)).sum();
-        // Two snapshots, the spare, and segments for the margin and what is between two snapshots.
-        assert!(bytes < 2 * 16_000 + 8192 + 3 * 8192 + 12_000, "{bytes} bytes in {names:?}");
-    }
-    assert!(disk.names().contains(&"snapshot.tmp".to_string()), "the old file waits for the next draft");
-}
-
-/// The file of the snapshot before is the space for the next one; without it a full disk is said at once, and a
-/// received snapshot is refused while there is no space for the log behind it.
+/// The previous snapshot's file is reused for the next one. Without it, a full disk is reported at once. A received
+/// snapshot is refused while there is no space for the log after it.
 #[test]
 fn a_full_disk() {
     let full = Faults { free_bytes: Some(0), ..Faults::default() };
-    let disk = SimDisk::default();
-    let mut storage = with_entries(&disk, 14);
+    let (disk, mut storage) = new_sole_voter(14);
     disk.set_faults(full.clone());
     assert!(!storage.begin_snapshot(id(1, 5), 3000).unwrap());
     assert!(storage.snapshot_draft().is_none());
@@ -198,18 +161,16 @@ fn a_full_disk() {
     disk.set_faults(full.clone());
     take_snapshot(&mut storage, id(1, 10), &content(3000, 6), false).unwrap();
 
-    let disk = SimDisk::default();
-    let mut storage = with_entries(&disk, 3);
-    disk.set_faults(Faults { free_bytes: Some(8000), ..Faults::default() });
-    assert!(!storage.begin_snapshot(id(1, 50), 100).unwrap(), "no space for the segment behind it");
+    let (disk, mut storage) = new_sole_voter(3);
+    leave_space(&disk, 8000);
+    assert!(!storage.begin_snapshot(id(1, 50), 100).unwrap(), "no space for the segment after it");
     assert!(storage.begin_snapshot(id(1, 3), 100).unwrap());
 }
 
 /// A snapshot of any length is read back part by part as it was written, however it was written.
 #[test]
 fn many_chunks() {
-    let disk = SimDisk::default();
-    let mut storage = with_entries(&disk, 2);
+    let (disk, mut storage) = new_sole_voter(2);
     let all = content(5 * SNAPSHOT_CHUNK_BYTES + 77, 8);
     assert!(storage.begin_snapshot(id(1, 2), all.len() as u64).unwrap());
     let syncs = disk.syncs();
@@ -227,17 +188,16 @@ fn many_chunks() {
     assert_eq!(snapshot_contents(&must_open(&disk, 2)), Some((id(1, 2), all)));
 }
 
-/// What the disk got wrong is found before anything relies on it, and nothing but the draft is lost.
+/// A write error of the disk is found before the snapshot is used, and only the draft is lost.
 #[test]
 fn a_draft_is_read_back() {
     let all = content(5 * SNAPSHOT_CHUNK_BYTES, 9);
     for place in [4096 + 10, 4096 + 4 * SNAPSHOT_CHUNK_BYTES + 10] {
-        let disk = SimDisk::default();
-        let mut storage = with_entries(&disk, 14);
+        let (disk, mut storage) = new_sole_voter(14);
         take_snapshot(&mut storage, id(1, 3), b"before", false).unwrap();
         let names = disk.names();
         assert!(storage.begin_snapshot(id(1, 12), all.len() as u64).unwrap());
-        // What is there in whole chunks is read back at once.
+        // Whole chunks are read back at once.
         let (first, rest) = all.split_at(place + 100);
         storage.append_snapshot(first).unwrap();
         disk.flip("snapshot.tmp", place, 1);
@@ -246,44 +206,18 @@ fn a_draft_is_read_back() {
         assert_eq!(progress, SnapshotProgress::Damaged, "byte {place}");
         assert!(storage.snapshot_draft().is_none());
         assert_eq!(snapshot_contents(&storage), Some((id(1, 3), b"before".to_vec())));
-        // The file with the bad part waits for the next draft to have another one.
+        // The bad file stays until the next draft has a different one.
         let left: Vec<_> = disk.names().into_iter().filter(|name| name != "snapshot.tmp").collect();
         assert_eq!((left, contents(&storage).len()), (names, 14));
         take_snapshot(&mut storage, id(1, 12), &all, false).unwrap();
     }
 }
 
-/// A log that starts over leaves nothing of the old one, in memory or on disk, and no trace of a term that is gone.
-#[test]
-fn a_log_that_starts_over() {
-    let disk = SimDisk::default();
-    let mut storage = with_entries(&disk, 14);
-    let hard_state = HardState { term: Term(5), vote: None, commit_index: Index(0) };
-    storage.set_hard_state(hard_state).unwrap();
-    take_snapshot(&mut storage, id(4, 9), b"from the leader", true).unwrap();
-    assert_eq!((storage.log_start(), storage.last_index()), (id(4, 9), Index(9)));
-    assert_eq!((storage.term(Index(9)), storage.term(Index(10))), (Some(Term(4)), None));
-    assert_eq!(storage.log_bytes(), 0);
-    assert!(disk.names().iter().filter(|name| name.starts_with("seg-")).count() == 1, "{:?}", disk.names());
-    // The term of the snapshot is durable with it.
-    drop(storage);
-    disk.crash_losing_all();
-    let mut storage = must_open(&disk, 2);
-    assert_eq!((storage.hard_state().term, storage.log_start()), (Term(5), id(4, 9)));
-    append_synced(&mut storage, 5, &[b"ten"]);
-    storage.truncate_suffix(Index(9)).unwrap();
-    append_synced(&mut storage, 5, &[b"another ten"]);
-    drop(storage);
-    disk.crash_losing_all();
-    assert_eq!(contents(&must_open(&disk, 3)), [(5, b"another ten".to_vec())]);
-}
-
 /// What a snapshot covers is committed.
 #[test]
 #[should_panic(expected = "entry 3 is in a snapshot and must stay")]
 fn covered_entries_are_not_removed() {
-    let disk = SimDisk::default();
-    let mut storage = with_entries(&disk, 5);
+    let (_, mut storage) = new_sole_voter(5);
     take_snapshot(&mut storage, id(1, 3), b"three", false).unwrap();
     let _ = storage.truncate_suffix(Index(2));
 }

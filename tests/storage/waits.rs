@@ -1,4 +1,4 @@
-//! What the event loop does with its storage never waits for the disk, however slow that is.
+//! The storage calls of the event loop never wait for the disk, however slow it is.
 
 use keva::limits::SNAPSHOT_CHUNK_BYTES;
 use keva::raft::storage::{NodeStorage, Purpose, SnapshotProgress, Storage};
@@ -10,7 +10,7 @@ use support::storage_fixture::{append, contents, must_open, options, snapshot_co
 
 const SEGMENT_BYTES: usize = 64 << 10;
 
-/// The helpers do all that they were given.
+/// Lets the helpers finish their work.
 fn work(disk: &SimDisk) {
     while let Some((number, _)) = disk.waiting_work().pop() {
         disk.work(number);
@@ -70,7 +70,7 @@ fn no_turn_waits_for_the_disk() {
             _ => {}
         }
         assert_eq!(disk.waits(), 0, "turn {turn} waits");
-        // Some turns are shorter than what the disk is at.
+        // The disk's work sometimes takes longer than a turn.
         if turn % 3 != 0 && !is_rush {
             work(&disk);
         }
