@@ -7,13 +7,13 @@ use std::time::Duration;
 use fastrand::Rng;
 use rustix::process::Signal;
 
-use super::support::cluster::Cluster;
 use super::tally::Tally;
+use support::cluster::Cluster;
 
 /// A kind of fault. Which nodes it hits, and for how long, is drawn each time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FaultKind {
-    /// SIGKILL of one node, a minority, a majority or all; started again, at times killed again while it recovers.
+    /// SIGKILL of one node, a minority, a majority or all, and a restart. Sometimes a second kill during recovery.
     Kill,
     /// SIGSTOP and SIGCONT of some nodes, 0.1 to 10 times `wait_time`.
     Pause,
@@ -27,7 +27,7 @@ pub enum FaultKind {
     Split,
     /// All links of a node deliver in small pieces.
     Stall,
-    /// A node reaches nobody and nobody reaches it.
+    /// A node is cut off from all others.
     Isolate,
     /// All connections of a node with its peers break.
     Break,
@@ -72,7 +72,7 @@ impl FaultKind {
         !matches!(self, FaultKind::Kill | FaultKind::Pause | FaultKind::Terminate)
     }
 
-    /// Does it to the links, until they are healed.
+    /// Applies the fault to the links. It lasts until they are healed.
     pub fn begin(self, cluster: &Cluster, rng: &mut Rng, wait_time: Duration, tally: &mut Tally) {
         tally.other_faults += 1;
         let node = rng.usize(..cluster.len());
@@ -101,7 +101,7 @@ impl FaultKind {
         }
     }
 
-    /// Does it to processes and makes it good again: every node runs when it is over.
+    /// Applies the fault to processes, and ends it: every node runs afterwards.
     pub fn perform(self, cluster: &mut Cluster, rng: &mut Rng, wait_time: Duration, tally: &mut Tally) {
         match self {
             FaultKind::Kill => kill(cluster, rng, wait_time, tally),
@@ -161,7 +161,7 @@ fn terminate(cluster: &mut Cluster, rng: &mut Rng, tally: &mut Tally) {
     let node = cluster.node(position);
     node.terminate();
     let status = node.wait_exit();
-    // A process that is still reading its files has nothing to end in good order: the signal ends it.
+    // A process that is still reading its files has no signal handler yet, so the signal ends it.
     let log = node.log_tail();
     let is_starting =
         !log.rsplit("keva: keva ").next().is_some_and(|said| said.contains("listening for nodes"));

@@ -1,23 +1,17 @@
-//! Chaos: real processes that are killed, paused and stopped, and whose links fail in every way, in rounds drawn from a
-//! seed, while clients use all nodes. After every round the cluster must be whole again in bounded time, no
-//! acknowledged write may be lost or done twice, what the clients were told must be linearizable, and everybody who
-//! follows keys must have learned of every write exactly once, in order.
+//! Chaos: real processes are killed, paused and stopped, and their links fail, while clients use all nodes. A seed
+//! determines the faults of each round. After every round the cluster must recover in bounded time, no acknowledged
+//! write may be lost or applied twice, and the clients' history must be linearizable. The simulator checks watches,
+//! TTLs and transactions under faults.
 //!
-//! The test here is short. `scripts/chaos.sh` runs the same for as long as one likes.
+//! The test here is short. `scripts/chaos.sh` runs the same for any length of time.
 
 #![allow(unreachable_pub, reason = "modules of one program")]
 
 mod fault;
-mod feed;
-mod mixer;
 mod options;
-mod place;
-mod promises;
+mod read_back;
 mod run;
-mod stream;
 mod tally;
-mod watcher;
-mod write;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -41,7 +35,7 @@ fn short_chaos_loses_and_doubles_nothing() {
     report(&format!("chaos: {total}"));
     assert!(total.kills > 0 && total.other_faults > 0, "there were no faults: {total}");
     assert!(total.operations > 500, "a history in which hardly anything happens proves nothing: {total}");
-    assert!(total.events > 5_000 && total.dumps > 8, "nobody has followed keys: {total}");
+
     assert_eq!(total.violations, 0);
 }
 

@@ -1,4 +1,4 @@
-//! What a chaos run is told.
+//! The options of a chaos run.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use super::fault::FaultKind;
 
-/// How a run differs from another one.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How many nodes, 3 or 5.
     pub nodes: usize,
-    /// So many rounds are there at least.
+    /// The least number of rounds.
     pub rounds_min: u64,
     /// No further round begins later than this after the start.
     pub duration: Duration,
@@ -70,6 +69,6 @@ impl fmt::Display for Options {
 fn variable<T: FromStr>(name: &str, default: T) -> T {
     match std::env::var(name) {
         Err(_) => default,
-        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not of the right kind")),
+        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a valid value")),
     }
 }

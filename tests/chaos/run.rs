@@ -10,35 +10,29 @@ use fastrand::Rng;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::fault::FaultKind;
-use super::feed::Feed;
-use super::mixer::Mixer;
+
 use super::options::Options;
-use super::promises::{Complaints, Promises};
-use super::support::cluster::{Cluster, ClusterOptions, report};
-use super::support::history::{History, Outcome};
-use super::support::history_client::HistoryClients;
-use super::support::http_client::HttpClient;
-use super::support::workload::{MishapKind, Writer, write_once};
-use super::support::{linearizability, witness};
+use super::read_back::Writes;
 use super::tally::Tally;
-use super::write::{Effect, Write, of_history, of_report};
+use support::cluster::{Cluster, ClusterOptions, report};
+use support::history::{History, Outcome};
+use support::history_client::HistoryClients;
+use support::http_client::HttpClient;
+use support::workload::Writer;
+use support::{linearizability, witness};
 
 /// Clients that share keys, and their keys.
 const CLIENTS: u32 = 6;
 const KEYS: u32 = 18;
-/// Clients that write in all ways.
-const MIXERS: u32 = 4;
-/// Short enough that watchers come back too late at times, and are shown all keys.
-const SETTINGS: &str = "[limits]\nhistory_size = '4MiB'\nrequest_timeout = '5s'\n";
-/// How often the last write of a round is tried in a whole cluster.
-const LAST_WRITES_MAX: u32 = 20;
+/// Short, so that a paused node delays a writer only briefly.
+const SETTINGS: &str = "[limits]\nrequest_timeout = '5s'\n";
 /// Faults in a round.
 const FAULTS_PER_ROUND: usize = 8;
-/// Rounds with the same nodes and data. Then everything is read again after a kill of all nodes, and the next cluster
-/// begins with nothing: a log is never shortened, so that a longer one would only make every start slower.
+/// Rounds with the same nodes and data. Then all nodes are killed, every key is read again, and a new cluster starts.
+/// This bounds the data, which every start has to read.
 const ROUNDS_PER_CLUSTER: u64 = 12;
 
-/// Runs until the time is over, somebody asks it to stop, or something is wrong.
+/// Runs until the time is over, a signal arrives, or a check fails.
 pub fn run(options: &Options) -> Tally {
     let is_over = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
@@ -60,7 +54,7 @@ pub fn run(options: &Options) -> Tally {
         }
     }));
     if let Err(panic) = rounds {
-        // A node that ended, or that was not ready in time, is one as well.
+        // A node that ended, or was not ready in time, is a violation too.
         total.violations = total.violations.max(1);
         report(&format!("FAILED: {total}"));
         std::panic::resume_unwind(panic);
@@ -72,10 +66,7 @@ pub fn run(options: &Options) -> Tally {
 struct Series<'a> {
     options: &'a Options,
     cluster: Cluster,
-    earlier: Vec<Promises>,
-    feed: Feed,
-    /// Counts the last writes of rounds.
-    ends: u64,
+    earlier: Vec<Writes>,
 }
 
 impl Series<'_> {
@@ -85,9 +76,7 @@ impl Series<'_> {
             ClusterOptions::new(options.nodes).wait_time(&wait_time).relayed().settings(SETTINGS);
         cluster_options.parent_directory.clone_from(&options.directory);
         let cluster = Cluster::start_with(&cluster_options);
-        let addresses: Vec<_> = (0..options.nodes).map(|node| cluster.client_address(node)).collect();
-        let feed = Feed::start(&addresses, options.seed);
-        Series { options, cluster, earlier: Vec::new(), feed, ends: 0 }
+        Series { options, cluster, earlier: Vec::new() }
     }
 
     fn round(&mut self, number: u64, total: &mut Tally) {
@@ -97,38 +86,28 @@ impl Series<'_> {
         let addresses: Vec<_> =
             (0..self.cluster.len()).map(|node| self.cluster.client_address(node)).collect();
         let shared = format!("r{number}");
-        let sharers = HistoryClients::start(&shared, addresses.clone(), CLIENTS, KEYS, seed);
-        let mixers: Vec<Mixer> =
-            (0..MIXERS).map(|client| Mixer::start(&addresses, client, number, seed)).collect();
+        let history_clients = HistoryClients::start(&shared, addresses.clone(), CLIENTS, KEYS, seed);
         let writers: Vec<Writer> = addresses
             .iter()
             .enumerate()
             .map(|(node, address)| Writer::start(*address, format!("w{number}/{node}")))
             .collect();
         self.cause_faults(seed, &mut tally);
-        sharers.assert_working();
+        history_clients.assert_working();
 
         let healed = Instant::now();
         self.cluster.relays().heal();
         self.cluster.wait_all_ready();
         tally.ready = healed.elapsed();
-        let history = sharers.stop();
-        let mut promises = Promises::default();
-        let mut writes = of_history(&shared, &history);
-        for report in writers.into_iter().map(Writer::stop) {
-            writes.extend(of_report(&report));
-            promises.add(report);
-        }
-        writes.extend(mixers.into_iter().flat_map(Mixer::stop));
-
-        let mut complaints = Complaints::default();
-        self.check_feed(writes, &mut tally, &mut complaints);
-        self.check(&history, &promises, &mut tally, &mut complaints);
-        self.earlier.push(promises);
+        let history = history_clients.stop();
+        let mut writes = Writes::default();
+        writers.into_iter().for_each(|writer| writes.add(writer.stop()));
+        self.check(&history, &writes, &mut tally);
+        self.earlier.push(writes);
         tally.time = start.elapsed();
         *total += tally;
         report(&format!("round {number} (seed {}): {tally}", self.options.seed));
-        self.stop_on(&complaints);
+        self.stop_on_violations(&tally);
     }
 
     fn cause_faults(&mut self, seed: u64, tally: &mut Tally) {
@@ -152,35 +131,14 @@ impl Series<'_> {
         }
     }
 
-    /// What everybody has learned who follows keys, up to a last write.
-    fn check_feed(&mut self, mut writes: Vec<Write>, tally: &mut Tally, complaints: &mut Complaints) {
-        let mut client = self.cluster.client(0);
-        for _ in 0..LAST_WRITES_MAX {
-            let called = Instant::now();
-            self.ends += 1;
-            let (key, value) = (format!("end/{}", self.ends), self.ends.to_string());
-            let result = write_once(&mut client, &key, &value);
-            let effects = vec![Effect::Put { key, value: value.into_bytes(), ttl: None }];
-            match result {
-                Ok(end) => {
-                    writes.push(Write { effects, revision: Some(end), called });
-                    return self.feed.check(end, writes, tally, complaints);
-                }
-                Err((MishapKind::Unknown, _)) => writes.push(Write { effects, revision: None, called }),
-                Err(_) => {}
-            }
-        }
-        complaints.add(tally, "nobody can write in a whole cluster".to_owned());
-    }
-
-    fn check(&self, history: &History, promises: &Promises, tally: &mut Tally, complaints: &mut Complaints) {
-        let (operations, unknown) = promises.operations();
+    fn check(&self, history: &History, writes: &Writes, tally: &mut Tally) {
+        let (operations, unknown) = writes.operations();
         tally.operations = operations + history.operations.len() as u64;
         tally.unknown = unknown + history.count(|operation| operation.outcome == Outcome::Unknown) as u64;
-        promises.check(&mut self.clients(), tally, complaints);
+        writes.check(&mut self.clients(), tally);
         for result in [witness::check(history), linearizability::check(history)] {
             if let Err(text) = result {
-                complaints.add(tally, text);
+                tally.add_violation(text);
             }
         }
     }
@@ -195,35 +153,34 @@ impl Series<'_> {
         }
         self.cluster.wait_all_ready();
         let mut tally = Tally { kills: all.len() as u64, ready: start.elapsed(), ..Tally::default() };
-        let mut complaints = Complaints::default();
-        self.check_feed(Vec::new(), &mut tally, &mut complaints);
         let mut clients = self.clients();
-        for promises in &self.earlier {
+        for writes in &self.earlier {
             // Through another node than the first time.
             clients.rotate_left(1);
-            promises.check(&mut clients, &mut tally, &mut complaints);
+            writes.check(&mut clients, &mut tally);
         }
         tally.time = start.elapsed();
         report(&format!("all nodes killed, everything read again (seed {}): {tally}", self.options.seed));
         tally.kept = 0;
         *total += tally;
-        self.stop_on(&complaints);
+        self.stop_on_violations(&tally);
+    }
+
+    /// Panics while the cluster still exists, so that `KEEP_TEST_CLUSTERS` can keep its files.
+    fn stop_on_violations(&self, tally: &Tally) {
+        assert_eq!(
+            tally.violations, 0,
+            "{} nodes, seed {}: see above",
+            self.options.nodes, self.options.seed
+        );
     }
 
     fn clients(&self) -> Vec<HttpClient> {
         (0..self.cluster.len()).map(|node| self.cluster.client(node)).collect()
     }
-
-    /// Ends the run when something is wrong. The cluster's files are kept if `KEEP_TEST_CLUSTERS` says so.
-    fn stop_on(&self, complaints: &Complaints) {
-        if complaints.texts().is_empty() {
-            return;
-        }
-        panic!("{} nodes, seed {}: {:#?}", self.options.nodes, self.options.seed, complaints.texts());
-    }
 }
 
-/// Kills are half of all faults where they are asked for: what they can break matters most.
+/// If kills are enabled, they are at least half of all faults, because they can do the most harm.
 fn draw(kinds: &[FaultKind], rng: &mut Rng) -> FaultKind {
     if kinds.contains(&FaultKind::Kill) && rng.bool() {
         return FaultKind::Kill;

@@ -4,6 +4,11 @@ use std::fmt;
 use std::ops::AddAssign;
 use std::time::Duration;
 
+use support::cluster::report;
+
+/// Violations that are printed. Further ones are only counted.
+const VIOLATIONS_SHOWN_MAX: u64 = 20;
+
 /// Counts. Those of a run are the sums of those of its rounds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
@@ -19,26 +24,25 @@ pub struct Tally {
     pub other_faults: u64,
     /// Operations of clients whose outcome was recorded.
     pub operations: u64,
-    /// Those of them that a client does not know the outcome of.
+    /// Operations whose outcome the client does not know.
     pub unknown: u64,
     /// Acknowledged writes to keys of their own that were read back.
     pub kept: u64,
     /// Acknowledged writes that were not there afterwards.
     pub lost: u64,
-    /// Acknowledged writes that were there at another revision, so had been done again.
+    /// Acknowledged writes that were found at another revision, so were applied twice.
     pub doubled: u64,
-    /// Events that watchers have got, keys that they were shown included, and that were held against the writes.
-    pub events: u64,
-    /// Streams that watchers have followed.
-    pub streams: u64,
-    /// How often a watcher was shown all keys, because it asked for it or came back too late.
-    pub dumps: u64,
-    /// Keys that were gone because their time was over.
-    pub expiries: u64,
-    /// Revisions that no watcher of all keys has seen as they came.
-    pub unseen: u64,
-    /// Everything that was wrong, those two included.
+    /// All violations, including lost and doubled writes.
     pub violations: u64,
+}
+
+impl Tally {
+    pub fn add_violation(&mut self, text: String) {
+        self.violations += 1;
+        if self.violations <= VIOLATIONS_SHOWN_MAX {
+            report(&format!("violation: {text}"));
+        }
+    }
 }
 
 impl AddAssign for Tally {
@@ -53,11 +57,7 @@ impl AddAssign for Tally {
         self.kept += other.kept;
         self.lost += other.lost;
         self.doubled += other.doubled;
-        self.events += other.events;
-        self.streams += other.streams;
-        self.dumps += other.dumps;
-        self.expiries += other.expiries;
-        self.unseen += other.unseen;
+
         self.violations += other.violations;
     }
 }
@@ -67,8 +67,7 @@ impl fmt::Display for Tally {
         write!(
             f,
             "{} rounds, {:.2} minutes, ready after {:.2} s at most, {} kills -9, {} other faults, {} operations, \
-             {} unknown outcomes, {} writes read back, {} lost, {} doubled, {} events in {} streams and {} dumps, \
-             {} expiries, {} revisions unseen, {} violations",
+             {} unknown outcomes, {} writes read back, {} lost, {} doubled, {} violations",
             self.rounds,
             self.time.as_secs_f64() / 60.0,
             self.ready.as_secs_f64(),
@@ -79,11 +78,6 @@ impl fmt::Display for Tally {
             self.kept,
             self.lost,
             self.doubled,
-            self.events,
-            self.streams,
-            self.dumps,
-            self.expiries,
-            self.unseen,
             self.violations
         )
     }

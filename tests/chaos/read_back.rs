@@ -1,0 +1,84 @@
+//! Reads back the keys that one client wrote once, and compares them with the responses that it got.
+
+use super::tally::Tally;
+use support::http_client::HttpClient;
+use support::http_message::Answer;
+use support::workload::{Acknowledged, Mishap, MishapKind, WriterReport};
+
+/// The writes of one round.
+#[derive(Debug, Default)]
+pub struct Writes {
+    reports: Vec<WriterReport>,
+}
+
+impl Writes {
+    /// Remembers what a client has seen.
+    pub fn add(&mut self, report: WriterReport) {
+        self.reports.push(report);
+    }
+
+    /// How many writes were acknowledged.
+    pub fn acknowledged(&self) -> u64 {
+        self.reports.iter().map(|report| report.acknowledged.len() as u64).sum()
+    }
+
+    /// How many writes there were, and of how many the outcome is unknown.
+    pub fn operations(&self) -> (u64, u64) {
+        let mishaps = || self.reports.iter().flat_map(|report| &report.mishaps);
+        let unknown = mishaps().filter(|mishap| mishap.kind == MishapKind::Unknown).count();
+        (self.acknowledged() + mishaps().count() as u64, unknown as u64)
+    }
+
+    /// Reads every key. An acknowledged write must exist with its revision, and a refused one must not exist. A write
+    /// with an unknown outcome may be absent or have its own value.
+    pub fn check(&self, clients: &mut [HttpClient], tally: &mut Tally) {
+        let count = clients.len();
+        for (number, report) in self.reports.iter().enumerate() {
+            let client = &mut clients[(number + 1) % count];
+            for write in &report.acknowledged {
+                check_acknowledged(write, client, tally);
+            }
+            for mishap in &report.mishaps {
+                check_mishap(mishap, client, tally);
+            }
+        }
+    }
+}
+
+fn read(client: &mut HttpClient, key: &str) -> Result<Answer, String> {
+    let target = format!("/v1/storage/key/{key}?timeout=5m");
+    client.request("GET", &target, &[], b"").map_err(|failure| failure.to_string())
+}
+
+fn check_acknowledged(write: &Acknowledged, client: &mut HttpClient, tally: &mut Tally) {
+    tally.kept += 1;
+    match read(client, &write.key) {
+        Ok(answer) if answer.status == 200 && answer.text() == write.value => {
+            if answer.etag() != Some(write.revision) {
+                tally.doubled += 1;
+                let (key, revision, found) = (&write.key, write.revision, answer.etag());
+                tally.add_violation(format!("doubled: {key} was written at {revision}, is at {found:?}"));
+            }
+        }
+        Ok(answer) if answer.status == 200 || answer.status == 204 => {
+            tally.lost += 1;
+            tally.add_violation(format!("lost: {} of revision {}: {answer:?}", write.key, write.revision));
+        }
+        other => tally.add_violation(format!("{} cannot be read in a healthy cluster: {other:?}", write.key)),
+    }
+}
+
+fn check_mishap(mishap: &Mishap, client: &mut HttpClient, tally: &mut Tally) {
+    if mishap.kind == MishapKind::Wrong {
+        tally.add_violation(format!("wrong answer: {mishap}"));
+        return;
+    }
+    match read(client, &mishap.key) {
+        Ok(answer) if answer.status == 204 => {}
+        Ok(answer) if answer.status == 200 && mishap.kind == MishapKind::NotApplied => {
+            tally.add_violation(format!("there although it was refused: {mishap}"));
+        }
+        Ok(answer) if answer.status == 200 && answer.text() == mishap.value => {}
+        other => tally.add_violation(format!("not what was written: {mishap}: {other:?}")),
+    }
+}
