@@ -3,43 +3,32 @@
 use std::time::Duration;
 
 use super::Options;
-use super::generator::{Keys, Kind, Plan, run};
+use super::generator::{Keys, Kind};
 use super::report::{is_making_snapshot, page};
+use super::setup::{addresses, measure, role, usages, used_since, warm_up};
 use super::table::{Table, mebibytes};
-use super::usage::{Usage, device_bytes, directory_bytes};
-use support::cluster::{Cluster, ClusterOptions};
+use super::usage::{Usage, directory_bytes};
+use support::cluster::Cluster;
 use support::metrics::Metrics;
 
 /// After a start or a load, a node finishes its snapshot and makes the next file of its log.
 const REST: Duration = Duration::from_secs(3);
 
-/// See the program's help.
 pub fn amplification(options: &Options) {
-    let mut cluster_options = ClusterOptions::new(3);
-    cluster_options.parent_directory.clone_from(&options.directory);
-    let mut cluster = Cluster::start_with(&cluster_options);
+    let mut cluster = options.cluster(3, "");
     single_writes(options, &mut cluster);
     under_load(options, &mut cluster);
     idle(options, &mut cluster);
 }
 
-fn usages(cluster: &mut Cluster) -> Vec<Usage> {
-    (0..cluster.len()).map(|position| Usage::of(cluster.node(position).pid())).collect()
-}
-
-fn role(position: usize, leader: usize) -> String {
-    let role = if position == leader { "leader" } else { "follower" };
-    format!("host{} ({role})", position + 1)
-}
-
-/// Writes that come one by one: the smallest thing that a disk writes is a block.
+/// Writes that come one at a time. Each costs at least one disk block.
 fn single_writes(options: &Options, cluster: &mut Cluster) {
     let leader = cluster.leader();
     let title =
         "Bytes that a node has written (/proc/PID/io), per write of a value of 100 bytes, one per second";
     let mut table = Table::new(title, &["node", "bytes per write"]);
     let mut client = cluster.client(leader);
-    // What a start leaves to do is over by then.
+    // Waits for the work that follows a start.
     std::thread::sleep(REST);
     let before: Vec<Usage> = usages(cluster);
     for number in 0..options.idle_seconds {
@@ -47,8 +36,7 @@ fn single_writes(options: &Options, cluster: &mut Cluster) {
         assert_eq!(answer.map(|answer| answer.status).ok(), Some(200));
         std::thread::sleep(Duration::from_secs(1));
     }
-    for (position, before) in before.into_iter().enumerate() {
-        let used = Usage::of(cluster.node(position).pid()) - before;
+    for (position, used) in used_since(cluster, before).into_iter().enumerate() {
         let each = used.dirtied_bytes / options.idle_seconds;
         table.row(vec![role(position, leader), each.to_string()]);
     }
@@ -60,25 +48,14 @@ fn content(page: &Metrics) -> (f64, f64) {
     (page.value("keva_log_written_bytes_total"), page.value("keva_snapshot_written_bytes_total"))
 }
 
-/// All connections write as fast as they can, over so many keys that snapshots are large.
+/// All connections write as fast as they can, to enough keys that snapshots are large.
 fn under_load(options: &Options, cluster: &mut Cluster) {
-    let nodes: Vec<_> = (0..3).map(|position| cluster.client_address(position)).collect();
-    let plan = Plan {
-        nodes: nodes.clone(),
-        connections: options.connections,
-        kind: Kind::Write,
-        keys: Keys::Shared(options.keys),
-        value_bytes: options.value_bytes,
-        duration: Duration::from_secs(options.seconds),
-    };
-    let warm_up = Plan { duration: Duration::from_secs(2), ..plan.clone() };
-    run(&warm_up).unwrap_or_else(|error| panic!("load generator: {error}"));
+    let nodes = addresses(cluster);
+    let plan = options.plan(nodes.clone(), Kind::Write, Keys::Shared(options.keys));
+    warm_up(&plan, 2);
     let leader = cluster.leader();
     let pages_before: Vec<Metrics> = nodes.iter().map(|node| page(*node)).collect();
-    let (before, device_before) = (usages(cluster), device_bytes(cluster.directory()));
-    let outcome = run(&plan).unwrap_or_else(|error| panic!("load generator: {error}"));
-    assert!(outcome.refused.is_empty(), "not every answer was a 200: {:?}", outcome.refused);
-    let (after, device_after) = (usages(cluster), device_bytes(cluster.directory()));
+    let (outcome, cost) = measure(cluster, &plan);
     let title = format!(
         "Bytes that a node has written (/proc/PID/io) under full load, {:.0} writes of {} bytes per second for {} s, \
          and per byte of log entries and snapshots",
@@ -88,11 +65,11 @@ fn under_load(options: &Options, cluster: &mut Cluster) {
     );
     let mut table = Table::new(&title, &["node", "entries", "snapshots", "written", "written / content"]);
     let mut total = 0.0;
-    for (position, (before, after)) in before.into_iter().zip(after).enumerate() {
+    for (position, used) in cost.nodes.iter().enumerate() {
         let (log_before, snapshots_before) = content(&pages_before[position]);
         let (log, snapshots) = content(&page(nodes[position]));
         let (log, snapshots) = (log - log_before, snapshots - snapshots_before);
-        let written = (after - before).dirtied_bytes;
+        let written = used.dirtied_bytes;
         total += log + snapshots;
         table.row(vec![
             role(position, leader),
@@ -102,16 +79,15 @@ fn under_load(options: &Options, cluster: &mut Cluster) {
             format!("{:.2}", written as f64 / (log + snapshots)),
         ]);
     }
-    if let (Some(before), Some(after)) = (device_before, device_after) {
-        let written = after.saturating_sub(before);
+    if let Some(written) = cost.device_bytes {
         let ratio = format!("{:.2}", written as f64 / total);
-        let name = "device, by anybody".to_owned();
+        let name = "device, all processes".to_owned();
         table.row(vec![name, String::new(), String::new(), mebibytes(written), ratio]);
     }
     table.print();
 }
 
-/// Nobody asks for anything. The nodes are started again before, so that they are reading their files all the time.
+/// No requests. The nodes are restarted first, so that they scrub their files during the measurement.
 fn idle(options: &Options, cluster: &mut Cluster) {
     cluster.kill_at_once(&[0, 1, 2]);
     (0..3).for_each(|position| cluster.node(position).start());
@@ -123,16 +99,16 @@ fn idle(options: &Options, cluster: &mut Cluster) {
     let leader = cluster.leader();
     let before = usages(cluster);
     std::thread::sleep(Duration::from_secs(options.idle_seconds));
-    let after = usages(cluster);
+    let used = used_since(cluster, before);
     let title = format!(
         "Bytes that a node has written (/proc/PID/io) in {} s without a request, while it reads its files again to see \
          whether they are still right",
         options.idle_seconds
     );
     let mut table = Table::new(&title, &["node", "bytes", "directory"]);
-    for (position, (before, after)) in before.into_iter().zip(after).enumerate() {
+    for (position, used) in used.iter().enumerate() {
         let directory = directory_bytes(cluster.node(position).working_directory());
-        let written = (after - before).dirtied_bytes;
+        let written = used.dirtied_bytes;
         table.row(vec![role(position, leader), written.to_string(), mebibytes(directory)]);
     }
     table.print();

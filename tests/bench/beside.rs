@@ -1,4 +1,4 @@
-//! Keva beside other stores: the same requests from the same generator, in turns, so that all meet the same noise.
+//! Keva next to other stores. One generator sends the same requests to each in turn, so that all see the same noise.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -11,17 +11,17 @@ use clap::ValueEnum;
 use super::Options;
 use super::generator::{Keys, Kind, Outcome, Plan, run_with};
 use super::protocol::{ETCD_VALUE_BYTES_MAX, Protocol};
-use super::scenarios::cluster;
+use super::setup::addresses;
 use super::table::{Table, microseconds};
 use super::usage::Usage;
 use support::cluster::wait_for;
 use support::loopback::LoopbackAddress;
 
-/// Each store has so many turns for each load. Odd, so that one is in the middle.
+/// Turns of each store for each load. An odd number has a median.
 const ROUNDS: usize = 7;
 /// Keys that are written and read.
 const KEYS: usize = 10_000;
-/// Before each turn, on top of it.
+/// Unmeasured load before each turn.
 const WARM_UP: Duration = Duration::from_millis(500);
 
 /// A store to compare with.
@@ -49,28 +49,24 @@ struct Turn {
     processor: Duration,
 }
 
-/// See the program's help.
 pub fn beside(options: &Options) {
     let is_too_long = options.beside.contains(&Other::Etcd) && options.value_bytes > ETCD_VALUE_BYTES_MAX;
     assert!(!is_too_long, "beside etcd, --value-bytes is {ETCD_VALUE_BYTES_MAX} at most");
-    let mut cluster = cluster(options);
+    let mut cluster = options.cluster(3, "");
     let mut stores = vec![Store {
         name: "Keva",
         protocol: Protocol::Keva,
-        nodes: (0..3).map(|position| cluster.client_address(position)).collect(),
+        nodes: addresses(&cluster),
         pids: (0..3).map(|position| cluster.node(position).pid()).collect(),
         children: Vec::new(),
     }];
-    let addresses: Vec<LoopbackAddress> = options.beside.iter().map(|_| LoopbackAddress::take()).collect();
-    for (other, address) in options.beside.iter().zip(&addresses) {
+    let loopbacks: Vec<LoopbackAddress> = options.beside.iter().map(|_| LoopbackAddress::take()).collect();
+    for (other, address) in options.beside.iter().zip(&loopbacks) {
         stores.push(Store::start(*other, address, cluster.directory()));
     }
     for store in &stores {
-        store.run(&Plan {
-            keys: Keys::Each(KEYS),
-            duration: Duration::MAX,
-            ..store.plan(options, Kind::Write)
-        });
+        let fill = options.plan(store.nodes.clone(), Kind::Write, Keys::Each(KEYS));
+        store.run(&Plan { duration: Duration::MAX, ..fill });
     }
     for (name, kind) in [("Writes", Kind::Write), ("Linearizable reads", Kind::Read)] {
         let round = |_| stores.iter().map(|store| store.turn(options, kind)).collect();
@@ -86,9 +82,10 @@ pub fn beside(options: &Options) {
 fn print(title: &str, stores: &[Store], rounds: &[Vec<Turn>]) {
     let columns = ["", "per second", "Keva / this", "lowest ratio", "highest ratio", "p99", "CPU/request"];
     let mut table = Table::new(title, &columns);
-    for (place, store) in stores.iter().enumerate() {
+    for (position, store) in stores.iter().enumerate() {
         let sorted = |figure: &dyn Fn(&Turn, &Turn) -> f64| {
-            let mut figures: Vec<f64> = rounds.iter().map(|turns| figure(&turns[place], &turns[0])).collect();
+            let mut figures: Vec<f64> =
+                rounds.iter().map(|turns| figure(&turns[position], &turns[0])).collect();
             figures.sort_by(f64::total_cmp);
             figures
         };
@@ -144,17 +141,6 @@ impl Store {
         store
     }
 
-    fn plan(&self, options: &Options, kind: Kind) -> Plan {
-        Plan {
-            nodes: self.nodes.clone(),
-            connections: options.connections,
-            kind,
-            keys: Keys::Shared(KEYS),
-            value_bytes: options.value_bytes,
-            duration: Duration::from_secs(options.seconds),
-        }
-    }
-
     fn run(&self, plan: &Plan) -> Outcome {
         let outcome = run_with(self.protocol, plan).unwrap_or_else(|error| panic!("{}: {error}", self.name));
         assert!(outcome.refused.is_empty(), "{} has refused requests: {:?}", self.name, outcome.refused);
@@ -162,7 +148,7 @@ impl Store {
     }
 
     fn turn(&self, options: &Options, kind: Kind) -> Turn {
-        let plan = self.plan(options, kind);
+        let plan = options.plan(self.nodes.clone(), kind, Keys::Shared(KEYS));
         let processor = || self.pids.iter().map(|pid| Usage::of(*pid).processor).sum::<Duration>();
         self.run(&Plan { duration: WARM_UP, ..plan.clone() });
         let before = processor();

@@ -1,5 +1,5 @@
-//! A load generator that leaves the processor to the servers: one thread, one poll, and no more parsing than it takes
-//! to find the end of an answer.
+//! A load generator that leaves the processor to the servers: one thread, one poll, and only enough parsing to find the
+//! end of a response.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -20,9 +20,9 @@ const REQUESTS_PER_CONNECTION: usize = 64;
 pub enum Keys {
     /// Every connection has some of its own.
     Own,
-    /// So many, in turn over all connections.
+    /// This many keys, used in turn by all connections.
     Shared(usize),
-    /// So many, each once; then the run ends.
+    /// This many keys, each used once. Then the run ends.
     Each(usize),
 }
 
@@ -35,7 +35,7 @@ pub struct Plan {
     pub connections: usize,
     /// What to ask for.
     pub kind: Kind,
-    /// Of what.
+    /// Which keys to use.
     pub keys: Keys,
     /// Length of the values, in bytes.
     pub value_bytes: usize,
@@ -67,7 +67,7 @@ impl Outcome {
 }
 
 /// The value that this part of all sorted values does not exceed.
-pub fn percentile(sorted: &[Duration], part: f64) -> Duration {
+pub fn percentile<T: Copy + Default>(sorted: &[T], part: f64) -> T {
     let last = sorted.len().saturating_sub(1);
     sorted.get((last as f64 * part).round() as usize).copied().unwrap_or_default()
 }
@@ -84,9 +84,16 @@ struct Connection {
     received: Vec<u8>,
 }
 
-/// Runs the plan against Keva, to its end.
-pub fn run(plan: &Plan) -> std::io::Result<Outcome> {
-    run_with(Protocol::Keva, plan)
+/// Runs the plan against Keva.
+pub fn run(plan: &Plan) -> Outcome {
+    run_with(Protocol::Keva, plan).unwrap_or_else(|error| panic!("load generator: {error}"))
+}
+
+/// Like [`run`], but every response must have status 200.
+pub fn run_without_errors(plan: &Plan) -> Outcome {
+    let outcome = run(plan);
+    assert!(outcome.refused.is_empty(), "not every answer was a 200: {:?}", outcome.refused);
+    outcome
 }
 
 /// Runs the plan to its end.
@@ -129,7 +136,7 @@ pub fn run_with(protocol: Protocol, plan: &Plan) -> std::io::Result<Outcome> {
             connection.send()?;
             while connection.receive(&mut outcome)? {
                 if start.elapsed() >= plan.duration || !connection.prepare(plan, &value) {
-                    // What is still owed, or comes, is of no interest.
+                    // Pending acknowledgements and further input no longer matter.
                     poll.registry().deregister(&mut connection.stream)?;
                     running -= 1;
                     break;
@@ -187,12 +194,7 @@ impl Connection {
             }
             let mut buffer = [0; 16 << 10];
             match self.stream.read(&mut buffer) {
-                Ok(0) => {
-                    return Err(std::io::Error::new(
-                        ErrorKind::UnexpectedEof,
-                        "the node closed a connection",
-                    ));
-                }
+                Ok(0) => return Err(std::io::Error::other("the node closed a connection")),
                 Ok(count) => self.received.extend_from_slice(&buffer[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
                 Err(error) => return Err(error),

@@ -4,20 +4,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::Options;
-use super::generator::{Keys, Kind, Outcome, Plan, run};
+use super::generator::{Keys, Kind, Outcome, Plan, run, run_without_errors};
 use super::report::{is_making_snapshot, longest_turn, page, wait_while_making};
+use super::setup::{addresses, usages};
 use super::table::{Table, mebibytes, microseconds, seconds};
 use super::usage::{Usage, directory_bytes};
-use support::cluster::{Cluster, ClusterOptions};
+use support::cluster::Cluster;
 
-/// The load runs in slices, with a look at the nodes between two of them.
+/// The load runs in slices. The nodes are sampled between slices.
 const SLICE: Duration = Duration::from_secs(2);
 /// Rows of the series that is printed, however long it is.
 const SERIES_ROWS: usize = 12;
-/// With the log growing as long as this, no snapshot is ever taken here.
+/// No run here writes this much log, so no snapshot is taken.
 const NO_SNAPSHOTS: &str = "[storage]\nsnapshot_log_size = \"64GiB\"\n";
 
-/// A look at all nodes between two slices.
+/// The state of all nodes between two slices.
 struct Sample {
     requests: usize,
     /// The largest working directory.
@@ -32,7 +33,7 @@ struct Run {
     series: Vec<Sample>,
 }
 
-/// See the program's help: the same load with snapshots and without.
+/// The same overwrites with snapshots and without.
 pub fn growth(options: &Options) {
     let title = format!(
         "{} overwrites of {} keys with {} bytes over {} connections; the largest of three nodes each time",
@@ -75,20 +76,13 @@ pub fn growth(options: &Options) {
 }
 
 fn overwrite(options: &Options, settings: &str, requests: usize) -> Run {
-    let mut cluster = cluster(options, settings);
-    let plan = Plan {
-        nodes: (0..3).map(|position| cluster.client_address(position)).collect(),
-        connections: options.connections,
-        kind: Kind::Write,
-        keys: Keys::Shared(options.overwritten_keys),
-        value_bytes: options.value_bytes,
-        duration: SLICE,
-    };
+    let mut cluster = options.cluster(3, settings);
+    let load = options.plan(addresses(&cluster), Kind::Write, Keys::Shared(options.overwritten_keys));
+    let plan = Plan { duration: SLICE, ..load };
     let mut total = Outcome::default();
     let mut series = Vec::new();
     while total.latencies.len() < requests {
-        let outcome = run(&plan).unwrap_or_else(|error| panic!("load generator: {error}"));
-        assert!(outcome.refused.is_empty(), "not every answer was a 200: {:?}", outcome.refused);
+        let outcome = run_without_errors(&plan);
         total.elapsed += outcome.elapsed;
         total.latencies.extend(outcome.latencies);
         series.push(sample(&mut cluster, total.latencies.len()));
@@ -98,30 +92,20 @@ fn overwrite(options: &Options, settings: &str, requests: usize) -> Run {
 }
 
 fn sample(cluster: &mut Cluster, requests: usize) -> Sample {
-    let positions = 0..cluster.len();
-    let directories =
-        positions.clone().map(|position| directory_bytes(cluster.node(position).working_directory()));
-    let directory_bytes = directories.max().unwrap_or_default();
-    let memory = positions.map(|position| Usage::of(cluster.node(position).pid()).anonymous_bytes);
-    Sample { requests, directory_bytes, memory_bytes: memory.max().unwrap_or_default() }
+    let directory_bytes = (0..3).map(|position| directory(cluster, position)).max().unwrap_or_default();
+    let memory_bytes = usages(cluster).iter().map(|used| used.anonymous_bytes).max().unwrap_or_default();
+    Sample { requests, directory_bytes, memory_bytes }
 }
 
-fn cluster(options: &Options, settings: &str) -> Cluster {
-    let mut cluster_options = ClusterOptions::new(3).settings(settings);
-    cluster_options.parent_directory.clone_from(&options.directory);
-    Cluster::start_with(&cluster_options)
-}
-
-/// See the program's help: many keys, a snapshot of all of them, a restart from it, and a follower that lost its disk.
+/// Many keys: a snapshot of all of them, and a restart from it.
 pub fn keys(options: &Options) {
-    let mut cluster = cluster(options, "");
+    let mut cluster = options.cluster(3, "");
     let leader = cluster.leader();
     let title = format!("{} keys with {} bytes", options.keys, options.key_value_bytes);
     let mut table = Table::new(&title, &["of", "is"]);
 
     let plan = fill_plan(options, &cluster);
-    let outcome = run(&plan).unwrap_or_else(|error| panic!("load generator: {error}"));
-    assert!(outcome.refused.is_empty(), "not every answer was a 200: {:?}", outcome.refused);
+    let outcome = run_without_errors(&plan);
     table.row(vec!["writing them".into(), seconds(outcome.elapsed)]);
 
     let idle = snapshot_while_idle(options, &cluster, leader);
@@ -148,17 +132,10 @@ pub fn keys(options: &Options) {
     table.print();
 }
 
-/// One write of every key.
+/// One write of every key. The run ends when all keys are written.
 fn fill_plan(options: &Options, cluster: &Cluster) -> Plan {
-    Plan {
-        nodes: (0..3).map(|position| cluster.client_address(position)).collect(),
-        connections: options.connections,
-        kind: Kind::Write,
-        keys: Keys::Each(options.keys),
-        value_bytes: options.key_value_bytes,
-        // Ends when every key was written.
-        duration: Duration::MAX,
-    }
+    let plan = options.plan(addresses(cluster), Kind::Write, Keys::Each(options.keys));
+    Plan { value_bytes: options.key_value_bytes, duration: Duration::MAX, ..plan }
 }
 
 /// A snapshot of the leader, watched.
@@ -178,7 +155,7 @@ fn snapshot_while_idle(options: &Options, cluster: &Cluster, leader: usize) -> S
     let plan = Plan { keys: Keys::Shared(options.keys), duration, ..fill_plan(options, cluster) };
     wait_while_making(address);
     while !is_making_snapshot(&page(address)) {
-        run(&plan).unwrap_or_else(|error| panic!("load generator: {error}"));
+        run(&plan);
     }
     let before = page(address);
     assert!(is_making_snapshot(&before), "the snapshot was ready before the load had ended: take more keys");
@@ -195,30 +172,24 @@ fn snapshot_while_idle(options: &Options, cluster: &Cluster, leader: usize) -> S
 fn snapshot_under_load(options: &Options, cluster: &Cluster, leader: usize) -> SnapshotRun {
     let address = cluster.client_address(leader);
     let plan = Plan { keys: Keys::Shared(options.keys), duration: SLICE, ..fill_plan(options, cluster) };
-    let stale = Plan {
-        nodes: vec![address],
-        connections: 1,
-        kind: Kind::StaleRead,
-        keys: Keys::Shared(options.keys),
-        value_bytes: 0,
-        duration: Duration::from_millis(100),
-    };
-    let look = |plan: &Plan| run(plan).unwrap_or_else(|error| panic!("load generator: {error}"));
+    let reads = options.plan(vec![address], Kind::StaleRead, Keys::Shared(options.keys));
+    let stale = Plan { connections: 1, value_bytes: 0, duration: Duration::from_millis(100), ..reads };
+
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let load = scope.spawn(|| {
             while !done.load(Ordering::SeqCst) {
-                look(&plan);
+                run(&plan);
             }
         });
         let before = wait_while_making(address);
         while !is_making_snapshot(&page(address)) {
-            look(&stale);
+            run(&stale);
         }
         let start = Instant::now();
         let mut longest_read = Duration::ZERO;
         let after = loop {
-            longest_read = longest_read.max(look(&stale).percentile(1.0));
+            longest_read = longest_read.max(run(&stale).percentile(1.0));
             let page = page(address);
             if !is_making_snapshot(&page) {
                 break page;
@@ -236,12 +207,12 @@ fn directory(cluster: &mut Cluster, position: usize) -> u64 {
     directory_bytes(cluster.node(position).working_directory())
 }
 
-/// See the program's help: a follower that comes back with an empty disk while others write.
+/// A follower comes back with an empty disk while clients write.
 pub fn rejoin(options: &Options) {
-    let mut cluster = cluster(options, "");
+    let mut cluster = options.cluster(3, "");
     let leader = cluster.leader();
     let fill = fill_plan(options, &cluster);
-    run(&fill).unwrap_or_else(|error| panic!("load generator: {error}"));
+    run(&fill);
     let follower = cluster.others(leader)[0];
     let other = cluster.others(leader)[1];
     let plan = Plan {
@@ -250,17 +221,17 @@ pub fn rejoin(options: &Options) {
         duration: Duration::from_secs(1),
         ..fill
     };
-    let slice = |plan: &Plan| run(plan).unwrap_or_else(|error| panic!("load generator: {error}"));
-    let _warm_up = slice(&plan);
-    let normal = slice(&Plan { duration: Duration::from_secs(options.seconds), ..plan.clone() });
+
+    let _warm_up = run(&plan);
+    let normal = run(&Plan { duration: Duration::from_secs(options.seconds), ..plan.clone() });
     cluster.node(follower).kill();
-    let two_nodes = slice(&Plan { duration: Duration::from_secs(options.seconds), ..plan.clone() });
+    let two_nodes = run(&Plan { duration: Duration::from_secs(options.seconds), ..plan.clone() });
     std::fs::remove_dir_all(cluster.node(follower).working_directory()).expect("the directory is there");
     let start = Instant::now();
     cluster.start_node(follower);
     let mut meanwhile = Outcome::default();
     loop {
-        let outcome = slice(&plan);
+        let outcome = run(&plan);
         meanwhile.elapsed += outcome.elapsed;
         meanwhile.latencies.extend(outcome.latencies);
         if cluster.is_ready(follower) {

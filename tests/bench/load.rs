@@ -1,7 +1,6 @@
-//! Measures a cluster of three nodes on this machine: throughput, latency, idle cost, pauses when the leader goes,
-//! size.
+//! Measures a cluster on this machine: throughput, latency, idle cost, failover pauses, size.
 //!
-//! `scripts/bench.sh` builds and runs it. The figures are those of one machine that runs the nodes and the clients.
+//! `scripts/bench.sh` builds and runs it. The nodes and the clients share the machine.
 
 #![allow(unreachable_pub, reason = "modules of one program")]
 
@@ -10,10 +9,10 @@ mod beside;
 mod disk;
 mod generator;
 mod growth;
-mod listing;
 mod protocol;
 mod report;
 mod scenarios;
+mod setup;
 mod swarm;
 mod table;
 mod usage;
@@ -30,7 +29,7 @@ enum Part {
     Throughput,
     /// One connection, one write after the other, against the disk's own speed.
     Latency,
-    /// Processor, disk and messages when nobody asks for anything.
+    /// Processor, disk and messages without requests.
     Idle,
     /// Pauses of clients when the leader is killed and when it is asked to stop.
     Failover,
@@ -44,9 +43,7 @@ enum Part {
     Rejoin,
     /// Bytes written to the disk: by single writes, one per second; under full load; when idle.
     Amplification,
-    /// Many keys: all of them in pages, counted, and deleted, and what the others notice of it.
-    Listing,
-    /// Very many clients that follow keys: memory, processor, and how soon they learn what happens.
+    /// Very many watchers: memory, processor time, and the latency of events.
     Watchers,
 }
 
@@ -84,16 +81,16 @@ struct Options {
     /// Keys that the growth part overwrites
     #[arg(long, default_value_t = 1_000)]
     overwritten_keys: usize,
-    /// Keys of the keys, rejoin, amplification and listing parts
+    /// Keys of the keys, rejoin and amplification parts
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
     /// Length of their values in bytes
     #[arg(long, default_value_t = 100)]
     key_value_bytes: usize,
-    /// Clients of the watchers part that follow keys that nobody writes
+    /// Clients of the watchers part that watch unchanging keys
     #[arg(long, default_value_t = 5_000)]
     watchers: usize,
-    /// Clients of the watchers part who all see every write
+    /// Clients of the watchers part that all see every write
     #[arg(long, default_value_t = 1_000)]
     followers: usize,
     /// The nodes keep their data in a scratch directory in here; its file system is what is measured
@@ -125,7 +122,7 @@ fn main() {
             Part::Keys => growth::keys(&options),
             Part::Rejoin => growth::rejoin(&options),
             Part::Amplification => amplification::amplification(&options),
-            Part::Listing => listing::listing(&options),
+
             Part::Watchers => watchers::watchers(&options),
         }
     }

@@ -1,5 +1,5 @@
-//! What the load generator says to each store, and where an answer ends. Only as much of each protocol as that takes, so
-//! that the client costs all stores the same.
+//! The requests that the load generator sends to each store, and where a response ends. Only that much of each protocol
+//! is implemented, so that the client costs all stores the same.
 
 /// How a store is usually spoken to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,11 +30,11 @@ pub struct Answer {
     pub status: u16,
     /// Its length in bytes.
     pub length: usize,
-    /// What has to be sent in front of the next request.
+    /// Acknowledgements to send before the next request.
     pub owed: Vec<u8>,
 }
 
-/// The longest value that fits into one frame of HTTP/2, with room for its key.
+/// The longest value that fits into one frame of HTTP/2, with space for its key.
 pub const ETCD_VALUE_BYTES_MAX: usize = 16_000;
 /// For any failure of a store that has no status codes.
 const FAILED: u16 = 500;
@@ -112,7 +112,7 @@ fn number(bytes: &[u8]) -> usize {
 
 fn write_call(number: usize, kind: Kind, key: &str, value: &[u8], out: &mut Vec<u8>) {
     // HPACK (RFC 7541): POST and http are in the static table. The first request puts the other four headers into the
-    // dynamic one, as clients do, and later ones name their places.
+    // dynamic one, as clients do, and later ones refer to them by index.
     let mut headers = vec![0x83, 0x86];
     if number == 0 {
         out.extend(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
@@ -132,7 +132,7 @@ fn write_call(number: usize, kind: Kind, key: &str, value: &[u8], out: &mut Vec<
             );
         }
     } else {
-        headers.extend([65, 64, 63, 62].map(|place| 0x80 | place));
+        headers.extend([65, 64, 63, 62].map(|index| 0x80 | index));
     }
     let mut message = Vec::new();
     write_field(1, key.as_bytes(), &mut message);

@@ -1,4 +1,4 @@
-//! What a node says about itself in `GET /metrics`, between two looks.
+//! Reads a node's `GET /metrics`, and compares two readings.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use support::http_client::HttpClient;
 use support::metrics::Metrics;
 
-/// Between two looks at a node that makes a snapshot.
+/// Between two polls of a node that writes a snapshot.
 const PAUSE: Duration = Duration::from_millis(20);
 /// A snapshot that takes longer hangs.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(300);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The node's present page.
 pub fn page(node: SocketAddr) -> Metrics {
@@ -18,12 +18,12 @@ pub fn page(node: SocketAddr) -> Metrics {
     Metrics::parse(&answer.text()).unwrap_or_else(|error| panic!("/metrics: {error}"))
 }
 
-/// Whether a snapshot is in the making.
+/// Whether a snapshot is being written.
 pub fn is_making_snapshot(page: &Metrics) -> bool {
     page.value("keva_snapshot_draft_bytes") > 0.0
 }
 
-/// Waits until no snapshot is in the making, and returns the first page that says so.
+/// Waits until no snapshot is being written, and returns the first page that says so.
 pub fn wait_while_making(node: SocketAddr) -> Metrics {
     let start = Instant::now();
     loop {
@@ -31,13 +31,13 @@ pub fn wait_while_making(node: SocketAddr) -> Metrics {
         if !is_making_snapshot(&page) {
             return page;
         }
-        assert!(start.elapsed() < SNAPSHOT_PATIENCE, "the snapshot does not end");
+        assert!(start.elapsed() < SNAPSHOT_TIMEOUT, "the snapshot does not end");
         std::thread::sleep(PAUSE);
     }
 }
 
-/// The longest turn between two looks, with the label `snapshot`, and how many took longer than 5 ms. Exactly when it
-/// was the longest of all so far, else by the bucket it is in.
+/// The longest turn with the label `snapshot` between two readings, and how many turns took over 5 ms. The time is
+/// exact if it is a new maximum. Otherwise it is the end of its bucket.
 pub fn longest_turn(before: &Metrics, after: &Metrics, snapshot: &str) -> String {
     let labels = format!("snapshot=\"{snapshot}\"");
     let name = format!("keva_turn_seconds_max{{{labels}}}");

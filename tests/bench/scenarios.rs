@@ -1,62 +1,26 @@
-//! The parts of the report.
+//! The default parts of the report.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::Options;
 use super::disk::sync_times;
-use super::generator::{Keys, Kind, Outcome, Plan, percentile, run};
+use super::generator::{Keys, Kind, Outcome, Plan, percentile, run_without_errors};
+use super::setup::{Cost, addresses, measure, role, usages, used_since, warm_up};
 use super::table::{Table, mebibytes, microseconds, milliseconds};
-use super::usage::{Usage, device_bytes, peer_segments};
-use support::cluster::{Cluster, ClusterOptions};
+use super::usage::peer_segments;
 use support::failover::{Farewell, describe, run_round};
 use support::node_process::NodeProcess;
 
-/// Warms connections, page cache and the processor up before the clock starts.
-const WARM_UP: Duration = Duration::from_secs(1);
-/// The latency is measured in so many turns, each with its own look at the disk.
+/// The latency is measured in this many slices, each with its own measurement of the disk.
 const LATENCY_SLICES: u32 = 5;
-/// Looks at the disk before each measurement of a turn.
+/// Syncs that measure the disk before each slice.
 const DISK_SYNCS_PER_SLICE: usize = 200;
 
-/// Three nodes in the directory that is measured.
-pub fn cluster(options: &Options) -> Cluster {
-    let mut cluster_options = ClusterOptions::new(3);
-    cluster_options.parent_directory.clone_from(&options.directory);
-    Cluster::start_with(&cluster_options)
-}
-
-fn usage(cluster: &mut Cluster) -> Vec<Usage> {
-    (0..cluster.len()).map(|position| Usage::of(cluster.node(position).pid())).collect()
-}
-
-/// What a run has cost.
-struct Cost {
-    nodes: Vec<Usage>,
-    /// Written to the device under the data, `None` when that cannot be told.
-    device_bytes: Option<u64>,
-}
-
-/// Runs a plan and returns what came out, and what it has cost.
-fn measure(cluster: &mut Cluster, plan: &Plan) -> (Outcome, Cost) {
-    let warm_up = Plan { duration: WARM_UP, ..plan.clone() };
-    run(&warm_up).unwrap_or_else(|error| panic!("load generator: {error}"));
-    let (before, device_before) = (usage(cluster), device_bytes(cluster.directory()));
-    let outcome = run(plan).unwrap_or_else(|error| panic!("load generator: {error}"));
-    let (after, device_after) = (usage(cluster), device_bytes(cluster.directory()));
-    assert!(outcome.refused.is_empty(), "not every answer was a 200: {:?}", outcome.refused);
-    let cost = Cost {
-        nodes: after.into_iter().zip(before).map(|(after, before)| after - before).collect(),
-        device_bytes: device_before.zip(device_after).map(|(before, after)| after - before),
-    };
-    (outcome, cost)
-}
-
-/// See the program's help.
 pub fn throughput(options: &Options) {
-    let mut cluster = cluster(options);
+    let mut cluster = options.cluster(3, "");
     let leader = cluster.leader();
-    let everywhere: Vec<SocketAddr> = (0..3).map(|position| cluster.client_address(position)).collect();
+    let everywhere: Vec<SocketAddr> = addresses(&cluster);
     let one_follower = cluster.others(leader)[0];
     let targets = [
         ("all nodes", everywhere),
@@ -65,7 +29,7 @@ pub fn throughput(options: &Options) {
     ];
     let title = format!(
         "{} keep-alive connections, {}-byte values, {} s each; processor and disk of all three nodes together \
-         (device: everything that was written to the disk, by anybody)",
+         (device: everything that was written to the disk, by any process)",
         options.connections, options.value_bytes, options.seconds
     );
     let columns = [
@@ -83,14 +47,8 @@ pub fn throughput(options: &Options) {
     let mut table = Table::new(&title, &columns);
     for (name, nodes) in targets {
         for kind in [Kind::Write, Kind::Read] {
-            let plan = Plan {
-                nodes: nodes.clone(),
-                connections: options.connections,
-                kind,
-                keys: Keys::Own,
-                value_bytes: options.value_bytes,
-                duration: Duration::from_secs(options.seconds),
-            };
+            let plan = options.plan(nodes.clone(), kind, Keys::Own);
+            warm_up(&plan, 1);
             let (outcome, cost) = measure(&mut cluster, &plan);
             let what = if kind == Kind::Write { "writes" } else { "reads" };
             table.row(throughput_row(&format!("{what}, {name}"), &outcome, &cost));
@@ -120,10 +78,9 @@ fn throughput_row(name: &str, outcome: &Outcome, cost: &Cost) -> Vec<String> {
     ]
 }
 
-/// See the program's help. The disk is asked in turns with the nodes, because its speed changes with what else the
-/// machine does.
+/// The disk and the nodes are measured in turns, because the disk's speed changes with other load on the machine.
 pub fn latency(options: &Options) {
-    let mut cluster = cluster(options);
+    let mut cluster = options.cluster(3, "");
     let leader = cluster.leader();
     let follower = cluster.others(leader)[0];
     let directory = cluster.directory().to_owned();
@@ -138,16 +95,9 @@ pub fn latency(options: &Options) {
         for (_, position, kind, latencies) in &mut rows {
             let times = sync_times(&directory, DISK_SYNCS_PER_SLICE);
             disk.extend(times.unwrap_or_else(|error| panic!("{}: {error}", directory.display())));
-            let plan = Plan {
-                nodes: vec![cluster.client_address(*position)],
-                connections: 1,
-                kind: *kind,
-                keys: Keys::Own,
-                value_bytes: options.value_bytes,
-                duration: Duration::from_secs(options.seconds) / LATENCY_SLICES,
-            };
-            let outcome = run(&plan).unwrap_or_else(|error| panic!("load generator: {error}"));
-            assert!(outcome.refused.is_empty(), "not every answer was a 200: {:?}", outcome.refused);
+            let plan = options.plan(vec![cluster.client_address(*position)], *kind, Keys::Own);
+            let plan = Plan { connections: 1, duration: plan.duration / LATENCY_SLICES, ..plan };
+            let outcome = run_without_errors(&plan);
             latencies.extend(outcome.latencies);
         }
     }
@@ -177,27 +127,24 @@ pub fn latency(options: &Options) {
     table.print();
 }
 
-/// See the program's help.
 pub fn idle(options: &Options) {
-    let mut cluster = cluster(options);
+    let mut cluster = options.cluster(3, "");
     let ip = cluster.ip();
     let ports: Vec<u16> = (0..3).map(|position| cluster.peer_address(position).port()).collect();
-    // Whatever the start has left to do is over by then.
+    // Waits for the work that follows a start.
     std::thread::sleep(Duration::from_secs(2));
-    let (before, segments_before) = (usage(&mut cluster), peer_segments(ip, &ports));
+    let (before, segments_before) = (usages(&mut cluster), peer_segments(ip, &ports));
     let start = Instant::now();
     std::thread::sleep(Duration::from_secs(options.idle_seconds));
     let seconds = start.elapsed().as_secs_f64();
-    let (after, segments_after) = (usage(&mut cluster), peer_segments(ip, &ports));
+    let (used, segments_after) = (used_since(&mut cluster, before), peer_segments(ip, &ports));
 
     let title = format!("Idle for {seconds:.0} s");
     let mut table = Table::new(&title, &["", "CPU", "dirtied bytes", "RSS"]);
     let leader = cluster.leader();
-    for (position, (after, before)) in after.into_iter().zip(before).enumerate() {
-        let used = after - before;
-        let role = if position == leader { "leader" } else { "follower" };
+    for (position, used) in used.into_iter().enumerate() {
         table.row(vec![
-            format!("host{} ({role})", position + 1),
+            role(position, leader),
             format!("{:.3} %", 100.0 * used.processor.as_secs_f64() / seconds),
             used.dirtied_bytes.to_string(),
             mebibytes(used.memory_bytes),
@@ -217,9 +164,8 @@ pub fn idle(options: &Options) {
     }
 }
 
-/// See the program's help.
 pub fn failover(options: &Options) {
-    let mut cluster = cluster(options);
+    let mut cluster = options.cluster(3, "");
     let title = "Leader gone while clients write through every node, default settings: the longest pause that a client \
                  of another node saw, and its errors";
     let mut table = Table::new(title, &["", "errors", "pauses"]);
@@ -241,13 +187,12 @@ pub fn failover(options: &Options) {
     table.print();
 }
 
-/// See the program's help.
 pub fn size(options: &Options) {
     let program = NodeProcess::program();
     let bytes = std::fs::metadata(program).map_or(0, |metadata| metadata.len());
-    let mut cluster = cluster(options);
+    let mut cluster = options.cluster(3, "");
     std::thread::sleep(Duration::from_secs(2));
-    let memory: Vec<String> = usage(&mut cluster).iter().map(|used| mebibytes(used.memory_bytes)).collect();
+    let memory: Vec<String> = usages(&mut cluster).iter().map(|used| mebibytes(used.memory_bytes)).collect();
     let mut table = Table::new("Size", &["of", "is"]);
     table.row(vec!["program".to_owned(), format!("{bytes} bytes ({})", mebibytes(bytes))]);
     table.row(vec!["memory of an idle node (RSS)".to_owned(), memory.join(" ")]);

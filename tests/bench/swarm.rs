@@ -1,4 +1,4 @@
-//! Very many clients that follow keys, in one thread.
+//! Very many watchers on one thread.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -14,10 +14,10 @@ const CONNECTS_AT_A_TIME: usize = 50;
 const DESCRIPTORS_RESERVED: usize = 400;
 /// Digits of the time that a value begins and ends with, in microseconds.
 const TIME_DIGITS: usize = 16;
-/// What stands behind a value in an event.
+/// What follows the value in an event.
 const EVENT_END: &[u8] = b"\"}\n\n";
 
-/// A client that follows keys.
+/// One watch stream.
 #[derive(Debug)]
 struct Watcher {
     stream: TcpStream,
@@ -29,14 +29,14 @@ struct Watcher {
     latencies: Vec<u32>,
 }
 
-/// All of them.
+/// All watchers.
 #[derive(Debug)]
 pub struct Swarm {
     poll: Poll,
     watchers: Vec<Watcher>,
     /// The time that values name counts from here.
     start: Instant,
-    /// Comments: everything was sent up to here.
+    /// How many bookmark comments have arrived.
     pub comments: u64,
     buffer: Vec<u8>,
 }
@@ -50,7 +50,7 @@ pub fn connections_max() -> usize {
     current.saturating_sub(DESCRIPTORS_RESERVED)
 }
 
-/// A value that names this moment.
+/// A value that holds the current time, in microseconds since `start`.
 pub fn value_of(start: Instant) -> String {
     format!("{:0TIME_DIGITS$}", start.elapsed().as_micros())
 }
@@ -146,10 +146,10 @@ impl Watcher {
     fn take(&mut self, bytes: &[u8], now: Duration) -> u64 {
         self.rest.extend_from_slice(bytes);
         let mut comments = 0;
-        let mut place = 0;
-        while let Some(at) = find(&self.rest[place..], b"\n\n").map(|at| at + place) {
+        let mut offset = 0;
+        while let Some(at) = find(&self.rest[offset..], b"\n\n").map(|at| at + offset) {
             let end = at + 2;
-            if self.rest[place..end].ends_with(EVENT_END) {
+            if self.rest[offset..end].ends_with(EVENT_END) {
                 let digits = end - EVENT_END.len() - TIME_DIGITS..end - EVENT_END.len();
                 let sent =
                     self.rest[digits].iter().fold(0, |time, digit| time * 10 + u64::from(digit - b'0'));
@@ -158,10 +158,10 @@ impl Watcher {
             } else {
                 comments += 1;
             }
-            place = end;
+            offset = end;
         }
-        self.has_head |= find(&self.rest, b"\r\n\r\n").is_some() || place > 0;
-        self.rest.drain(..place);
+        self.has_head |= find(&self.rest, b"\r\n\r\n").is_some() || offset > 0;
+        self.rest.drain(..offset);
         comments
     }
 }

@@ -30,7 +30,7 @@ impl Usage {
         // The name, in parentheses, may contain blanks.
         let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
         let ticks = |position: usize| fields[position].parse::<u64>().expect("ticks are numbers");
-        // utime and stime are the fields 14 and 15 of the line, 11 and 12 behind the name.
+        // utime and stime are the fields 14 and 15 of the line, 11 and 12 after the name.
         let milliseconds = (ticks(11) + ticks(12)) * 1_000 / TICKS_PER_SECOND;
         Usage {
             processor: Duration::from_millis(milliseconds),
@@ -72,7 +72,7 @@ pub fn directory_bytes(directory: &Path) -> u64 {
     files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.blocks() * 512).sum()
 }
 
-/// Bytes that were written so far to the block device under this directory, by whomever. `None` when the file system
+/// Bytes that were written so far to the block device under this directory, by any process. `None` when the file system
 /// is not directly on a block device.
 pub fn device_bytes(directory: &Path) -> Option<u64> {
     let device = std::fs::metadata(directory).ok()?.dev();

@@ -1,27 +1,27 @@
-//! Clients that follow keys: what very many of them cost when nothing happens, and how soon they learn what happens.
+//! Watchers: what very many idle ones cost, and the latency of their events.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use super::Options;
-use super::generator::{Keys, Kind, Outcome, Plan, run};
+use super::generator::{Keys, Kind, Outcome, percentile, run_without_errors};
+use super::setup::warm_up;
 use super::swarm::{Swarm, connections_max, value_of};
 use super::table::{Table, mebibytes, microseconds};
 use super::usage::Usage;
-use support::cluster::{Cluster, ClusterOptions};
+use support::cluster::Cluster;
 use support::http_client::HttpClient;
 
-/// What a start leaves to do is over by then.
+/// Time for the work that follows a start.
 const REST: Duration = Duration::from_secs(3);
-/// Writes per second that all watchers of the second part see.
+/// Writes per second that all watchers of the second percentile see.
 const RATES: [u32; 3] = [100, 300, 1_000];
 /// Connections that write them.
 const WRITERS: u32 = 32;
-/// Until the last events have come.
+/// How long to wait for the last events.
 const LAST_EVENTS: Duration = Duration::from_secs(3);
 
-/// See the program's help.
 pub fn watchers(options: &Options) {
     let possible = connections_max();
     let count = options.watchers.min(possible);
@@ -37,9 +37,7 @@ pub fn watchers(options: &Options) {
 
 fn node(options: &Options, watchers: usize) -> Cluster {
     let settings = format!("[limits]\nclient_connections = {}\n", watchers + options.connections + 100);
-    let mut cluster_options = ClusterOptions::new(1).settings(&settings);
-    cluster_options.parent_directory.clone_from(&options.directory);
-    let cluster = Cluster::start_with(&cluster_options);
+    let cluster = options.cluster(1, &settings);
     std::thread::sleep(REST);
     cluster
 }
@@ -48,7 +46,7 @@ fn open(address: SocketAddr, targets: &[String], start: Instant) -> Swarm {
     Swarm::open(address, targets, start).unwrap_or_else(|error| panic!("watchers: {error}"))
 }
 
-/// Watchers of keys that nobody writes: half of them of a key, half of a prefix.
+/// Watchers of keys that do not change: half watch a key, half a prefix.
 fn idle(options: &Options, count: usize) {
     let mut cluster = node(options, count);
     let address = cluster.client_address(0);
@@ -81,14 +79,14 @@ fn idle(options: &Options, count: usize) {
     let cpu = |usage: Usage| format!("{:.3} %", 100.0 * usage.processor.as_secs_f64() / seconds);
     let each = used.anonymous_bytes.saturating_sub(alone.anonymous_bytes) / count.max(1) as u64;
     let title =
-        format!("One node and {count} watchers of keys that nobody writes, {seconds} s without requests");
+        format!("One node and {count} watchers of keys that do not change, {seconds} s without requests");
     let mut table = Table::new(&title, &["of", "is"]);
     let mut row = |name: &str, value: String| table.row(vec![name.to_owned(), value]);
     row("opening all streams", format!("{:.2} s", opened.as_secs_f64()));
-    row("memory without mapped files, nobody watches", mebibytes(alone.anonymous_bytes));
+    row("memory without mapped files, no watchers", mebibytes(alone.anonymous_bytes));
     row("with the watchers", mebibytes(used.anonymous_bytes));
     row("more per watcher", format!("{each} bytes"));
-    row("CPU, nobody watches", cpu(alone));
+    row("CPU, no watchers", cpu(alone));
     row("CPU with the watchers", cpu(used));
     row("comments per watcher and minute", format!("{:.1}", comments as f64 / count as f64 * 60.0 / seconds));
     table.print();
@@ -97,7 +95,7 @@ fn idle(options: &Options, count: usize) {
         options.connections, options.seconds
     );
     let mut table = Table::new(&title, &["", "per second", "p50", "p99", "of it alone"]);
-    for (name, outcome) in [("nobody watches".to_owned(), &without), (format!("{count} watchers"), &with)] {
+    for (name, outcome) in [("no watchers".to_owned(), &without), (format!("{count} watchers"), &with)] {
         table.row(vec![
             name,
             format!("{:.0}", outcome.rate()),
@@ -110,25 +108,15 @@ fn idle(options: &Options, count: usize) {
 }
 
 fn write(options: &Options, address: SocketAddr) -> Outcome {
-    let plan = Plan {
-        nodes: vec![address],
-        connections: options.connections,
-        kind: Kind::Write,
-        keys: Keys::Own,
-        value_bytes: options.value_bytes,
-        duration: Duration::from_secs(options.seconds),
-    };
-    let warm_up = Plan { duration: Duration::from_secs(1), ..plan.clone() };
-    run(&warm_up).unwrap_or_else(|error| panic!("load generator: {error}"));
-    let outcome = run(&plan).unwrap_or_else(|error| panic!("load generator: {error}"));
-    assert!(outcome.refused.is_empty(), "not every answer was a 200: {:?}", outcome.refused);
-    outcome
+    let plan = options.plan(vec![address], Kind::Write, Keys::Own);
+    warm_up(&plan, 1);
+    run_without_errors(&plan)
 }
 
-/// Watchers of the same prefix, who all see every write.
+/// Watchers of one prefix, which all see every write.
 fn fan_out(options: &Options, count: usize) {
     let title = format!(
-        "One node, {count} watchers who all see every write, {} s each; the time from the moment a write is sent to the \
+        "One node, {count} watchers that all see every write, {} s each; the time from the moment a write is sent to the \
          moment its event is read",
         options.seconds
     );
@@ -169,17 +157,17 @@ fn fan_out(options: &Options, count: usize) {
         let (done, closed) = (done.into_inner(), swarm.closed());
         let latencies = swarm.latencies();
         let per = |count: u64| format!("{:.0}", count as f64 / options.seconds as f64);
-        let worst = latencies.iter().map(|own| part(own, 0.99)).max().unwrap_or_default();
+        let worst = latencies.iter().map(|own| percentile(own, 0.99)).max().unwrap_or_default();
         let mut all: Vec<u32> = latencies.concat();
         all.sort_unstable();
         table.row(vec![
             rate.to_string(),
             per(done),
             per(all.len() as u64),
-            microseconds(micros(part(&all, 0.5))),
-            microseconds(micros(part(&all, 0.99))),
+            microseconds(micros(percentile(&all, 0.5))),
+            microseconds(micros(percentile(&all, 0.99))),
             microseconds(micros(worst)),
-            microseconds(micros(part(&all, 1.0))),
+            microseconds(micros(percentile(&all, 1.0))),
             (done * count as u64).saturating_sub(all.len() as u64).to_string(),
             closed.to_string(),
             format!("{:.0} %", 100.0 * used.processor.as_secs_f64() / options.seconds as f64),
@@ -189,7 +177,7 @@ fn fan_out(options: &Options, count: usize) {
     table.print();
 }
 
-/// One of the connections that write so many times per second together.
+/// One of the connections that together write `rate` times per second.
 fn write_paced(
     address: SocketAddr,
     number: u32,
@@ -206,7 +194,7 @@ fn write_paced(
         if is_over.load(Ordering::SeqCst) {
             break;
         }
-        // One that is late does not catch up: that would be a burst.
+        // A late writer does not catch up, because that would be a burst.
         next = (next + pause).max(Instant::now());
         let target = format!("/v1/storage/key/all/{number}/{}", count % 100);
         let answer = client.request("PUT", &target, &[], value_of(start).as_bytes());
@@ -214,11 +202,6 @@ fn write_paced(
         assert_eq!(answer.status, 200, "{}", answer.text());
         done.fetch_add(1, Ordering::SeqCst);
     }
-}
-
-fn part(sorted: &[u32], part: f64) -> u32 {
-    let last = sorted.len().saturating_sub(1);
-    sorted.get((last as f64 * part).round() as usize).copied().unwrap_or_default()
 }
 
 fn micros(count: u32) -> Duration {
