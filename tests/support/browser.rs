@@ -1,4 +1,4 @@
-//! Chromium without a window, told what to do through the DevTools protocol.
+//! Headless Chromium, controlled through the DevTools protocol.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -14,7 +14,7 @@ pub struct Browser {
     process: Child,
     input: Option<ChildStdin>,
     output: BufReader<ChildStdout>,
-    /// The name of the connection to the page.
+    /// The DevTools session of the page.
     session: Option<String>,
     calls: u64,
     _home: TempDir,
@@ -74,14 +74,14 @@ impl Browser {
         self.wait("document.readyState === 'complete'");
     }
 
-    /// Waits until the browser is at this address, whoever has led it there.
+    /// Waits until the browser shows this URL.
     pub fn wait_address(&mut self, url: &str) {
         wait_for(url, || {
             (self.call("Target.getTargetInfo", json!({}))["targetInfo"]["url"] == url).then_some(())
         });
     }
 
-    /// What a script in the page gives.
+    /// Evaluates a script in the page, and returns its result.
     pub fn run(&mut self, script: &str) -> Value {
         let mut answer =
             self.call("Runtime.evaluate", json!({ "expression": script, "returnByValue": true }));
@@ -97,7 +97,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // It ends with its input, and all its processes with it.
+        // Chromium and its child processes exit when this pipe closes.
         self.input = None;
         let _ = self.process.wait();
     }

@@ -14,24 +14,24 @@ use super::loopback::LoopbackAddress;
 use super::node_process::NodeProcess;
 use super::relay::Relays;
 
-/// How long a test waits for anything, however busy the machine is. It only ends tests that hang: no test passes or fails
-/// by how fast something is.
+/// How long a test waits for anything. It only ends tests that hang: no test depends on the speed of the machine.
 pub const PATIENCE: Duration = Duration::from_secs(240);
 
-/// `wait_time` of nodes that must not hold an election by themselves: the machine may stand still for a while.
+/// A `wait_time` so long that a stalled machine causes no election.
 pub const LONG_WAIT_TIME: &str = "20";
 
-/// Between two looks at what a test waits for.
+/// Between two polls.
 const PAUSE: Duration = Duration::from_millis(3);
 
-/// The time of requests that name none. A request that is answered only because its time is over comes too late.
+/// The default timeout of requests. It is longer than [`PATIENCE`], so a request that ends only by its timeout fails
+/// the test.
 const REQUEST_TIMEOUT: &str = "request_timeout = '5m'\n";
 
-/// Nodes with their configuration and data in a scratch directory. Dropping it kills the processes, removes the
-/// directory and, when the test has failed, prints the end of what each node said.
+/// Nodes with their configuration and data in a scratch directory. Dropping it kills the processes and removes the
+/// directory. If the test has failed, it prints the end of each node's log.
 #[derive(Debug)]
 pub struct Cluster {
-    // Before the others, so that no process outlives what it uses.
+    // Dropped first, so that no process outlives what it uses.
     nodes: Vec<NodeProcess>,
     relays: Relays,
     address: LoopbackAddress,
@@ -45,13 +45,14 @@ pub struct Cluster {
 pub struct ClusterOptions {
     /// How many nodes.
     pub nodes: usize,
-    /// `wait_time` of the nodes as it stands in the file, the last one for all nodes behind it; empty: the default.
+    /// `wait_time` of each node, as written in the file. The last one applies to all further nodes. Empty means the
+    /// default.
     pub wait_times: Vec<String>,
     /// Whether the nodes reach one another through relays.
     pub relayed: bool,
     /// More lines for the top of the configuration file.
     pub settings: String,
-    /// The address of each node; empty: all share one of this machine that nobody else uses.
+    /// The address of each node. If empty, all share one loopback address that no other test uses.
     pub ips: Vec<Ipv4Addr>,
     /// Where the scratch directory is made.
     pub parent_directory: PathBuf,
@@ -70,13 +71,13 @@ impl ClusterOptions {
         }
     }
 
-    /// With this `wait_time` for every node, as it stands in the file.
+    /// With this `wait_time` for every node, as written in the file.
     #[must_use]
     pub fn wait_time(self, wait_time: &str) -> ClusterOptions {
         self.wait_times(&[wait_time])
     }
 
-    /// With these `wait_time`s for the first nodes, the last one for all others.
+    /// With these `wait_time`s for the first nodes, and the last one for all others.
     #[must_use]
     pub fn wait_times(mut self, wait_times: &[&str]) -> ClusterOptions {
         self.wait_times = wait_times.iter().map(ToString::to_string).collect();
@@ -326,7 +327,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Asks again and again until `question` has an answer, and fails with `what` when there is none after [`PATIENCE`].
+/// Polls until `question` returns a value. Fails with `what` after [`PATIENCE`].
 pub fn wait_for<T>(what: &str, mut question: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -338,7 +339,7 @@ pub fn wait_for<T>(what: &str, mut question: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Writes a line past the test harness, which hides what a passing test prints.
+/// Writes a line directly to standard error, because the test harness hides the output of passing tests.
 pub fn report(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }

@@ -1,5 +1,4 @@
-//! What tests do to the working directories of real nodes, and how they ask about it.
-#![allow(unreachable_pub, reason = "shared by several test programs")]
+//! Helpers that change and inspect the working directories of real nodes.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -34,7 +33,7 @@ pub fn write_some(client: &mut HttpClient, name: &str, count: usize, kept: &mut 
     }
 }
 
-/// Waits until a node says all of `parts` in one line behind `offset` of its log.
+/// Waits until a node logs a line with all of `parts` after `offset`.
 pub fn wait_said(cluster: &mut Cluster, node: usize, offset: u64, parts: &[&str]) -> String {
     wait_for(&format!("host{} to say {parts:?}", node + 1), || {
         let said = cluster.node(node).log_since(offset);
@@ -42,7 +41,7 @@ pub fn wait_said(cluster: &mut Cluster, node: usize, offset: u64, parts: &[&str]
     })
 }
 
-/// Stops a node in good order.
+/// Stops a node cleanly.
 pub fn stop(cluster: &mut Cluster, node: usize) {
     cluster.node(node).terminate();
     assert!(cluster.node(node).wait_exit().success());
@@ -75,22 +74,22 @@ pub fn file_names(path: &Path) -> Vec<String> {
     files.map(|file| file.expect("an entry").file_name().to_string_lossy().into_owned()).collect()
 }
 
-/// What the files of a directory take. Files come and go meanwhile.
+/// The total size of the files in a directory. Files may come and go meanwhile.
 pub fn directory_bytes(path: &Path) -> u64 {
     let files = std::fs::read_dir(path).expect("a directory");
     files.filter_map(|file| file.ok()?.metadata().ok()).map(|metadata| metadata.len()).sum()
 }
 
-/// Changes a bit of the first log file that holds `needle`. Returns the file's name and the place.
+/// Flips a bit in the first log file that holds `needle`. Returns the file's name and the offset.
 pub fn flip_bit(directory: &Path, needle: &str) -> (String, usize) {
     for name in file_names(directory) {
         let path = directory.join(&name);
         let mut bytes = std::fs::read(&path).expect("a readable file");
-        let place = bytes.windows(needle.len()).position(|window| window == needle.as_bytes());
-        if let Some(place) = place.filter(|_| name.starts_with("seg-")) {
-            bytes[place] ^= 1;
+        let offset = bytes.windows(needle.len()).position(|window| window == needle.as_bytes());
+        if let Some(offset) = offset.filter(|_| name.starts_with("seg-")) {
+            bytes[offset] ^= 1;
             std::fs::write(&path, bytes).expect("a writable file");
-            return (name, place);
+            return (name, offset);
         }
     }
     panic!("no log file in {} holds {needle:?}", directory.display());

@@ -1,4 +1,4 @@
-//! Takes the leader away while clients write, and measures what they notice.
+//! Stops the leader while clients write, and measures what they notice.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use super::workload::{Acknowledged, Mishap, Writer, WriterReport};
 /// Writes that every client gets acknowledged before and after the leader goes.
 const WRITES_AROUND: usize = 30;
 
-/// How the leader goes.
+/// How the leader is stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Farewell {
     /// `kill -9`.
     Kill,
-    /// SIGTERM: it may hand its leadership over first.
+    /// SIGTERM: it may transfer leadership first.
     Terminate,
 }
 
@@ -22,7 +22,7 @@ pub enum Farewell {
 pub struct FailoverRound {
     /// The clients of the other nodes.
     pub bystanders: Vec<WriterReport>,
-    /// The client of the node that went.
+    /// The client of the stopped node.
     pub bereaved: WriterReport,
 }
 
@@ -43,8 +43,8 @@ impl FailoverRound {
     }
 }
 
-/// Lets clients write through every node, takes the leader away, waits until the others write again, and starts it
-/// again. `name` makes the keys unique.
+/// Lets clients write through every node, stops the leader, waits until the other nodes accept writes again, and
+/// restarts it. `name` makes the keys unique.
 pub fn run_round(cluster: &mut Cluster, farewell: Farewell, name: &str) -> FailoverRound {
     let leader = cluster.leader();
     let writer = |position: usize| {
@@ -85,14 +85,14 @@ pub fn make_leader(cluster: &Cluster, wanted: usize) {
     wait_for("the node to lead", || (client.ask("POST", &target, &[], b"").status == 200).then_some(()));
 }
 
-/// Waits until each of these has so many acknowledged writes more than before.
+/// Waits until each writer has `WRITES_AROUND` more acknowledged writes than in `so_far`.
 pub fn wait_acknowledged(writers: &[Writer], so_far: &[usize]) {
     for (writer, before) in writers.iter().zip(so_far) {
         wait_for("acknowledged writes", || (writer.acknowledged() >= before + WRITES_AROUND).then_some(()));
     }
 }
 
-/// Sorted durations in a few words.
+/// Summarizes durations in one line.
 pub fn describe(mut durations: Vec<Duration>) -> String {
     durations.sort_unstable();
     let at = |part: f64| -> f64 {

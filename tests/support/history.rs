@@ -70,7 +70,7 @@ pub enum Outcome {
 /// One operation of one client.
 #[derive(Clone, Copy, Debug)]
 pub struct Operation {
-    /// Who.
+    /// The client that sent it.
     pub client: u32,
     /// On which key.
     pub key: u32,

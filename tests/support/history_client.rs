@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::history::{Action, History, HistoryClock, Operation, Outcome, Version}
 use super::http_client::{Failure, HttpClient};
 use super::http_message::Answer;
 
-/// The time that a client grants the node, in the words of the API. Short, so that a paused node costs little.
+/// The `timeout` parameter of each request. Short, so that a paused node costs little.
 const NODE_TIMEOUT: &str = "timeout=1500ms";
 /// The time after which a client gives a node up.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,7 +28,6 @@ pub struct HistoryRun {
     /// What the keys start with.
     name: String,
     stop: AtomicBool,
-    recorded: AtomicUsize,
     next_value: AtomicU64,
 }
 
@@ -40,9 +39,8 @@ pub struct HistoryClients {
 }
 
 impl HistoryClients {
-    /// Starts `clients` threads that work on `keys` keys, which start with `name` and which nobody has used before. There
-    /// should be at least twice as many keys as clients: the more operations at a time are on a key, the harder it is to
-    /// search for a linearization.
+    /// Starts `clients` threads that work on `keys` new keys with the prefix `name`. There must be at least twice as
+    /// many keys as clients, because concurrent operations on one key make the search for a linearization hard.
     pub fn start(name: &str, nodes: Vec<SocketAddr>, clients: u32, keys: u32, seed: u64) -> HistoryClients {
         assert!(keys >= 2 * clients, "too few keys for the checker");
         let run = Arc::new(HistoryRun {
@@ -51,7 +49,7 @@ impl HistoryClients {
             keys,
             name: name.to_owned(),
             stop: AtomicBool::new(false),
-            recorded: AtomicUsize::new(0),
+
             next_value: AtomicU64::new(1),
         });
         let threads = (0..clients)
@@ -64,12 +62,7 @@ impl HistoryClients {
         HistoryClients { run, threads }
     }
 
-    /// Operations recorded so far.
-    pub fn recorded(&self) -> usize {
-        self.run.recorded.load(Ordering::Relaxed)
-    }
-
-    /// Panics when a client has given up: it says why itself.
+    /// Panics if a client thread has panicked.
     pub fn assert_working(&self) {
         assert!(!self.threads.iter().any(JoinHandle::is_finished), "a client has panicked: see above");
     }
@@ -176,16 +169,8 @@ impl HistoryClient {
         };
         let failed = matches!(outcome, Outcome::NotApplied | Outcome::Unknown);
         if !(failed && action == Action::Get) {
-            self.operations.push(Operation {
-                client: self.client,
-                key,
-                call,
-                end,
-                action,
-                outcome,
-                revision,
-            });
-            self.run.recorded.fetch_add(1, Ordering::Relaxed);
+            let client = self.client;
+            self.operations.push(Operation { client, key, call, end, action, outcome, revision });
         }
         !failed
     }

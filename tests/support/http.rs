@@ -1,5 +1,5 @@
 //! A client connection with a tiny one-node store behind it, and a strict reader of responses.
-#![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "each test binary uses its own part")]
+#![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
 
 use std::rc::Rc;
 
@@ -46,7 +46,7 @@ pub fn node(id: u64, name: &str) -> members::Member {
     }
 }
 
-/// What a node knows that counts nothing.
+/// A node's view in which all counters are zero.
 pub fn view(status: ReplicaStatus, members: Vec<Member<'_>>) -> NodeView<'_> {
     NodeView {
         members,
@@ -94,7 +94,7 @@ impl TestNode {
         }
     }
 
-    /// A stream begins; whoever waits is told at once that its time is over.
+    /// A stream begins, and a long poll times out at once.
     fn submit(&mut self, request: Request, how: Render, view: &NodeView<'_>) -> Response {
         let (revision, outcome) = match &how {
             Render::Watch(watch) => return watch.stream.response(self.store.applied_index()),
@@ -151,7 +151,7 @@ impl TestNode {
         match request {
             Request::Barrier | Request::OwnBarrier => (applied, Outcome::Reached),
             Request::TransferLeader { .. } => {
-                unreachable!("no request's head asks for it by a node's number")
+                unreachable!("HTTP requests name the target, and do not give its ID")
             }
             Request::Remove { .. } => (applied, Outcome::Removed),
             Request::Read { key, .. } => (applied, Outcome::Value(self.store.get(&key).cloned())),
@@ -166,7 +166,7 @@ impl TestNode {
     }
 
     fn apply(&mut self, write: Write) -> (Index, Outcome) {
-        assert_eq!(write.check(), Ok(()), "only what keeps the rules is asked of a node");
+        assert_eq!(write.check(), Ok(()), "only valid writes reach the node");
         let index = self.store.applied_index().next();
         let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq: index.0 };
         match self.store.apply(index, Payload { id, time: self.time, write }) {
@@ -176,7 +176,7 @@ impl TestNode {
     }
 }
 
-/// Of a node that is called `h`.
+/// The context of a node with the host name `h`.
 pub fn context() -> Rc<ClientContext> {
     let limits = LimitSettings { value_bytes_max: VALUE_BYTES_MAX, ..LimitSettings::default() };
     let hosts = HostNames::new(&["h"], &[]);
@@ -265,7 +265,7 @@ impl Client {
         self.connection.wants_shutdown_write() || self.connection.is_finished()
     }
 
-    /// The responses sent so far; the requests were no `HEAD`.
+    /// The responses sent so far. None of the requests may be a `HEAD`.
     pub fn responses(&self) -> Vec<Answer> {
         parse(&self.sent, |_| false)
     }
@@ -274,7 +274,7 @@ impl Client {
         self.responses().iter().map(|answer| answer.status).collect()
     }
 
-    /// One request, one response, then forgotten.
+    /// Sends one request, and takes its response out of `sent`.
     pub fn ask(&mut self, request: impl AsRef<[u8]>) -> Answer {
         let is_head = request.as_ref().starts_with(b"HEAD ");
         self.sent.clear();
@@ -284,15 +284,13 @@ impl Client {
         self.sent.clear();
         answers.remove(0)
     }
-}
 
-impl Client {
     /// One request in parts, one response.
     pub fn tell(&mut self, method: &str, target: &str, headers: &str, body: &str) -> Answer {
         self.ask(request(method, target, headers, body))
     }
 
-    /// What the node is asked by a request that must be understood.
+    /// The action that a valid request becomes.
     pub fn understood(method: &str, target: &str, headers: &str, body: &str) -> Action {
         let mut client = Client::new();
         client.connection.receive(client.now, request(method, target, headers, body).as_bytes());

@@ -1,4 +1,4 @@
-//! A small blocking HTTP/1.1 client that knows what a failure says about the request.
+//! A small blocking HTTP/1.1 client. After a failure it reports whether the request may have had an effect.
 
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
@@ -102,7 +102,7 @@ impl HttpClient {
         self.send(&Request::new(method, target, headers, body))
     }
 
-    /// The same from a node that answers.
+    /// Like [`HttpClient::request`], but panics if there is no answer.
     pub fn ask(&mut self, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
         let answer = self.request(method, target, headers, body);
         answer.unwrap_or_else(|failure| panic!("{method} {target} at {}: {failure}", self.address()))
@@ -145,8 +145,8 @@ impl Connection {
         Ok(Connection { stream, received: Vec::new() })
     }
 
-    /// Whether the node has kept its end open and silent. A connection that was closed while it was idle must not be
-    /// taken for one that was lost after the request.
+    /// Whether the connection is still open and has no unread data. A connection that was closed while idle must not be
+    /// mistaken for one that was lost after the request.
     fn is_usable(&self) -> bool {
         if !self.received.is_empty() || self.stream.set_nonblocking(true).is_err() {
             return false;

@@ -38,7 +38,7 @@ impl Answer {
         self.header("ETag")?.trim_start_matches("W/").strip_prefix('"')?.strip_suffix('"')?.parse().ok()
     }
 
-    /// Whether the connection ends behind this answer.
+    /// Whether the connection ends after this answer.
     pub fn is_last(&self) -> bool {
         let says = |word: &str| {
             self.header("Connection")
@@ -155,7 +155,7 @@ fn parse_chunks(bytes: &[u8], body: &mut Vec<u8>) -> io::Result<Option<usize>> {
             return Ok(None);
         }
         if &bytes[end..end + 2] != b"\r\n" {
-            return Err(malformed("no line end behind a chunk"));
+            return Err(malformed("no line end after a chunk"));
         }
         body.extend_from_slice(&bytes[start..end]);
         position = end + 2;

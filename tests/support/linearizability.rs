@@ -1,6 +1,6 @@
-//! Is a history linearizable? Asked key by key, from the values alone: revisions are not looked at, so an error in
-//! them cannot hide an error in the values. Only where too many operations were under way at a time to try all orders, as
-//! when a majority had no space for seconds, the order that the revisions claim must do.
+//! Checks key by key that a history is linearizable. It uses only the values, so wrong revisions cannot hide wrong
+//! values. If a key has too many concurrent operations to try all orders, for example after a majority had no space for
+//! seconds, the order of the revisions is checked instead.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use porcupine_rs::{Model, check_operations, check_operations_info, visualize_pat
 use super::history::{Action, History, Operation, Outcome};
 use super::witness;
 
-/// A key with more operations under way at a time is undecided: each one doubles what there is to try.
+/// A key with more concurrent operations is undecided: each one doubles the search.
 const AT_A_TIME_MAX: usize = 12;
 
 /// The end of an operation that may take effect at any time, or never.
@@ -61,11 +61,11 @@ pub fn check(history: &History) -> Result<(), String> {
     Ok(())
 }
 
-/// `false`: that is undecided.
+/// Returns `false` if the key is undecided.
 fn is_right(key: u32, operations: &[Operation]) -> Result<bool, String> {
     let seen = first_sightings(operations);
     let all: Vec<_> = operations.iter().filter_map(|operation| step_of(operation, &seen)).collect();
-    // Mostly it is right even if what may never take effect never does, and that is soon seen.
+    // Most histories are linearizable without the writes of unknown outcome, and that is quick to check.
     let certain: Vec<_> = all.iter().filter(|step| step.return_time != NEVER).cloned().collect();
     for steps in [&certain, &all] {
         if at_a_time(steps) > AT_A_TIME_MAX {
@@ -110,7 +110,8 @@ fn step_of(operation: &Operation, seen: &BTreeMap<u64, u64>) -> Option<porcupine
         Outcome::ConditionFailed(_) => Some(false),
         Outcome::Unknown => None,
     };
-    // An unknown write may take effect at any time. Whoever saw its value proves that it had by then.
+    // A write with an unknown outcome may take effect at any time. A client that saw its value proves that it had by
+    // then.
     let sighting = operation.action.value().and_then(|value| seen.get(&value).copied());
     let (end, done) = match (done, sighting) {
         (Some(_), _) => (operation.end, done),

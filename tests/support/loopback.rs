@@ -1,8 +1,8 @@
 //! Addresses for test clusters that no other test, in this process or another, uses at the same time.
 //!
-//! Every address of 127.0.0.0/8 is this machine. A cluster takes one of them for itself and then uses fixed ports on
-//! it, so nothing has to be bound, released and hoped for. Taking an address means to listen on its guard port for as
-//! long as it is needed: the kernel lets only one process do so, and lets go when the process ends, however it ends.
+//! Every address in 127.0.0.0/8 is this machine. A cluster takes one for itself and uses fixed ports on it, so no port
+//! has to be released and bound again. Taking an address means listening on its guard port: the kernel lets only one
+//! process do that, and frees the port however the process ends.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -26,7 +26,7 @@ impl LoopbackAddress {
         for _ in 0..100_000 {
             let number = start.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
             let [_, second, third, fourth] = number.to_be_bytes();
-            // 127.0.x.x is left to people, and the last byte stays clear of what looks like a network or broadcast.
+            // 127.0.x.x is left for manual use. The last byte avoids network and broadcast addresses.
             let address = Ipv4Addr::new(127, 1 + second % 254, third, 1 + fourth % 254);
             if let Ok(guard) = TcpListener::bind((address, GUARD_PORT)) {
                 return LoopbackAddress { address, _guard: guard };

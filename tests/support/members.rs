@@ -1,4 +1,4 @@
-//! Lists of members for tests: nodes with small numbers, called n1, n2 and so on.
+//! Configurations for tests: nodes with small IDs, named n1, n2 and so on.
 
 use keva::raft::members::{Configuration, LEVEL, Member, Membership, first_entry};
 use keva::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
@@ -26,12 +26,12 @@ pub fn voters(count: u64, wait_time_ms: u64) -> Configuration {
     Configuration::new(ClusterId(7), None, (1..=count).map(|id| member(NodeId(id), wait_time_ms)).collect())
 }
 
-/// A member of that cluster says this.
+/// What a member of this cluster announces.
 pub fn membership(cluster: u64) -> Option<Membership> {
     Some(Membership { cluster: ClusterId(cluster), before: None, level: 1, listed: Index(1), list_crc: 0 })
 }
 
-/// What a node of this cluster is started with: it waits for the others without end.
+/// The bootstrap settings of a node of this cluster. It waits for the other nodes without a time limit.
 pub fn beginning(id: NodeId, configuration: &Configuration) -> BootstrapConfig {
     let (own, others) = configuration.members().iter().cloned().partition::<Vec<Member>, _>(|it| it.id == id);
     BootstrapConfig {
@@ -44,7 +44,7 @@ pub fn beginning(id: NodeId, configuration: &Configuration) -> BootstrapConfig {
     }
 }
 
-/// The state in a snapshot, which the members come before.
+/// The state in a snapshot, which follows the configuration entry.
 pub fn state_bytes(snapshot: &[u8]) -> &[u8] {
     &snapshot[first_entry(snapshot).map_or(0, |members| members.bytes().len())..]
 }

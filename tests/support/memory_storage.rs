@@ -17,15 +17,13 @@ pub struct MemoryStorage {
     /// Whatever is written into it is gone after a crash.
     draft: Option<Draft>,
     dirty: bool,
-    /// How often [`Storage::sync`] had something to do.
-    pub syncs: u64,
     /// Bytes of entries under a snapshot that stay.
     pub margin_bytes: u64,
     /// How much fits; everything when it is `None`.
     pub space: Option<Space>,
     /// What is broken.
     pub faults: Faults,
-    /// How often somebody asked whether it is full. All copies of the disk share it.
+    /// Counts the calls of `is_full`. All clones of the disk share it.
     pub looks: Arc<AtomicU64>,
 }
 
@@ -34,26 +32,26 @@ pub struct MemoryStorage {
 pub struct Space {
     /// In all.
     pub bytes: u64,
-    /// What of it only upkeep may use.
+    /// The part that only upkeep may use.
     pub reserve: u64,
 }
 
-/// How a disk fails.
+/// How a disk fails. All clones share the atomic fields, so a test can switch them while a node owns the disk.
 #[derive(Clone, Default, Debug)]
 pub struct Faults {
     /// This entry cannot be read.
     pub unreadable: Option<Index>,
-    /// The next syncs fail. All copies of the disk share it, so that a test can switch it while a node has the disk.
+    /// Syncs fail.
     pub failing_sync: Arc<AtomicBool>,
-    /// A sync that begins does not end. Shared like the one above.
+    /// A sync that begins does not end.
     pub hangs: Arc<AtomicBool>,
-    /// No space for growth, nor for another snapshot. Shared like the ones above.
+    /// No space for growth or for another snapshot.
     pub full: Arc<AtomicBool>,
-    /// No space for anything. Shared like the ones above.
+    /// No space for anything.
     pub stuffed: Arc<AtomicBool>,
-    /// What is read back of a draft is not what was written. Shared like the ones above.
+    /// A draft reads back other bytes than were written.
     pub rotten_drafts: Arc<AtomicBool>,
-    /// Bytes that each entry takes besides its own, as one does that is alone in a file. Shared like the ones above.
+    /// Extra bytes that each entry takes, as if it were alone in its segment.
     pub waste: Arc<AtomicU64>,
 }
 
@@ -73,13 +71,13 @@ struct Draft {
     content: Vec<u8>,
 }
 
-/// What a snapshot of this content is called.
+/// The metadata of a snapshot with this content.
 pub fn snapshot_meta(last: EntryId, content: &[u8]) -> SnapshotMeta {
     SnapshotMeta { last, bytes: content.len() as u64, crc: crc32c::crc32c(content) }
 }
 
-/// What a snapshot holds where nothing applies the entries: a text that names the last one, repeated until it has this
-/// length. Without a length it is written once.
+/// Snapshot content for tests without a state machine: a text that names the last entry, repeated to fill `bytes`, or
+/// written once.
 pub fn snapshot_content(last: EntryId, bytes: Option<usize>) -> Vec<u8> {
     let text = format!("all up to {last}; ").into_bytes();
     let bytes = bytes.unwrap_or(text.len());
@@ -89,7 +87,7 @@ pub fn snapshot_content(last: EntryId, bytes: Option<usize>) -> Vec<u8> {
 }
 
 impl MemoryStorage {
-    /// A durable disk whose log begins behind a snapshot up to `last`.
+    /// A durable disk whose log begins after a snapshot up to `last`.
     pub fn compacted_at(last: EntryId) -> MemoryStorage {
         MemoryStorage::with_snapshot(last, &snapshot_content(last, None))
     }
@@ -105,7 +103,7 @@ impl MemoryStorage {
     #[must_use]
     pub fn crash(mut self) -> MemoryStorage {
         self.durable.incarnation = Incarnation(self.durable.incarnation.0 + 1);
-        MemoryStorage { written: self.durable.clone(), draft: None, dirty: false, syncs: 0, ..self }
+        MemoryStorage { written: self.durable.clone(), draft: None, dirty: false, ..self }
     }
 
     /// Which start of the node this is.
@@ -132,7 +130,7 @@ impl MemoryStorage {
     pub fn used(&self) -> u64 {
         let draft = self.draft.as_ref().map_or(0, |draft| draft.bytes);
         let snapshot = self.snapshot().map_or(0, |snapshot| snapshot.bytes);
-        // The room in a test is for what the test writes, and not for the first list of members.
+        // A test's space limit covers what the test writes, not the first configuration.
         let first = self.written.decode(Index(1)).filter(|first| first.kind() == EntryKind::Configuration);
         let members = first.map_or(0, |first| first.payload().len() as u64);
         let log = self.written.bytes_between(self.written.log_start.index, self.written.last_index());
@@ -173,7 +171,7 @@ impl Disk {
         self.decode(index).map(Entry::term)
     }
 
-    /// Of the entries behind `low` and up to `high`.
+    /// Bytes of the entries after `low`, up to `high`.
     fn bytes_between(&self, low: Index, high: Index) -> u64 {
         let entries = (low.0 + 1..=high.0).filter_map(|index| self.decode(Index(index)));
         entries.map(|entry| entry.bytes().len() as u64).sum()
@@ -315,7 +313,7 @@ impl Storage for MemoryStorage {
             return Err(StorageError::Refused("the disk of this test fails".into()));
         }
         self.durable = self.written.clone();
-        self.syncs += u64::from(self.dirty);
+
         self.dirty = false;
         Ok(())
     }

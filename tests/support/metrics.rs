@@ -1,13 +1,13 @@
-//! Reads the text format of Prometheus, version 0.0.4, strictly: whatever breaks its rules is an error.
+//! A strict parser for the Prometheus text format, version 0.0.4.
 
 use std::collections::BTreeMap;
 
-/// A page that keeps the rules.
+/// A valid page.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Metrics {
     /// Type of each metric.
     kinds: BTreeMap<String, String>,
-    /// Each sample, by its name with its labels as they stand there.
+    /// Each sample, by its name with its labels as written on the page.
     samples: BTreeMap<String, f64>,
 }
 
@@ -136,7 +136,7 @@ impl Metrics {
         buckets
     }
 
-    /// The value of a sample, by its name with its labels as they stand on the page.
+    /// The value of a sample, by its name with its labels as written on the page.
     pub fn sample(&self, name: &str) -> Option<f64> {
         self.samples.get(name).copied()
     }
@@ -146,7 +146,7 @@ impl Metrics {
         self.sample(name).unwrap_or_else(|| panic!("there is no {name} on the page"))
     }
 
-    /// All samples, by their names with their labels as they stand on the page.
+    /// All samples, by their names with their labels as written on the page.
     pub fn samples(&self) -> impl Iterator<Item = (&str, f64)> {
         self.samples.iter().map(|(name, value)| (name.as_str(), *value))
     }
@@ -206,7 +206,7 @@ fn end_of_text(text: &str) -> Option<usize> {
     None
 }
 
-/// Letters, digits and underscores, no digit in front; colons are for rules of a server, not for programs.
+/// Lowercase letters, digits and underscores, with no leading digit. Prometheus reserves colons for recording rules.
 fn check_name(name: &str, is_metric: bool) -> Result<(), String> {
     let is_legal = name
         .bytes()

@@ -38,7 +38,7 @@ pub struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// A node that is not running yet. Its standard error goes to `log_file`, behind what is there.
+    /// A node that is not running yet. Its standard error is appended to `log_file`.
     pub fn new(identity: &str, config_file: &Path, working_directory: &Path, log_file: &Path) -> NodeProcess {
         NodeProcess {
             identity: identity.to_owned(),
@@ -61,7 +61,7 @@ impl NodeProcess {
     /// Starts the process. It may still refuse to run: see [`NodeProcess::wait_exit`].
     pub fn start(&mut self) {
         assert!(!self.is_running(), "{} is running already", self.identity);
-        heed_signals();
+        reset_ignored_signals();
         let log =
             OpenOptions::new().create(true).append(true).open(&self.log_file).expect("open the log file");
         let mut words = self.launcher.iter().map(OsString::from).chain([self.program.as_os_str().into()]);
@@ -131,7 +131,7 @@ impl NodeProcess {
         self.child.as_ref().unwrap_or_else(|| panic!("{} was not started", self.identity)).id()
     }
 
-    /// Kills the process as a power cut would, as far as a process can tell, and waits until it is gone.
+    /// Kills the process with SIGKILL, and waits until it is gone.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             // It may have ended by itself a moment ago.
@@ -145,7 +145,7 @@ impl NodeProcess {
         self.signal(Signal::KILL);
     }
 
-    /// Stops the process in its tracks (SIGSTOP).
+    /// Pauses the process (SIGSTOP).
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
@@ -175,7 +175,7 @@ impl NodeProcess {
         status
     }
 
-    /// Panics if the process has ended, with what it said.
+    /// Panics if the process has ended, with the end of its log.
     pub fn assert_running(&mut self) {
         let Some(child) = &mut self.child else {
             panic!("{} is not running", self.identity);
@@ -194,7 +194,7 @@ impl NodeProcess {
         std::fs::metadata(&self.log_file).map_or(0, |metadata| metadata.len())
     }
 
-    /// What the node wrote behind this many bytes.
+    /// The node's log from this byte offset.
     pub fn log_since(&self, offset: u64) -> String {
         let mut bytes = Vec::new();
         if let Ok(mut file) = File::open(&self.log_file) {
@@ -211,7 +211,7 @@ impl NodeProcess {
 }
 
 impl Drop for NodeProcess {
-    /// In no test does a node fill its log.
+    /// Fails the test if the node has flooded its log.
     fn drop(&mut self) {
         self.kill();
         let minutes = self.created.elapsed().as_secs() / 60 + 1;
@@ -227,9 +227,9 @@ impl Drop for NodeProcess {
     }
 }
 
-/// In the background or under `nohup`, tests run with signals ignored, and would pass that on to the programs they
-/// start. A handler is not passed on.
-fn heed_signals() {
+/// In the background or under `nohup`, tests run with some signals ignored, and child programs would inherit that. They
+/// do not inherit a handler.
+fn reset_ignored_signals() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         for signal in [SIGHUP, SIGINT, SIGQUIT] {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{available_parallelism, scope};
 
-/// Calls `run` for each item, whose order is not kept. A panic in one of the calls is one of the caller.
+/// Calls `run` for each item, in any order. A panic in a call is passed on to the caller.
 pub fn for_each<T: Sync>(items: &[T], run: impl Fn(&T) + Sync) {
     let next = AtomicUsize::new(0);
     let work = || {

@@ -26,7 +26,7 @@ impl Place {
         Place { endpoints: endpoints.join(","), node: cluster.client_address(0), directory }
     }
 
-    /// The program with these words, without a terminal, whoever runs the tests.
+    /// The program with these arguments. It has no terminal, even if the tests have one.
     pub fn keva(&self, words: &[&str]) -> Command {
         let mut command = Command::new("setsid");
         command.arg(crate::built::program()).args(words);
@@ -72,7 +72,8 @@ impl Running {
         kill_process(Pid::from_child(&self.0), signal).expect("it was not waited for");
     }
 
-    /// Waits until it has ended. Gives its exit code and what it has said, which is little.
+    /// Waits until it has ended. Returns its exit code, standard output and standard error, which must fit in the
+    /// pipes.
     pub fn end(mut self) -> (Option<i32>, String, String) {
         wait_for("the program ends", || (!self.is_running()).then_some(()));
         let read = |pipe: Option<&mut dyn Read>| {
@@ -105,9 +106,9 @@ pub fn check_end(child: Running, code: i32, stdout: &str, part: &str) {
     }
 }
 
-/// Whether there is a process with this number, as a command wrote it into a file.
+/// Whether the process with this PID is running. `pid` is the text that a command wrote into a file.
 pub fn runs(pid: &str) -> bool {
-    // Who has ended, and was not waited for, does nothing any more.
+    // A zombie does not count.
     std::fs::read_to_string(Path::new("/proc").join(pid.trim()).join("stat"))
         .is_ok_and(|stat| !stat.contains(") Z "))
 }

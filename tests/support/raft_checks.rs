@@ -85,7 +85,7 @@ impl Checks {
         assert!(content == expected, "{id}: the snapshot up to {last} has another content");
     }
 
-    /// A promise leaves: what it promises must be durable.
+    /// Checks an outgoing message: its vote or acknowledgement must be durable.
     pub fn check_promise(&mut self, disk: &MemoryStorage, envelope: &Envelope) {
         let Envelope { from, to, term, message } = envelope;
         let durable = disk.durable_hard_state();

@@ -16,7 +16,7 @@ use super::raft_text::{parse_envelope, parse_id, parse_node};
 /// What a story can say. Nodes are numbers. Where nodes may be left out, all that run are meant.
 #[derive(goldenscript::Command)]
 pub enum StoryCommand {
-    /// Starts a cluster. With `leader`, that node has been elected in term 1 and everybody knows. With `only`, the
+    /// Starts a cluster. With `leader`, that node has been elected in term 1 and all nodes know that. With `only`, the
     /// other nodes are down, and the story speaks for them. A node's disk is given as the terms of its entries, and
     /// optionally term=, vote=, commit= and snapshot=. Spare nodes are new, and run.
     /// Example: cluster nodes=3 spare=1 n1="1 1 2 term=3 vote=2"
@@ -34,11 +34,11 @@ pub enum StoryCommand {
     },
     /// The clock moves to the node's deadline, and that node alone notices. Example: timeout 1
     Timeout(u64),
-    /// Time passes in milliseconds and nobody notices. Example: advance 500
+    /// Time passes in milliseconds and no node handles its deadline. Example: advance 500
     Advance(u64),
     /// The node looks at the clock. Example: tick 1
     Tick(u64),
-    /// Time passes in milliseconds; everybody takes turns, each message travels for 1 ms. Shows what the nodes become,
+    /// Time passes in milliseconds; all nodes take turns, each message travels for 1 ms. Shows what the nodes become,
     /// not what they say. Example: run 1000
     Run(u64),
     /// Proposes commands, in order. Example: propose 1 a=1 b=2
@@ -54,7 +54,7 @@ pub enum StoryCommand {
     Read(u64),
     /// Asks for several reads. Quiet; tells how many were taken. Example: read_many 2 100
     ReadMany(u64, u64),
-    /// Asks the node to hand its leadership over. Example: transfer 1
+    /// Asks the node to transfer leadership. Example: transfer 1
     Transfer(u64),
     /// A new node asks the leader to join, under the name of another one if that is given; with votes=false, it stays
     /// a learner. Example: join 1 4 name=n3
@@ -118,7 +118,7 @@ pub enum StoryCommand {
         #[arg(key)]
         first: Option<usize>,
     },
-    /// Held messages are on their way again, behind all others.
+    /// Held messages are on their way again, after all others.
     Release,
     /// Messages arrive and nodes take turns until nothing is left to do. No time passes. Example: stabilize 1 2
     Stabilize(#[arg(pos, many, optional)] Vec<u64>),
@@ -140,8 +140,8 @@ pub enum StoryCommand {
         #[arg(key)]
         margin: Option<u64>,
     },
-    /// The node's disk has room for so many bytes of entries and snapshots, the last ones only for upkeep. Without a
-    /// number there is room for everything. Example: space 1 bytes=200 reserve=64
+    /// The node's disk has space for this many bytes of entries and snapshots, the last ones only for upkeep. Without a
+    /// number there is no limit. Example: space 1 bytes=200 reserve=64
     Space {
         node: u64,
         #[arg(key)]
@@ -284,18 +284,7 @@ fn run_command(
                 writeln!(output, "{count} {kind}")?;
             }
         }
-        disk_or_network => run_disk_command(cluster, disk_or_network, output)?,
-    }
-    Ok(())
-}
 
-/// The commands about processes and their disks.
-fn run_disk_command(
-    cluster: &mut Cluster,
-    command: &StoryCommand,
-    output: &mut String,
-) -> Result<(), Box<dyn Error>> {
-    match command {
         StoryCommand::Crash(id) => cluster.crash(NodeId(*id)),
         StoryCommand::Restart(id) => cluster.restart(NodeId(*id))?,
         StoryCommand::Disk(disks) => {
@@ -316,18 +305,7 @@ fn run_disk_command(
                 }
             }
         }
-        network => run_network_command(cluster, network, output)?,
-    }
-    Ok(())
-}
 
-/// The commands about messages and links.
-fn run_network_command(
-    cluster: &mut Cluster,
-    command: &StoryCommand,
-    output: &mut String,
-) -> Result<(), Box<dyn Error>> {
-    match command {
         StoryCommand::Deliver { to, from, kind, first } => {
             if cluster.deliver(&filter(to, *from, kind, *first))? == 0 {
                 return Err("there is nothing to deliver".into());
@@ -349,7 +327,6 @@ fn run_network_command(
         StoryCommand::Cut { from, to } => cluster.cut(NodeId(*from), NodeId(*to)),
         StoryCommand::Partition(side) => cluster.partition(&ids_of(side)),
         StoryCommand::Heal => cluster.heal(),
-        _ => unreachable!("handled by the caller"),
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 //! n1@2 -> n3 AppendEntries prev=4@1 [5@2, 6@2 a=1] commit=4        an envelope: sender@term -> receiver, message
 //! 5@2                                                              an entry without payload
 //! 6@2 a=1                                                          an entry with its payload
-//! 7@2 {n1 n2 n3 +n4}                                               one that lists the members, copies behind a plus
+//! 7@2 {n1 n2 n3 +n4}                                               one that lists the members, learners with a plus
 //! snapshot=5@2 size=16                                             a snapshot; crc= when it is not the usual content
 //! ```
 
@@ -45,7 +45,7 @@ pub fn entry_text(entry: Entry<'_>) -> String {
     }
 }
 
-/// `{n1 n2 +n3}`: the members, those without a vote behind a plus.
+/// `{n1 n2 +n3}`: the members, learners with a plus.
 pub fn members_text(configuration: &Configuration) -> String {
     let members = configuration.members().iter();
     let texts = members.map(|member| format!("{}{}", if member.votes { "" } else { "+" }, member.id));
@@ -151,7 +151,7 @@ fn snapshot_text(snapshot: &SnapshotMeta) -> String {
 }
 
 fn usual_snapshot(last: EntryId, bytes: u64) -> SnapshotMeta {
-    // A message may name any size; nobody needs the content of absurd ones.
+    // A message may name any size; the content of absurd ones is not needed.
     let bytes_made = usize::try_from(bytes.min(1 << 24)).expect("small");
     SnapshotMeta { bytes, ..snapshot_meta(last, &snapshot_content(last, Some(bytes_made))) }
 }
@@ -200,7 +200,7 @@ pub fn hard_state_text(hard_state: &HardState) -> String {
     format!("term {}, vote {vote}, commit {}", hard_state.term, hard_state.commit_index)
 }
 
-/// One line about a node's log: committed entries before the bar, a tilde behind what is not durable yet.
+/// One line about a node's log: committed entries before the bar, a tilde after entries that are not durable yet.
 pub fn log_text<S: Storage>(raft: &Raft<S>) -> String {
     let storage = raft.storage();
     let first = storage.log_start().index.next();
@@ -209,8 +209,8 @@ pub fn log_text<S: Storage>(raft: &Raft<S>) -> String {
         format!("{}{}", entry_text(entry), if Index(index) > raft.synced_index() { "~" } else { "" })
     };
     let texts = |low: Index, high: Index| (low.0..=high.0).map(text).collect::<Vec<String>>().join(", ");
-    let behind_commit = raft.commit_index().next().max(first);
-    let (known, rest) = (texts(first, raft.commit_index()), texts(behind_commit, raft.last_index()));
+    let after_commit = raft.commit_index().next().max(first);
+    let (known, rest) = (texts(first, raft.commit_index()), texts(after_commit, raft.last_index()));
     let start = match storage.log_start() {
         EntryId { index: Index(0), .. } => String::new(),
         start => format!("behind {start}: "),

@@ -1,9 +1,8 @@
 //! TCP relays between the nodes of a test cluster, to take links down without touching the nodes or the kernel.
 //!
-//! Each node dials each other node through a relay of its own. A relay that holds delivers nothing, in neither
-//! direction, and loses nothing either: what it held arrives when it is opened, as it does when a network comes back
-//! and TCP sends again. It can do so in one direction only, deliver late, or deliver in small pieces with pauses
-//! between them. It can also break the connections that stand, and write the names of HTTP headers as other proxies do.
+//! Each node dials each other node through its own relay. A relay that holds traffic delivers nothing and loses
+//! nothing: the data arrives when it is healed, as with TCP after a network outage. A relay can also hold one direction
+//! only, deliver late, deliver in small pieces, break its connections, and lowercase the names of HTTP headers.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -13,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// How often a relay looks whether it still holds, and whether it is to end.
 const PAUSE: Duration = Duration::from_millis(2);
-/// The pause behind each small piece.
+/// The pause after each small piece.
 const PIECE_PAUSE: Duration = Duration::from_micros(500);
 
 /// All relays of a cluster.
@@ -29,9 +28,9 @@ struct Link {
     to: usize,
     target: SocketAddr,
     /// What the one that dialled sends.
-    forth: Way,
+    forth: Direction,
     /// What it is sent.
-    back: Way,
+    back: Direction,
     /// Counts the times the connections were broken.
     breaks: AtomicU32,
     ended: AtomicBool,
@@ -39,7 +38,7 @@ struct Link {
 
 /// One direction of a link.
 #[derive(Debug, Default)]
-struct Way {
+struct Direction {
     held: AtomicBool,
     /// Milliseconds that everything waits before it is delivered.
     delay_ms: AtomicU32,
@@ -54,7 +53,7 @@ impl Relays {
     pub fn add(&mut self, from: usize, to: usize, listen: SocketAddr, target: SocketAddr) {
         let listener = TcpListener::bind(listen).expect("the address is this cluster's own");
         listener.set_nonblocking(true).expect("a socket option");
-        let (forth, back) = (Way::default(), Way::default());
+        let (forth, back) = (Direction::default(), Direction::default());
         let (breaks, ended) = (AtomicU32::new(0), AtomicBool::new(false));
         let link = Arc::new(Link { from, to, target, forth, back, breaks, ended });
         self.links.push(Arc::clone(&link));
@@ -85,37 +84,37 @@ impl Relays {
 
     /// Delivers everything that this node sends and is sent later by so many milliseconds.
     pub fn delay(&self, node: usize, delay_ms: u32) {
-        self.ways(|sender, receiver, way| {
+        self.directions(|sender, receiver, direction| {
             if sender == node || receiver == node {
-                way.delay_ms.store(delay_ms, Ordering::SeqCst);
+                direction.delay_ms.store(delay_ms, Ordering::SeqCst);
             }
         });
     }
 
     /// Delivers everything that this node sends and is sent in pieces of at most so many bytes, with pauses.
     pub fn chop(&self, node: usize, piece_bytes: usize) {
-        self.ways(|sender, receiver, way| {
+        self.directions(|sender, receiver, direction| {
             if sender == node || receiver == node {
-                way.piece_bytes.store(piece_bytes, Ordering::SeqCst);
+                direction.piece_bytes.store(piece_bytes, Ordering::SeqCst);
             }
         });
     }
 
-    /// Delivers all responses with the names of their headers in lower case, as HTTP/2 and many a proxy have them.
+    /// Delivers all responses with the names of their headers in lower case, as HTTP/2 and many proxies do.
     pub fn lower_names(&self) {
-        self.ways(|_, _, way| way.lowers_names.store(true, Ordering::SeqCst));
+        self.directions(|_, _, direction| direction.lowers_names.store(true, Ordering::SeqCst));
     }
 
     fn hold(&self, concerns: impl Fn(usize, usize) -> bool) {
-        self.ways(|sender, receiver, way| {
+        self.directions(|sender, receiver, direction| {
             if concerns(sender, receiver) {
-                way.held.store(true, Ordering::SeqCst);
+                direction.held.store(true, Ordering::SeqCst);
             }
         });
     }
 
     /// Visits every direction of every link, with its sender and its receiver.
-    fn ways(&self, visit: impl Fn(usize, usize, &Way)) {
+    fn directions(&self, visit: impl Fn(usize, usize, &Direction)) {
         for link in &self.links {
             visit(link.from, link.to, &link.forth);
             visit(link.to, link.from, &link.back);
@@ -124,10 +123,10 @@ impl Relays {
 
     /// Lets everything through again, at once and whole, what was held first.
     pub fn heal(&self) {
-        self.ways(|_, _, way| {
-            way.held.store(false, Ordering::SeqCst);
-            way.delay_ms.store(0, Ordering::SeqCst);
-            way.piece_bytes.store(0, Ordering::SeqCst);
+        self.directions(|_, _, direction| {
+            direction.held.store(false, Ordering::SeqCst);
+            direction.delay_ms.store(0, Ordering::SeqCst);
+            direction.piece_bytes.store(0, Ordering::SeqCst);
         });
     }
 
@@ -185,7 +184,7 @@ impl Link {
     }
 
     /// Carries bytes in one direction until either side or the relay ends the connection.
-    fn pump(&self, way: &Way, mut source: TcpStream, mut sink: TcpStream, breaks: u32) {
+    fn pump(&self, direction: &Direction, mut source: TcpStream, mut sink: TcpStream, breaks: u32) {
         source.set_nonblocking(false).expect("a socket option");
         source.set_read_timeout(Some(PAUSE)).expect("a socket option");
         sink.set_nodelay(true).expect("a socket option");
@@ -199,10 +198,10 @@ impl Link {
                 }
                 Err(_) => break,
             };
-            if way.lowers_names.load(Ordering::SeqCst) {
+            if direction.lowers_names.load(Ordering::SeqCst) {
                 lower_names(&mut buffer[..count]);
             }
-            let delivered = self.deliver(way, &buffer[..count], &mut sink, breaks);
+            let delivered = self.deliver(direction, &buffer[..count], &mut sink, breaks);
             if !matches!(delivered, Ok(true)) {
                 break;
             }
@@ -212,18 +211,24 @@ impl Link {
     }
 
     /// Hands bytes on as the state of this direction asks for. Says whether the connection is still wanted.
-    fn deliver(&self, way: &Way, bytes: &[u8], sink: &mut TcpStream, breaks: u32) -> std::io::Result<bool> {
+    fn deliver(
+        &self,
+        direction: &Direction,
+        bytes: &[u8],
+        sink: &mut TcpStream,
+        breaks: u32,
+    ) -> std::io::Result<bool> {
         let read_at = Instant::now();
         let mut rest = bytes;
         while !rest.is_empty() {
-            // Looked at again and again: whoever heals the links waits for nothing.
-            while way.is_held() || read_at.elapsed() < way.delay() {
+            // Polled, so that `heal` takes effect at once.
+            while direction.is_held() || read_at.elapsed() < direction.delay() {
                 if self.is_broken(breaks) {
                     return Ok(false);
                 }
                 std::thread::sleep(PAUSE);
             }
-            let piece_bytes = way.piece_bytes.load(Ordering::SeqCst);
+            let piece_bytes = direction.piece_bytes.load(Ordering::SeqCst);
             let (piece, others) =
                 rest.split_at(if piece_bytes == 0 { rest.len() } else { piece_bytes.min(rest.len()) });
             sink.write_all(piece)?;
@@ -236,7 +241,7 @@ impl Link {
     }
 }
 
-/// Every head that begins here, or right behind another one. A node sends each in one piece.
+/// Lowercases the header names of each response head in `bytes`. A node sends each head in one piece.
 fn lower_names(bytes: &mut [u8]) {
     let mut is_head = bytes.starts_with(b"HTTP/1.1 ");
     for line in bytes.split_mut(|byte| *byte == b'\n') {
@@ -251,7 +256,7 @@ fn lower_names(bytes: &mut [u8]) {
     }
 }
 
-impl Way {
+impl Direction {
     fn is_held(&self) -> bool {
         self.held.load(Ordering::SeqCst)
     }

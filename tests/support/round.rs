@@ -1,4 +1,4 @@
-//! A client that asks one node after the other.
+//! A client that uses the nodes in turn.
 
 use super::cluster::Cluster;
 use super::http_client::HttpClient;

@@ -4,7 +4,6 @@
 //! [`SimDisk`] is the disk, shared by handles; [`sim_region`](super::sim_region) is how the storage sees it. A crash is
 //! simulated in two steps: the storage gets an error from some operation and is dropped; then [`SimDisk::crash`]
 //! decides what is left.
-#![allow(unreachable_pub, reason = "shared by several test programs")]
 
 use std::cell::{Ref, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -22,10 +21,9 @@ pub const BLOCK_BYTES: usize = 512;
 /// What goes wrong, and when.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    /// The number of the operation at which the power goes: it reaches the disk as far as `crash_after` says, and it
-    /// and all later ones return an error.
+    /// The number of the operation at which the power fails. That operation and all later ones return an error.
     pub crash_at: Option<u64>,
-    /// When a snapshot gets its name, the power goes so many operations later.
+    /// The power fails this many operations after a snapshot gets its final name.
     pub crash_behind_snapshot: Option<u64>,
     /// Whether that operation is carried out first: a write is in the cache, a sync is complete.
     pub crash_after: bool,
@@ -96,7 +94,7 @@ pub(super) struct Work {
     pub(super) helpers: Vec<HelperWork>,
     /// Counts the batches of all.
     pub(super) number: u64,
-    /// How often somebody has waited for a batch.
+    /// How often the process has waited for a batch.
     pub(super) waits: u64,
 }
 
@@ -105,7 +103,7 @@ pub(super) struct Work {
 pub(super) struct HelperWork {
     pub(super) number: u64,
     pub(super) batch: Option<Vec<Change<SimDirectory>>>,
-    /// How the last batch ended, until somebody asks.
+    /// How the last batch ended, until the storage polls.
     pub(super) result: Option<io::Result<bool>>,
 }
 
@@ -218,8 +216,8 @@ impl SimDisk {
         state.files[&state.names[name]].cached.len()
     }
 
-    /// From now on a crash may also leave a block that is new at its beginning and old behind it: one more outcome
-    /// for each unsynced block, after "as last written".
+    /// From now on a crash may also leave a torn block, with new bytes at its start and old bytes after them. That is
+    /// one more outcome for each unsynced block, after "as last written".
     pub fn tear_blocks(&self) {
         self.0.borrow_mut().tears = true;
     }
@@ -326,12 +324,12 @@ impl SimDisk {
         });
     }
 
-    /// A sector of a file fails: whoever reads it from the disk gets an error.
+    /// A sector of a file fails: reading it from the disk returns an error.
     pub fn make_unreadable(&self, name: &str, offset: usize) {
         self.spoil(name, |file| file.unreadable = Some(offset));
     }
 
-    /// A sector of a file is bad for good: what is written there reads back as something else.
+    /// A sector of a file is permanently bad: what is written there reads back as something else.
     pub fn make_bad(&self, name: &str, offset: usize) {
         self.spoil(name, |file| file.bad = Some(offset));
     }
@@ -418,9 +416,9 @@ impl File {
         self.cached.resize(size, 0);
         self.durable.resize(size, 0);
         self.unsynced.retain(|block, versions| {
-            let room = size.saturating_sub(block * BLOCK_BYTES);
-            versions.iter_mut().for_each(|version| version.truncate(room));
-            room > 0
+            let capacity = size.saturating_sub(block * BLOCK_BYTES);
+            versions.iter_mut().for_each(|version| version.truncate(capacity));
+            capacity > 0
         });
         self.changes += 1;
     }

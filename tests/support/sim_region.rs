@@ -1,5 +1,4 @@
 //! The storage's view of the simulated disk: the working directory and its open files.
-#![allow(unreachable_pub, reason = "shared by several test programs")]
 
 use std::cell::OnceCell;
 use std::io;
@@ -32,7 +31,7 @@ struct SimHelper(SimDisk, usize);
 pub struct SimRegion {
     disk: SimDisk,
     id: u64,
-    /// The file as this process sees it. A file is open once at a time, so nobody else changes it, but for the disk.
+    /// The file as this process sees it. A file is open once at a time, so only disk faults change it otherwise.
     bytes: Vec<u8>,
     /// `State::rots` when these were the file's bytes.
     seen: u64,
@@ -135,7 +134,7 @@ impl Directory for SimDirectory {
         })
     }
 
-    /// At once and for good: earlier than a real disk does it for certain.
+    /// Durable at once, which a real disk does not guarantee.
     fn resize(&mut self, name: &str, size: usize) -> io::Result<()> {
         self.change(|state| {
             let id = *state.names.get(name).ok_or_else(|| not_found(name))?;

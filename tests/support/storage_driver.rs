@@ -1,6 +1,5 @@
 //! The storage next to a plain model of it, on a disk that crashes: what may be left after a crash, and what must.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
-#![allow(unreachable_pub, missing_docs, reason = "shared by several test programs")]
 
 use keva::limits::REUSED_SEGMENTS_MIN;
 use keva::raft::storage::{
@@ -23,7 +22,7 @@ pub struct State {
     pub snapshot: Option<(EntryId, Vec<u8>)>,
 }
 
-/// A snapshot in the making.
+/// A snapshot that is being written.
 #[derive(Clone, Debug)]
 struct Draft {
     last: EntryId,
@@ -47,7 +46,7 @@ impl State {
         EntryId::new(Term(self.log[index as usize - 1].0), Index(index))
     }
 
-    /// The log goes on behind a snapshot whose last entry it has; any other is replaced.
+    /// The log is kept if it has the snapshot's last entry, and is replaced otherwise.
     fn install(&mut self, last: EntryId, content: Vec<u8>) {
         let has = last.index.0 <= self.log.len() as u64 && self.id(last.index.0) == last;
         if !has {
@@ -57,8 +56,8 @@ impl State {
         self.snapshot = Some((last, content));
     }
 
-    /// Whether the storage may show this log behind `start`: all of it, or a beginning of it with at least `least`
-    /// entries.
+    /// Whether the storage may show `log` after `start`: it must be a prefix of the model's log that reaches index
+    /// `least`.
     fn shows(&self, start: EntryId, log: &[(u64, Vec<u8>)], least: usize) -> bool {
         let begin = start.index.0 as usize;
         begin <= self.covered() as usize
@@ -112,7 +111,7 @@ impl Driver {
         self.states.push((state, floor));
     }
 
-    /// Closes the storage in good order and opens it again. An error: the disk failed.
+    /// Closes the storage cleanly and opens it again. An error: the disk failed.
     pub fn close_and_open(&mut self) -> Result<(), StorageError> {
         self.draft = None;
         self.storage.take().expect("the storage is open").close()?;
@@ -229,7 +228,7 @@ impl Driver {
             _ if draft.received && draft.last.index <= self.state().hard_state.commit_index => {
                 self.drop_snapshot()
             }
-            // What the leader said of it is something else.
+            // The leader announced another checksum.
             2 if draft.written == draft.content.len() => {
                 self.draft = None;
                 let bytes = draft.content.len() as u64;
@@ -317,7 +316,7 @@ impl Driver {
         let progress = self.storage().finish_snapshot(received.then_some(meta))?;
         assert_eq!(progress, SnapshotProgress::Done(meta), "without a helper it is done at once");
         self.draft = None;
-        // What was there before it never comes back. Entries behind it are as durable as they were.
+        // The earlier states never come back. Entries after the snapshot are as durable as before.
         self.states.drain(..self.states.len() - 1);
         Ok(())
     }
@@ -446,7 +445,7 @@ impl Driver {
         let Some((found, _)) = self.states.iter().rev().find(fits) else {
             let last = snapshot.map(|(last, _)| last);
             panic!(
-                "recovered {entries} entries behind {start}, snapshot {last:?}, allowed: {:?}",
+                "recovered {entries} entries after {start}, snapshot {last:?}, allowed: {:?}",
                 self.shape()
             )
         };

@@ -1,6 +1,5 @@
 //! Storage on a simulated disk, ready for use, and what its tests compare it with.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
-#![allow(unreachable_pub, reason = "shared by several test programs")]
 
 use keva::limits::SNAPSHOT_CHUNK_BYTES;
 use keva::raft::entry::{Entry, EntryKind, encode_entry};
@@ -40,7 +39,7 @@ pub fn must_open(disk: &SimDisk, seed: u64) -> SimStorage {
     open(disk, seed).unwrap_or_else(|error| panic!("cannot open: {error}")).0
 }
 
-/// Opens node `a`'s storage for the only node of its cluster: nobody else has what it may lose.
+/// Opens node `a`'s storage as the only voter of its cluster, so no other node has its data.
 pub fn must_open_alone(disk: &SimDisk, seed: u64) -> SimStorage {
     let mut storage = must_open(disk, seed);
     storage.set_sole_voter(true).unwrap();
@@ -54,7 +53,7 @@ pub fn entry_bytes(index: u64, term: u64, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Appends an entry behind the last one.
+/// Appends an entry after the last one.
 pub fn append<D: Directory>(
     storage: &mut LogStorage<D>,
     term: u64,
@@ -80,7 +79,7 @@ pub fn set_term<D: Directory>(storage: &mut LogStorage<D>, term: u64) {
     storage.sync().unwrap();
 }
 
-/// Every entry behind the log's start as (term, payload), read and checked.
+/// Every entry after the log's start as (term, payload), read and checked.
 pub fn contents<D: Directory>(storage: &LogStorage<D>) -> Vec<(u64, Vec<u8>)> {
     (storage.log_start().index.0 + 1..=storage.last_index().0)
         .map(|index| {
@@ -118,16 +117,5 @@ pub fn take_snapshot<D: Directory>(
         storage.append_snapshot(part)?;
     }
     let meta = SnapshotMeta { last, bytes, crc: crc32c::crc32c(content) };
-    let progress = storage.finish_snapshot(received.then_some(meta))?;
-    Ok(progress)
-}
-
-/// `entries` entries of 1,000 bytes, four to a segment.
-pub fn with_entries(disk: &SimDisk, entries: u8) -> SimStorage {
-    let mut storage = must_open_alone(disk, 1);
-    set_term(&mut storage, 1);
-    for number in 1..=entries {
-        append_synced(&mut storage, 1, &[&[number; 970]]);
-    }
-    storage
+    storage.finish_snapshot(received.then_some(meta))
 }

@@ -1,6 +1,4 @@
-//! Events of a watch, out of the bytes of its stream.
-
-#![allow(unreachable_pub, reason = "several test programs share it")]
+//! Parses the events of a watch stream.
 
 use std::fmt;
 
@@ -20,7 +18,7 @@ pub struct Event {
     pub revision: u64,
     /// Of a `put`.
     pub value: Option<Vec<u8>>,
-    /// A client may go on from here.
+    /// A client may resume after this event.
     pub is_resumable: bool,
 }
 
@@ -33,10 +31,10 @@ impl fmt::Debug for Event {
     }
 }
 
-/// Reads an event, with the line ends behind it.
+/// Reads an event, including its final newlines.
 ///
 /// # Panics
-/// When it is none.
+/// If the bytes are not an event.
 pub fn parse(format: Format, bytes: &[u8]) -> Event {
     let text = std::str::from_utf8(bytes).expect("events are text");
     match format {

@@ -1,9 +1,9 @@
 //! Checks a history by the revisions that the answers carry.
 //!
-//! Every answer names the Raft index that it reflects, so the order in which the cluster claims to have done everything
-//! is known and need not be searched for. Three things must hold of it: it agrees with real time, no two writes have
-//! the same place in it, and doing the operations one after the other in that order gives every client the answer that
-//! it got. Writes with unknown outcome take their place when somebody sees them.
+//! Every response names the Raft index that it reflects, so the order of operations is known without a search. Three
+//! things must hold: the order agrees with real time, no two writes share an index, and replaying the operations in
+//! that order gives every client the response that it got. A write with an unknown outcome gets its index when a client
+//! reads it.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use super::history::{Action, History, Operation, Outcome, Version};
 pub fn check(history: &History) -> Result<(), String> {
     check_revisions_present(history)?;
     check_real_time(history)?;
-    check_places_unique(history)?;
+    check_revisions_unique(history)?;
     for (key, operations) in history.by_key() {
         let replay = Replay::new(&operations).map_err(|error| format!("key {key}: {error}"))?;
         for operation in &operations {
@@ -23,7 +23,7 @@ pub fn check(history: &History) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the operation was answered from a known place in the order.
+/// Whether the response gives the operation's position in the order.
 fn is_placed(operation: &Operation) -> bool {
     !matches!(operation.outcome, Outcome::NotApplied | Outcome::Unknown)
 }
@@ -40,7 +40,7 @@ fn check_revisions_present(history: &History) -> Result<(), String> {
     }
 }
 
-/// What began after something else was over has a later place; a read may have the same.
+/// An operation that began after another one ended has a higher revision. A read may have the same.
 fn check_real_time(history: &History) -> Result<(), String> {
     let placed = || history.operations.iter().filter(|operation| is_placed(operation));
     let mut by_call: Vec<&Operation> = placed().collect();
@@ -69,7 +69,7 @@ fn check_real_time(history: &History) -> Result<(), String> {
     Ok(())
 }
 
-fn check_places_unique(history: &History) -> Result<(), String> {
+fn check_revisions_unique(history: &History) -> Result<(), String> {
     let mut taken: BTreeMap<u64, &Operation> = BTreeMap::new();
     for operation in history.operations.iter().filter(|operation| is_logged(operation)) {
         let revision = operation.revision.expect("checked before");
@@ -86,7 +86,7 @@ struct Replay {
     states: BTreeMap<u64, Option<u64>>,
     /// Calls of deletes whose outcome is unknown. They may explain an absence.
     unknown_deletes: Vec<u64>,
-    /// Calls of other writes whose outcome is unknown and whose value nobody saw. They may explain a revision that
+    /// Calls of other writes whose outcome is unknown and whose value no client saw. They may explain a revision that
     /// is known only from a condition that failed.
     unseen_writes: Vec<u64>,
 }
@@ -103,11 +103,11 @@ impl Replay {
         for operation in operations.iter().filter(|operation| operation.outcome == Outcome::Done) {
             states.insert(operation.revision.expect("checked before"), operation.action.value());
         }
-        let mut places: BTreeMap<u64, u64> = BTreeMap::new();
+        let mut revisions: BTreeMap<u64, u64> = BTreeMap::new();
         for operation in operations {
             let Outcome::Found(version) = operation.outcome else { continue };
             check_sighting(version, writers.get(&version.value).copied(), operation)?;
-            if *places.entry(version.value).or_insert(version.revision) != version.revision {
+            if *revisions.entry(version.value).or_insert(version.revision) != version.revision {
                 return Err(format!("value {} was seen at two revisions: {operation:?}", version.value));
             }
             if *states.entry(version.revision).or_insert(Some(version.value)) != Some(version.value) {
@@ -127,7 +127,7 @@ impl Replay {
             states,
             unknown_deletes: calls(&|operation| operation.action == Action::Delete),
             unseen_writes: calls(&|operation| {
-                operation.action.value().is_some_and(|value| !places.contains_key(&value))
+                operation.action.value().is_some_and(|value| !revisions.contains_key(&value))
             }),
         })
     }
@@ -212,10 +212,11 @@ impl Replay {
     }
 }
 
-/// Whoever sees a value sees a write that could have taken effect, where the cluster said that it did.
+/// A value that a client reads comes from a write that could have taken effect, at the revision that its response
+/// named.
 fn check_sighting(version: Version, writer: Option<&Operation>, reader: &Operation) -> Result<(), String> {
     let Some(writer) = writer else {
-        return Err(format!("nobody wrote this value: {reader:?}"));
+        return Err(format!("no client wrote this value: {reader:?}"));
     };
     let complaint = match writer.outcome {
         Outcome::NotApplied | Outcome::ConditionFailed(_) => "a write was seen that had no effect",

@@ -15,10 +15,10 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// Pause of a client that could not reach its node.
 const PAUSE_AFTER_MISHAP: Duration = Duration::from_millis(10);
 
-/// A write that the cluster has promised to keep.
+/// A write that the cluster has acknowledged.
 #[derive(Clone, Debug)]
 pub struct Acknowledged {
-    /// Its key. Nobody else ever writes it.
+    /// Its key, which no other write uses.
     pub key: String,
     /// What was written.
     pub value: String,
@@ -28,7 +28,7 @@ pub struct Acknowledged {
     pub at: Instant,
 }
 
-/// What can go wrong with a write, in a client's eyes.
+/// How a write can fail, as the client sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MishapKind {
     /// Surely without effect: not sent, or refused with 503.
@@ -39,7 +39,7 @@ pub enum MishapKind {
     Wrong,
 }
 
-/// A write without a promise.
+/// A write that was not acknowledged.
 #[derive(Clone, Debug)]
 pub struct Mishap {
     /// Its key.

@@ -1,4 +1,4 @@
-//! The disks of a [`Cluster`]: made to order, replaced, damaged, full, and with snapshots.
+//! The disks of a [`Cluster`]: their initial content, replacement, space limits and snapshots.
 
 use keva::raft::storage::{SnapshotProgress, Storage, StorageError};
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
@@ -44,8 +44,8 @@ impl Cluster {
         self.disk_mut(id).margin_bytes = bytes;
     }
 
-    /// The node takes a snapshot of what it has applied, of this size. Returns whether there was space. As long as the
-    /// members are the founders, whom everybody knows here, it does not name them.
+    /// The node takes a snapshot of this size of what it has applied. Returns whether there was space. The snapshot
+    /// omits the initial configuration, which all nodes know here.
     pub fn take_snapshot(&mut self, id: NodeId, bytes: Option<usize>) -> Result<bool, StorageError> {
         let applied = self.nodes[&id].applied;
         let disk = self.disk_mut(id);

@@ -1,6 +1,6 @@
-//! A cluster of Raft nodes on one thread: disks that forget what was not synced, a network that the test works by hand,
-//! and a clock that stands still until it is moved. Everything is determined by the calls made; what happens is noted
-//! as lines of text, and [`Checks`] looks at the whole cluster after every step.
+//! A cluster of Raft nodes on one thread: disks that lose unsynced data, a network that the test controls, and a clock
+//! that only the test moves. It is deterministic. Events are recorded as lines of text, and [`Checks`] examines the
+//! whole cluster after every step.
 
 pub mod disks;
 mod network;
@@ -37,7 +37,7 @@ pub struct Cluster {
     cut: BTreeSet<(NodeId, NodeId)>,
     now: Millis,
     contexts: u64,
-    /// How many messages of each kind were sent since the last time somebody asked.
+    /// How many messages of each kind were sent since the last [`Cluster::take_traffic`].
     traffic: BTreeMap<&'static str, u64>,
     checks: Checks,
     lines: Vec<String>,
@@ -64,8 +64,8 @@ pub fn config(id: u64, count: u64) -> Config {
         id: NodeId(id),
         election_timeout_ms: ELECTION_TIMEOUT_MS,
         seed: id,
-        // Later ones are new, and have to join.
         commit_news_pause_ms: 0,
+        // Nodes after `count` are new, and have to join.
         founders: (id <= count).then(|| voters(count, ELECTION_TIMEOUT_MS)),
     }
 }
@@ -140,12 +140,12 @@ impl Cluster {
 
     // ---- a node's turn, part by part ------------------------------------------------------------
 
-    /// Gives the node one message, whoever wrote it.
+    /// Delivers one message to its receiver.
     pub fn step(&mut self, envelope: Envelope) -> Result<(), StorageError> {
         let (now, to) = (self.now, envelope.to);
         match self.raft_mut(to).step(now, envelope) {
             Err(StorageError::StartOver(_)) => {
-                // Nobody speaks for its number any more.
+                // Its ID is never used again.
                 self.crash(to);
                 self.replace_disk(to, MemoryStorage::default());
                 self.note(format!("{to} starts over"));
@@ -261,7 +261,7 @@ impl Cluster {
     ) -> Result<(), JoinError> {
         let (now, mut new) = (self.now, Member { may_vote, ..member(id, ELECTION_TIMEOUT_MS) });
         if let Some(name) = name {
-            // At the same place.
+            // At the same address.
             (new.name, new.address) = (name.into(), format!("host-{name}"));
         }
         self.raft_mut(leader).apply_for_membership(now, new)
@@ -273,7 +273,7 @@ impl Cluster {
         self.raft_mut(leader).remove(now, name)
     }
 
-    /// Asks the node to hand its leadership over.
+    /// Asks the node to transfer leadership.
     pub fn transfer(&mut self, id: NodeId) {
         let now = self.now;
         self.raft_mut(id).transfer_leadership(now, None);
@@ -323,7 +323,7 @@ impl Cluster {
 
     // ---- time -----------------------------------------------------------------------------------
 
-    /// Time passes and nobody notices.
+    /// Moves the clock. No node handles its deadline.
     pub fn advance(&mut self, millis: u64) {
         self.now = self.now.after(millis);
     }
@@ -339,7 +339,7 @@ impl Cluster {
         self.handle_deadline(id)
     }
 
-    /// Everybody takes turns, and messages arrive at once, until nothing is left to do. No time passes.
+    /// The nodes take turns and messages arrive at once, until nothing is left to do. No time passes.
     pub fn stabilize(&mut self, nodes: &[NodeId]) -> Result<(), StorageError> {
         for _ in 0..ROUNDS_MAX {
             let mut is_active = false;

@@ -1,4 +1,4 @@
-//! The network of a [`Cluster`], worked by hand: messages wait until the test delivers, loses or holds them.
+//! The network of a [`Cluster`], controlled by the test: messages wait until the test delivers, loses or holds them.
 
 use std::collections::BTreeMap;
 
@@ -113,7 +113,7 @@ impl Cluster {
         self.held.len() - before
     }
 
-    /// Puts what was set aside behind everything that is on its way.
+    /// Queues the held messages after all others.
     pub fn release(&mut self) {
         for envelope in std::mem::take(&mut self.held) {
             self.note(format!("{} (released)", envelope_text(&envelope)));
