@@ -243,6 +243,6 @@ impl BodyDecoder {
 const LF_MISSING: &str = "a CR in the chunked body is not followed by LF";
 
 fn too_large(limit: u64) -> Problem {
-    let detail = format!("the body is longer than {limit} bytes, the limit of this server");
+    let detail = format!("the body is longer than {limit} bytes, the limit for this request");
     Problem::new(Status::CONTENT_TOO_LARGE, "value-too-large", detail)
 }

@@ -130,7 +130,7 @@ impl<S: Storage> Raft<S> {
         }
         if storage.term(last_index).is_none_or(|last_term| last_term > hard_state.term) {
             return Err(StorageError::Refused(format!(
-                "the log ends in a later term than the hard state's term {}: the hard state is from an older copy",
+                "the log ends in a later term than the hard state's term {}: the file hard-state is from an older copy",
                 hard_state.term
             )));
         }

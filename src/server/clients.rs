@@ -336,7 +336,8 @@ impl Clients {
             }
             if self.warnings.permits(now) {
                 log::warn!(
-                    "closed a client's connection that held {bytes} bytes: all connections together held {held}"
+                    "closed a client's connection that held {bytes} bytes, because all connections held {held}, more than \
+                     {CLIENTS_MEMORY_BYTES_MAX}; look for a client that does not read its responses"
                 );
             }
             self.close(key);

@@ -125,7 +125,7 @@ impl<S: NodeStorage> Node<S> {
         let status = replica.status();
         context.set_names(&setup.node.identity, None);
         log::info!(
-            "the log ends at {} in term {}, applied up to {}",
+            "the Raft log ends at entry {} in term {}, and is applied up to entry {}",
             status.last_index,
             status.term,
             status.applied_index

@@ -9,7 +9,7 @@ use super::generator::{Keys, Kind, Outcome, Plan, percentile, run_without_errors
 use super::setup::{Cost, addresses, measure, role, usages, used_since, warm_up};
 use super::table::{Table, mebibytes, microseconds, milliseconds};
 use super::usage::peer_segments;
-use support::failover::{Farewell, describe, run_round};
+use support::failover::{StopMethod, describe, run_round};
 use support::node_process::NodeProcess;
 
 /// The latency is measured in this many slices, each with its own measurement of the disk.
@@ -169,12 +169,12 @@ pub fn failover(options: &Options) {
     let title = "Leader gone while clients write through every node, default settings: the longest pause that a client \
                  of another node saw, and its errors";
     let mut table = Table::new(title, &["", "errors", "pauses"]);
-    for (name, farewell) in [("kill -9", Farewell::Kill), ("SIGTERM", Farewell::Terminate)] {
+    for (name, stop_method) in [("kill -9", StopMethod::Kill), ("SIGTERM", StopMethod::Terminate)] {
         let mut gaps = Vec::new();
         let mut errors = 0;
         for number in 0..options.rounds {
-            let round = run_round(&mut cluster, farewell, &format!("{farewell:?}/{number}"));
-            errors += round.bystander_mishaps().count();
+            let round = run_round(&mut cluster, stop_method, &format!("{stop_method:?}/{number}"));
+            errors += round.bystander_failures().count();
             gaps.push(round.longest_gap());
         }
         if gaps.is_empty() {

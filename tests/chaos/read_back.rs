@@ -3,7 +3,7 @@
 use super::tally::Tally;
 use support::http_client::HttpClient;
 use support::http_message::Answer;
-use support::workload::{Acknowledged, Mishap, MishapKind, WriterReport};
+use support::workload::{Acknowledged, FailedWrite, FailureKind, WriterReport};
 
 /// The writes of one round.
 #[derive(Debug, Default)]
@@ -24,9 +24,10 @@ impl Writes {
 
     /// How many writes there were, and of how many the outcome is unknown.
     pub fn operations(&self) -> (u64, u64) {
-        let mishaps = || self.reports.iter().flat_map(|report| &report.mishaps);
-        let unknown = mishaps().filter(|mishap| mishap.kind == MishapKind::Unknown).count();
-        (self.acknowledged() + mishaps().count() as u64, unknown as u64)
+        let failed_writes = || self.reports.iter().flat_map(|report| &report.failed_writes);
+        let unknown =
+            failed_writes().filter(|failed_write| failed_write.kind == FailureKind::Unknown).count();
+        (self.acknowledged() + failed_writes().count() as u64, unknown as u64)
     }
 
     /// Reads every key. An acknowledged write must exist with its revision, and a refused one must not exist. A write
@@ -38,8 +39,8 @@ impl Writes {
             for write in &report.acknowledged {
                 check_acknowledged(write, client, tally);
             }
-            for mishap in &report.mishaps {
-                check_mishap(mishap, client, tally);
+            for failed_write in &report.failed_writes {
+                check_failed_write(failed_write, client, tally);
             }
         }
     }
@@ -68,17 +69,17 @@ fn check_acknowledged(write: &Acknowledged, client: &mut HttpClient, tally: &mut
     }
 }
 
-fn check_mishap(mishap: &Mishap, client: &mut HttpClient, tally: &mut Tally) {
-    if mishap.kind == MishapKind::Wrong {
-        tally.add_violation(format!("wrong answer: {mishap}"));
+fn check_failed_write(failed_write: &FailedWrite, client: &mut HttpClient, tally: &mut Tally) {
+    if failed_write.kind == FailureKind::Wrong {
+        tally.add_violation(format!("wrong answer: {failed_write}"));
         return;
     }
-    match read(client, &mishap.key) {
+    match read(client, &failed_write.key) {
         Ok(answer) if answer.status == 204 => {}
-        Ok(answer) if answer.status == 200 && mishap.kind == MishapKind::NotApplied => {
-            tally.add_violation(format!("there although it was refused: {mishap}"));
+        Ok(answer) if answer.status == 200 && failed_write.kind == FailureKind::NotApplied => {
+            tally.add_violation(format!("there although it was refused: {failed_write}"));
         }
-        Ok(answer) if answer.status == 200 && answer.text() == mishap.value => {}
-        other => tally.add_violation(format!("not what was written: {mishap}: {other:?}")),
+        Ok(answer) if answer.status == 200 && answer.text() == failed_write.value => {}
+        other => tally.add_violation(format!("not what was written: {failed_write}: {other:?}")),
     }
 }

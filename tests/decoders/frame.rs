@@ -16,7 +16,7 @@ use keva::util::time::{LogicalTime, Millis};
 use crate::bytes::{below, mutate, noise, one_in, pick, pieces, put_u32, u32_at};
 use crate::driver::{bounded, drive};
 use crate::{entries, payload};
-use support::lone_node::Lone;
+use support::lone_node::LoneNode;
 use support::members::member;
 use support::memory_storage::MemoryStorage;
 
@@ -149,7 +149,7 @@ fn step_fresh_nodes(envelope: &Envelope) {
         {
             continue;
         }
-        let mut node = Lone::new(3, MemoryStorage::default());
+        let mut node = LoneNode::new(3, MemoryStorage::default());
         if leads {
             node.lead();
         }

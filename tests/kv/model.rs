@@ -279,7 +279,7 @@ impl Run {
                     self.apply(n, expire(&keys).into());
                 }
             }
-            Step::Pass => self.store.pass(index),
+            Step::Pass => self.store.apply_empty(index),
             Step::Begin if self.draft.is_none() => {
                 self.draft = Some((self.store.clone(), Vec::new()));
                 assert_eq!(self.store.begin_snapshot(), self.store.snapshot_bytes());

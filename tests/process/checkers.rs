@@ -148,7 +148,7 @@ fn two_writes_in_one_place_are_found() {
 
 #[test]
 fn value_from_nowhere_is_found() {
-    assert_both_find(&sequential(&[get(99, 1, 1)]), "nobody wrote this value");
+    assert_both_find(&sequential(&[get(99, 1, 1)]), "no client wrote this value");
 }
 
 #[test]

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use keva::limits::STANDSTILL_MS;
 
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, report, wait_for};
-use support::failover::{FailoverRound, Farewell, describe, run_round, wait_acknowledged};
+use support::failover::{FailoverRound, StopMethod, describe, run_round, wait_acknowledged};
 use support::http_client::{HttpClient, Request};
-use support::workload::{Acknowledged, Mishap, Writer, WriterReport};
+use support::workload::{Acknowledged, FailedWrite, Writer, WriterReport};
 use support::workload::{assert_all_there, assert_none_there, write_once};
 
 /// Kills of the leader under load.
@@ -26,15 +26,15 @@ const LEADER_PAUSES: usize = 8;
 #[derive(Default)]
 struct Promises {
     acknowledged: Vec<Acknowledged>,
-    refused: Vec<Mishap>,
+    refused: Vec<FailedWrite>,
 }
 
 impl Promises {
     fn take(&mut self, client: &mut HttpClient, report: &WriterReport) {
         assert_all_there(client, &report.acknowledged);
-        assert_none_there(client, &report.mishaps);
+        assert_none_there(client, &report.failed_writes);
         self.acknowledged.extend_from_slice(&report.acknowledged);
-        self.refused.extend_from_slice(&report.mishaps);
+        self.refused.extend_from_slice(&report.failed_writes);
     }
 
     /// Restarts the whole cluster and looks through every node.
@@ -53,30 +53,33 @@ impl Promises {
 }
 
 fn assert_no_wrong_answer(reports: &[WriterReport]) {
-    for mishap in reports.iter().flat_map(|report| &report.mishaps) {
-        assert!(mishap.kind != support::workload::MishapKind::Wrong, "{mishap}");
+    for failed_write in reports.iter().flat_map(|report| &report.failed_writes) {
+        assert!(failed_write.kind != support::workload::FailureKind::Wrong, "{failed_write}");
     }
 }
 
 /// Rounds of leaders that go. Clients of the other nodes must not see a single error.
-fn change_leaders(farewell: Farewell, rounds: usize) {
+fn change_leaders(stop_method: StopMethod, rounds: usize) {
     let mut cluster = Cluster::start(3);
     let mut promises = Promises::default();
     let mut gaps = Vec::new();
     for number in 0..rounds {
-        let round: FailoverRound = run_round(&mut cluster, farewell, &format!("round-{number}"));
-        let mishaps: Vec<String> = round.bystander_mishaps().map(ToString::to_string).collect();
-        assert!(mishaps.is_empty(), "round {number}: clients of the other nodes saw errors: {mishaps:#?}");
-        assert_no_wrong_answer(std::slice::from_ref(&round.bereaved));
+        let round: FailoverRound = run_round(&mut cluster, stop_method, &format!("round-{number}"));
+        let failed_writes: Vec<String> = round.bystander_failures().map(ToString::to_string).collect();
+        assert!(
+            failed_writes.is_empty(),
+            "round {number}: clients of the other nodes saw errors: {failed_writes:#?}"
+        );
+        assert_no_wrong_answer(std::slice::from_ref(&round.of_stopped_node));
         gaps.push(round.longest_gap());
         let mut client = cluster.client(number % 3);
-        for one in round.bystanders.iter().chain([&round.bereaved]) {
+        for one in round.bystanders.iter().chain([&round.of_stopped_node]) {
             promises.take(&mut client, one);
         }
     }
     promises.check_again(&mut cluster);
     report(&format!(
-        "leader gone by {farewell:?}, {rounds} times, longest pause of a client: {}; {} writes kept",
+        "leader gone by {stop_method:?}, {rounds} times, longest pause of a client: {}; {} writes kept",
         describe(gaps),
         promises.acknowledged.len()
     ));
@@ -84,12 +87,12 @@ fn change_leaders(farewell: Farewell, rounds: usize) {
 
 #[test]
 fn killed_leader_costs_a_pause_and_no_error() {
-    change_leaders(Farewell::Kill, LEADER_KILLS);
+    change_leaders(StopMethod::Kill, LEADER_KILLS);
 }
 
 #[test]
 fn leader_that_is_asked_to_stop_hands_over() {
-    change_leaders(Farewell::Terminate, LEADER_TERMINATIONS);
+    change_leaders(StopMethod::Terminate, LEADER_TERMINATIONS);
 }
 
 #[test]
@@ -185,7 +188,7 @@ fn paused_follower_is_not_missed() {
     let mut client = cluster.client(others[0]);
     for writer in writers {
         let report = writer.stop();
-        assert!(report.mishaps.is_empty(), "{:?}", report.mishaps);
+        assert!(report.failed_writes.is_empty(), "{:?}", report.failed_writes);
         // The one that slept has everything.
         assert_all_there(&mut client, &report.acknowledged);
     }

@@ -70,7 +70,7 @@ fn assert_ends(cluster: &mut Cluster, node: usize, offset: u64, code: i32, why: 
 fn stop_writers(cluster: &Cluster, writers: Vec<Writer>, what: &str) {
     for writer in writers {
         let seen = writer.stop();
-        assert!(seen.mishaps.is_empty(), "{what}: {}", seen.mishaps[0]);
+        assert!(seen.failed_writes.is_empty(), "{what}: {}", seen.failed_writes[0]);
         report(&format!(
             "{what}: {} writes, longest pause {:?}",
             seen.acknowledged.len(),

@@ -197,7 +197,7 @@ fn broken_link_between_leader_and_one_follower_disturbs_nobody_else() {
     assert_eq!(cluster.leader(), leader);
     for writer in writers {
         let report = writer.stop();
-        assert!(report.mishaps.is_empty(), "{:?}", report.mishaps);
+        assert!(report.failed_writes.is_empty(), "{:?}", report.failed_writes);
         assert_all_there(&mut client, &report.acknowledged);
     }
 }
@@ -218,7 +218,7 @@ fn links_that_break_all_the_time_cost_no_error() {
     cluster.wait_all_ready();
     for (position, writer) in writers.into_iter().enumerate() {
         let report = writer.stop();
-        assert!(report.mishaps.is_empty(), "{:?}", report.mishaps);
+        assert!(report.failed_writes.is_empty(), "{:?}", report.failed_writes);
         assert_all_there(&mut cluster.client((position + 1) % 3), &report.acknowledged);
     }
 }

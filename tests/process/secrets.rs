@@ -63,7 +63,11 @@ fn a_secret_is_replaced_under_load() {
             cluster.wait_all_ready();
             for writer in writers {
                 let seen = writer.stop();
-                assert!(!seen.acknowledged.is_empty() && seen.mishaps.is_empty(), "{:?}", seen.mishaps);
+                assert!(
+                    !seen.acknowledged.is_empty() && seen.failed_writes.is_empty(),
+                    "{:?}",
+                    seen.failed_writes
+                );
             }
         }
     }
@@ -190,7 +194,7 @@ fn strangers_in_masses_do_not_disturb() {
     let mut written = 0;
     for writer in writers {
         let seen = writer.stop();
-        assert!(seen.mishaps.is_empty(), "{:?}", seen.mishaps);
+        assert!(seen.failed_writes.is_empty(), "{:?}", seen.failed_writes);
         written += seen.acknowledged.len();
     }
     let strangers = count.into_inner();

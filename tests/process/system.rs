@@ -105,7 +105,7 @@ fn failed_sync_ends_the_node() {
         for writer in going_on.into_iter().chain(stopped) {
             let seen = writer.stop();
             assert_all_there(&mut client, &seen.acknowledged);
-            assert_none_there(&mut client, &seen.mishaps);
+            assert_none_there(&mut client, &seen.failed_writes);
         }
     }
 }
@@ -351,6 +351,6 @@ fn check_all(cluster: &Cluster, writers: Vec<Writer>) {
         let seen = writer.stop();
         let mut client = cluster.client((node + 1) % 3);
         assert_all_there(&mut client, &seen.acknowledged);
-        assert_none_there(&mut client, &seen.mishaps);
+        assert_none_there(&mut client, &seen.failed_writes);
     }
 }

@@ -192,7 +192,12 @@ fn nodes_are_upgraded_one_by_one_and_go_back() {
         }
         for (other, writer) in writers {
             let seen = writer.stop();
-            assert!(seen.mishaps.is_empty(), "step {step}, host{}: {:?}", other + 1, seen.mishaps);
+            assert!(
+                seen.failed_writes.is_empty(),
+                "step {step}, host{}: {:?}",
+                other + 1,
+                seen.failed_writes
+            );
             assert_all_there(&mut cluster.client(node), &seen.acknowledged);
             promises.extend(seen.acknowledged);
         }

@@ -7,7 +7,7 @@ use keva::raft::raft::{Config, Raft};
 use keva::raft::types::NodeId;
 use keva::util::time::Millis;
 
-use support::lone_node::Lone;
+use support::lone_node::LoneNode;
 use support::members::voters;
 use support::memory_storage::MemoryStorage;
 use support::raft_cluster::disks::disk_of_terms;
@@ -19,7 +19,7 @@ fn what_a_candidate_advertises() {
     for (terms, term, last) in
         [(&[1][..], 2, "1@1"), (&[1, 2], 3, "2@2"), (&[1, 1, 1], 2, "3@1"), (&[], 1, "0@0")]
     {
-        let mut node = Lone::new(3, disk_of_terms(terms));
+        let mut node = LoneNode::new(3, disk_of_terms(terms));
         node.pre_campaign();
         let before = term - 1;
         let requests = [2, 3].map(|peer| format!("n1@{before} -> n{peer} PreVote term={term} last={last}"));
@@ -37,7 +37,7 @@ fn what_a_candidate_advertises() {
 /// Large forwards may delay a follower's heartbeat responses. The leader must not step down because of that.
 #[test]
 fn forwarded_writes_count_as_contact() {
-    let mut node = Lone::new(3, disk_of_terms(&[1]));
+    let mut node = LoneNode::new(3, disk_of_terms(&[1]));
     node.lead();
     for _ in 0..5 * HEARTBEATS_PER_ELECTION_TIMEOUT {
         node.raft.handle_forwarded_request(node.now, NodeId(2));

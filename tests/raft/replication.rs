@@ -4,7 +4,7 @@ use keva::raft::raft::{Config, Raft};
 use keva::raft::storage::Purpose;
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
 
-use support::lone_node::Lone;
+use support::lone_node::LoneNode;
 use support::memory_storage::MemoryStorage;
 use support::raft_cluster::config;
 use support::raft_cluster::disks::{disk, disk_of_terms};
@@ -17,7 +17,7 @@ const LATE_TERM: Term = Term(9);
 /// waits.
 #[test]
 fn commit_news_travel_with_entries() {
-    let mut node = Lone::new(3, MemoryStorage::default());
+    let mut node = LoneNode::new(3, MemoryStorage::default());
     let config = Config { commit_delay_ms: 2, ..config(1, 3) };
     node.raft = Raft::new(config, MemoryStorage::default(), node.now).expect("an empty disk is sound");
     node.lead();
@@ -41,7 +41,7 @@ fn commit_news_travel_with_entries() {
 /// No leader reaches this index. A faulty peer that sends it must not stop the node.
 #[test]
 fn the_largest_index_is_rejected() {
-    let mut node = Lone::new(3, disk_of_terms(&[1, 2]));
+    let mut node = LoneNode::new(3, disk_of_terms(&[1, 2]));
     node.step(&format!("n2@3 -> n1 AppendEntries prev={}@3 [] commit=0", u64::MAX));
     assert_eq!(node.turn(), [format!("n1@3 -> n2 AppendEntriesResponse reject={} hint=2@2", u64::MAX)]);
 }
@@ -80,7 +80,7 @@ fn rejections_name_the_last_entry_that_may_match() {
         let ids: Vec<EntryId> =
             (first..).zip(terms).map(|(index, term)| EntryId::new(Term(*term), Index(index))).collect();
         let hard_state = HardState { term: LATE_TERM, ..HardState::default() };
-        let mut node = Lone::new(3, disk(snapshot, &ids, hard_state));
+        let mut node = LoneNode::new(3, disk(snapshot, &ids, hard_state));
         node.step(&format!("n2@{LATE_TERM} -> n1 AppendEntries prev={prev} [] commit=0"));
         let expected = format!("n1@{LATE_TERM} -> n2 AppendEntriesResponse {answer}");
         assert_eq!(node.turn(), [expected], "{terms:?} after {snapshot}, prev={prev}");
@@ -105,7 +105,7 @@ fn answers_move_the_view_of_a_peer() {
         // The index is beyond the leader's log.
         ("match=4", (0, 3), 0, &[]),
     ] {
-        let mut node = Lone::new(3, disk_of_terms(&[1, 1]));
+        let mut node = LoneNode::new(3, disk_of_terms(&[1, 1]));
         node.lead();
         assert_eq!(node.progress(2), (0, 3), "the probe is out");
         node.step(&format!("n2@2 -> n1 AppendEntriesResponse {answer}"));
@@ -119,7 +119,7 @@ fn answers_move_the_view_of_a_peer() {
 fn an_unreadable_entry_is_an_error() {
     let mut disk = disk_of_terms(&[1, 1, 1]);
     disk.faults.unreadable = Some(Index(2));
-    let mut node = Lone::new(3, disk);
+    let mut node = LoneNode::new(3, disk);
     node.lead();
     node.step("n2@2 -> n1 AppendEntriesResponse reject=3 hint=1@1");
     let mut out = Vec::new();

@@ -3,7 +3,7 @@
 use keva::raft::storage::Storage;
 use keva::raft::types::{EntryId, Index, Term};
 
-use support::lone_node::Lone;
+use support::lone_node::LoneNode;
 use support::memory_storage::{MemoryStorage, Space};
 use support::raft_cluster::disks::disk_of_terms;
 
@@ -11,20 +11,20 @@ use support::raft_cluster::disks::disk_of_terms;
 /// not restart.
 #[test]
 fn a_snapshot_is_never_durable_before_its_term() {
-    let mut node = Lone::new(3, disk_of_terms(&[1]));
+    let mut node = LoneNode::new(3, disk_of_terms(&[1]));
     node.step("n2@3 -> n1 InstallSnapshot snapshot=4@2 size=15 offset=0 [all up to 4@2; ]");
     let storage = node.raft.into_storage().crash();
     assert_eq!(storage.hard_state().term, Term(3));
-    assert_eq!(Lone::new(3, storage).raft.commit_index(), Index(4));
+    assert_eq!(LoneNode::new(3, storage).raft.commit_index(), Index(4));
 }
 
 /// The leader keeps offering a snapshot that does not fit on the disk. The node's own snapshot, which frees space,
 /// continues.
 #[test]
 fn a_snapshot_without_space_stops_no_other() {
-    let mut node = Lone::new(3, disk_of_terms(&[1, 1]));
+    let mut node = LoneNode::new(3, disk_of_terms(&[1, 1]));
     node.raft.storage_mut().space = Some(Space { bytes: 1000, reserve: 0 });
-    let ask = |node: &mut Lone<MemoryStorage>| {
+    let ask = |node: &mut LoneNode<MemoryStorage>| {
         node.step("n2@1 -> n1 InstallSnapshot snapshot=9@1 size=5000 offset=0 []");
         let answers = node.turn();
         assert!(answers.iter().any(|answer| answer.contains("refused")), "{answers:?}");

@@ -1,6 +1,6 @@
 //! Bootstrap, joining, and changes of the membership.
 
-use keva::limits::{JOIN_ERRORS_TOLD, JOIN_PAUSE_MS};
+use keva::limits::{JOIN_ERRORS_BEFORE_WARNING, JOIN_PAUSE_MS};
 use keva::raft::members::{Configuration, LEVEL, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
@@ -10,20 +10,20 @@ use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::Millis;
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, config, node, not_applied, put, read_of, write_of};
-use support::members::{beginning, member, membership, voters};
+use support::members::{bootstrap, member, membership, voters};
 use support::memory_storage::MemoryStorage;
 
 /// The settings of node 1 before it belongs to a cluster.
 fn new_config(bootstrap: BootstrapConfig) -> ReplicaConfig {
-    let mut config = ReplicaConfig { beginning: bootstrap, digest: 11, ..config(node(1), 1) };
+    let mut config = ReplicaConfig { bootstrap: bootstrap, digest: 11, ..config(node(1), 1) };
     config.raft.founders = None;
     config
 }
 
 /// Node 1 of `count` new nodes. It waits `pause_ms` for the others.
 fn new_node(count: u64, pause_ms: u64, has_lost_data: bool) -> Replica<MemoryStorage> {
-    let beginning = beginning(node(1), &voters(count, ELECTION_TIMEOUT_MS));
-    let config = new_config(BootstrapConfig { pause_ms, has_lost_data, ..beginning });
+    let bootstrap = bootstrap(node(1), &voters(count, ELECTION_TIMEOUT_MS));
+    let config = new_config(BootstrapConfig { pause_ms, has_lost_data, ..bootstrap });
     Replica::new(config, MemoryStorage::default(), Millis(0)).expect("a good disk")
 }
 
@@ -88,7 +88,7 @@ fn the_wait_for_a_missing_node_starts_with_a_majority() {
 fn an_unanswered_join_is_reported() {
     let mut replica = new_node(3, 1_000, false);
     let there = PeerInfo { membership: membership(7), ..second(false) };
-    assert!(!replica.status().is_among_new, "it has met no other node");
+    assert!(!replica.status().knows_no_cluster, "it has met no other node");
     replica.handle_peer_info(Millis(0), second(false)).expect("a good disk");
     assert!(replica.status().knows_no_cluster);
     replica.handle_peer_info(Millis(0), there).expect("a good disk");

@@ -54,7 +54,7 @@ fn every_node_knows_which_member_is_unhealthy() {
         (2, hang, |it| it.lag == Some(1) && it.silent_ms.is_none()),
         (0, hang, |it| it.lag == Some(1)),
         (2, |cluster, id| cluster.faults(id).full.store(true, Ordering::SeqCst), |it| it.is_full),
-        (2, |cluster, id| cluster.faults(id).stuffed.store(true, Ordering::SeqCst), |it| it.refuses),
+        (2, |cluster, id| cluster.faults(id).no_space.store(true, Ordering::SeqCst), |it| it.refuses),
     ];
     for (position, fail, is_expected) in cases {
         let (mut cluster, ids @ [leader, witness, _]) = healthy();
@@ -68,7 +68,7 @@ fn every_node_knows_which_member_is_unhealthy() {
         }
         cluster.unpause();
         let disk = cluster.faults(failing);
-        [disk.hangs, disk.full, disk.stuffed].iter().for_each(|fault| fault.store(false, Ordering::SeqCst));
+        [disk.hangs, disk.full, disk.no_space].iter().for_each(|fault| fault.store(false, Ordering::SeqCst));
         cluster
             .run_until("all are healthy", |cluster| ids.iter().all(|id| troubles(cluster, *id).is_empty()));
     }

@@ -33,7 +33,7 @@ fn a_truncated_write_is_accepted_again() {
         cluster.heal();
         cluster.lose(is_forward);
         cluster.run(ELECTION_TIMEOUT_MS);
-        assert_eq!(cluster.ask(new, Request::TransferLeader { to: Some(old) }), Outcome::HandedOver(old));
+        assert_eq!(cluster.ask(new, Request::TransferLeader { to: Some(old) }), Outcome::Transferred(old));
         assert_eq!(cluster.copies_in_log(old, "k"), 0, "the entry was truncated");
         assert_eq!(cluster.reply(write), None);
         cluster.heal();
@@ -64,7 +64,7 @@ fn a_truncated_expiry_blocks_no_later_one() {
     cluster.run(2 * ELECTION_TIMEOUT_MS);
     cluster.heal();
     cluster.run(ELECTION_TIMEOUT_MS);
-    assert_eq!(cluster.ask(new, Request::TransferLeader { to: Some(old) }), Outcome::HandedOver(old));
+    assert_eq!(cluster.ask(new, Request::TransferLeader { to: Some(old) }), Outcome::Transferred(old));
     assert_eq!(cluster.ask(old, write_of(put_with_ttl("k2", "v", Some(300)))), WRITTEN);
     cluster.run(400);
     assert!(cluster.replica(old).store().get("k2").is_none(), "the key has expired");

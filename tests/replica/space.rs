@@ -132,7 +132,7 @@ fn the_leader_backs_off_from_a_node_that_refuses() {
         let (mut cluster, leader) = Cluster::with_snapshots(3, 7, 1 << 20, 1 << 20);
         let [node, other] = cluster.others(leader)[..] else { panic!("three nodes") };
         let faults = cluster.faults(node);
-        let fault = if is_rotten { faults.rotten_drafts } else { faults.stuffed };
+        let fault = if is_rotten { faults.rotten_drafts } else { faults.no_space };
         fault.store(true, Ordering::SeqCst);
         if is_rotten {
             cluster.isolate(node);
@@ -148,7 +148,7 @@ fn the_leader_backs_off_from_a_node_that_refuses() {
             if let Some(next) = next {
                 assert_eq!(
                     cluster.ask(node, Request::TransferLeader { to: Some(next) }),
-                    Outcome::HandedOver(next)
+                    Outcome::Transferred(next)
                 );
             }
             let (mut bytes, mut messages) = (0, 0);

@@ -27,7 +27,7 @@ fn every_node_can_be_asked_for_every_node() {
                 let write = cluster.start_write(asked, "during", "v");
                 let read = cluster.start_read(to, "before");
                 let outcome = transfer_leader(&mut cluster, asked, Some(to));
-                assert_eq!(outcome, Outcome::HandedOver(to), "seed {seed}: {asked} is asked for {to}");
+                assert_eq!(outcome, Outcome::Transferred(to), "seed {seed}: {asked} is asked for {to}");
                 assert_eq!(cluster.status(asked).leader, Some(to));
                 assert_eq!(cluster.await_reply(write).outcome, WRITTEN, "seed {seed}");
                 assert!(matches!(cluster.await_reply(read).outcome, Outcome::Value(Some(_))), "seed {seed}");
@@ -42,7 +42,7 @@ fn every_node_reports_the_refusal_of_the_leader() {
     let others = cluster.others(leader);
     for asked in cluster.ids() {
         let unknown = transfer_leader(&mut cluster, asked, Some(node(9)));
-        assert_eq!(unknown, Outcome::NotHandedOver(Some(node(9)), TransferError::NoSuccessor), "{asked}");
+        assert_eq!(unknown, Outcome::NotTransferred(Some(node(9)), TransferError::NoSuccessor), "{asked}");
     }
     cluster.lose(|envelope| matches!(envelope.message, Message::TimeoutNow));
     let first = start_transfer(&mut cluster, others[0], Some(others[0]));
@@ -69,7 +69,7 @@ fn a_slow_node_takes_over_from_a_new_leader() {
     let (mut cluster, leader) = Cluster::with_leader(3, 8);
     let [next, slow] = cluster.others(leader)[..] else { panic!("three nodes") };
     cluster.pause(slow);
-    assert_eq!(transfer_leader(&mut cluster, leader, Some(next)), Outcome::HandedOver(next));
+    assert_eq!(transfer_leader(&mut cluster, leader, Some(next)), Outcome::Transferred(next));
     let waits = start_transfer(&mut cluster, leader, Some(slow));
     cluster.run(20);
     assert_eq!(cluster.reply(waits), None);

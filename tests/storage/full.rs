@@ -163,7 +163,7 @@ fn a_refusal_takes_nothing_away() {
     while append_reserved(&mut storage, &[0xee; 300], Purpose::Essential) {}
     let (entry, larger) = (vec![7; 5000], 10_000);
     leave_space(&disk, 2 * SMALL_SEGMENT_BYTES);
-    let calls = (0..200).take_while(|_| !storage.reserve(entry.len(), Purpose::Upkeep).unwrap()).count();
+    let calls = (0..200).take_while(|_| !storage.reserve(entry.len(), Purpose::Essential).unwrap()).count();
     assert!(calls < 200, "the space was never seen");
     storage.prepare().unwrap();
     assert!(!storage.reserve(larger, Purpose::Essential).unwrap());
@@ -179,7 +179,7 @@ fn a_large_entry_gets_the_space_of_former_segments() {
     }
     take_snapshot(&mut storage, EntryId::new(Term(1), Index(20)), b"twenty", false).unwrap();
     leave_space(&disk, 0);
-    assert!(append_reserved(&mut storage, &[7; 5000], Purpose::Upkeep), "{:?}", disk.names());
+    assert!(append_reserved(&mut storage, &[7; 5000], Purpose::Essential), "{:?}", disk.names());
 }
 
 /// A refused write does not probe the disk every time.
@@ -234,7 +234,7 @@ fn a_file_that_is_being_filled_is_waited_for() {
     storage.prepare().unwrap();
     assert_eq!(disk.waiting_work().len(), 1, "a file is being filled");
     leave_space(&disk, 0);
-    while storage.reserve(ENTRY_HEADER_BYTES + 900, Purpose::Upkeep).unwrap() {
+    while storage.reserve(ENTRY_HEADER_BYTES + 900, Purpose::Essential).unwrap() {
         append(&mut storage, 1, &[7; 900]).unwrap();
     }
     let all = contents(&storage);

@@ -125,7 +125,7 @@ fn an_older_copy_is_set_aside() {
 
     let mut storage = must_open_alone(&disk, 2);
     let reason = storage.start_over("older".into()).to_string();
-    assert!(reason.contains("older. This one is from when the node voted alone"), "{reason}");
+    assert!(reason.contains("older. This directory is from when the node was the only voter"), "{reason}");
     drop(storage);
     assert_eq!(must_open(&disk, 3).last_index(), Index(6));
 }

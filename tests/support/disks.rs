@@ -28,7 +28,8 @@ pub fn get(client: &mut HttpClient, target: &str) -> Answer {
 pub fn write_some(client: &mut HttpClient, name: &str, count: usize, kept: &mut Vec<Acknowledged>) {
     for number in 0..count {
         let (key, value) = (format!("{name}/{number}"), format!("{name} {number} ").repeat(100));
-        let revision = write_once(client, &key, &value).unwrap_or_else(|mishap| panic!("{key}: {mishap:?}"));
+        let revision =
+            write_once(client, &key, &value).unwrap_or_else(|failed_write| panic!("{key}: {failed_write:?}"));
         kept.push(Acknowledged { key, value, revision, at: Instant::now() });
     }
 }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, wait_for};
-use super::workload::{Acknowledged, Mishap, Writer, WriterReport};
+use super::workload::{Acknowledged, FailedWrite, Writer, WriterReport};
 
 /// Writes that every client gets acknowledged before and after the leader goes.
 const WRITES_AROUND: usize = 30;
 
 /// How the leader is stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Farewell {
+pub enum StopMethod {
     /// `kill -9`.
     Kill,
     /// SIGTERM: it may transfer leadership first.
@@ -23,7 +23,7 @@ pub struct FailoverRound {
     /// The clients of the other nodes.
     pub bystanders: Vec<WriterReport>,
     /// The client of the stopped node.
-    pub bereaved: WriterReport,
+    pub of_stopped_node: WriterReport,
 }
 
 impl FailoverRound {
@@ -33,35 +33,35 @@ impl FailoverRound {
     }
 
     /// What went wrong for clients of the other nodes.
-    pub fn bystander_mishaps(&self) -> impl Iterator<Item = &Mishap> {
-        self.bystanders.iter().flat_map(|report| &report.mishaps)
+    pub fn bystander_failures(&self) -> impl Iterator<Item = &FailedWrite> {
+        self.bystanders.iter().flat_map(|report| &report.failed_writes)
     }
 
     /// All acknowledged writes.
     pub fn acknowledged(&self) -> impl Iterator<Item = &Acknowledged> {
-        self.bystanders.iter().chain([&self.bereaved]).flat_map(|report| &report.acknowledged)
+        self.bystanders.iter().chain([&self.of_stopped_node]).flat_map(|report| &report.acknowledged)
     }
 }
 
 /// Lets clients write through every node, stops the leader, waits until the other nodes accept writes again, and
 /// restarts it. `name` makes the keys unique.
-pub fn run_round(cluster: &mut Cluster, farewell: Farewell, name: &str) -> FailoverRound {
+pub fn run_round(cluster: &mut Cluster, stop_method: StopMethod, name: &str) -> FailoverRound {
     let leader = cluster.leader();
     let writer = |position: usize| {
         Writer::start(cluster.client_address(position), format!("{name}/host{}", position + 1))
     };
-    let bereaved = writer(leader);
+    let of_stopped_node = writer(leader);
     let bystanders: Vec<Writer> = cluster.others(leader).into_iter().map(writer).collect();
     wait_acknowledged(&bystanders, &[0; 8]);
-    wait_acknowledged(std::slice::from_ref(&bereaved), &[0]);
+    wait_acknowledged(std::slice::from_ref(&of_stopped_node), &[0]);
 
     let offset = cluster.node(leader).log_length();
-    match farewell {
-        Farewell::Kill => cluster.node(leader).kill(),
-        Farewell::Terminate => cluster.node(leader).terminate(),
+    match stop_method {
+        StopMethod::Kill => cluster.node(leader).kill(),
+        StopMethod::Terminate => cluster.node(leader).terminate(),
     }
     let so_far: Vec<usize> = bystanders.iter().map(Writer::acknowledged).collect();
-    if farewell == Farewell::Terminate {
+    if stop_method == StopMethod::Terminate {
         let status = cluster.node(leader).wait_exit();
         assert!(status.success(), "a node that is asked to stop ends with {status}, not with 0");
         let said = cluster.node(leader).log_since(offset);
@@ -71,7 +71,7 @@ pub fn run_round(cluster: &mut Cluster, farewell: Farewell, name: &str) -> Failo
     wait_acknowledged(&bystanders, &so_far);
     let round = FailoverRound {
         bystanders: bystanders.into_iter().map(Writer::stop).collect(),
-        bereaved: bereaved.stop(),
+        of_stopped_node: of_stopped_node.stop(),
     };
     cluster.start_node(leader);
     cluster.wait_all_ready();

@@ -9,7 +9,7 @@ use super::raft_cluster::config;
 use super::raft_text::{entry_text, envelope_text, parse_envelope};
 
 /// Node 1 of a cluster whose other nodes are played by the test.
-pub struct Lone<S: Storage> {
+pub struct LoneNode<S: Storage> {
     /// The node.
     pub raft: Raft<S>,
     /// Its clock, which moves only when it campaigns.
@@ -17,12 +17,12 @@ pub struct Lone<S: Storage> {
     count: u64,
 }
 
-impl<S: Storage> Lone<S> {
+impl<S: Storage> LoneNode<S> {
     /// Starts it as one of `count` voters.
-    pub fn new(count: u64, storage: S) -> Lone<S> {
+    pub fn new(count: u64, storage: S) -> LoneNode<S> {
         let now = Millis(0);
         let raft = Raft::new(config(1, count), storage, now).expect("the disk is sound");
-        Lone { raft, now, count }
+        LoneNode { raft, now, count }
     }
 
     /// Becomes a pre-candidate.

@@ -32,7 +32,7 @@ pub fn membership(cluster: u64) -> Option<Membership> {
 }
 
 /// The bootstrap settings of a node of this cluster. It waits for the other nodes without a time limit.
-pub fn beginning(id: NodeId, configuration: &Configuration) -> BootstrapConfig {
+pub fn bootstrap(id: NodeId, configuration: &Configuration) -> BootstrapConfig {
     let (own, others) = configuration.members().iter().cloned().partition::<Vec<Member>, _>(|it| it.id == id);
     BootstrapConfig {
         own: own.into_iter().next().expect("it is one of them"),

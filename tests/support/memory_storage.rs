@@ -48,7 +48,7 @@ pub struct Faults {
     /// No space for growth or for another snapshot.
     pub full: Arc<AtomicBool>,
     /// No space for anything.
-    pub stuffed: Arc<AtomicBool>,
+    pub no_space: Arc<AtomicBool>,
     /// A draft reads back other bytes than were written.
     pub rotten_drafts: Arc<AtomicBool>,
     /// Extra bytes that each entry takes, as if it were alone in its segment.
@@ -139,7 +139,7 @@ impl MemoryStorage {
 
     fn fits(&self, bytes: u64, purpose: Purpose) -> bool {
         let is_full = purpose == Purpose::Growth && self.faults.full.load(Ordering::SeqCst);
-        if is_full || self.faults.stuffed.load(Ordering::SeqCst) {
+        if is_full || self.faults.no_space.load(Ordering::SeqCst) {
             return false;
         }
         self.written.entries.is_empty()

@@ -102,7 +102,7 @@ pub(super) struct Work {
 #[derive(Default)]
 pub(super) struct HelperWork {
     pub(super) number: u64,
-    pub(super) batch: Option<Vec<Change<SimDirectory>>>,
+    pub(super) batch: Option<Vec<DiskChange<SimDirectory>>>,
     /// How the last batch ended, until the storage polls.
     pub(super) result: Option<io::Result<bool>>,
 }

@@ -13,7 +13,7 @@ use super::http_message::Answer;
 /// Pause of a client between two writes, so that a test's writes can also be read back in reasonable time.
 const PAUSE: Duration = Duration::from_millis(1);
 /// Pause of a client that could not reach its node.
-const PAUSE_AFTER_MISHAP: Duration = Duration::from_millis(10);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(10);
 
 /// A write that the cluster has acknowledged.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub struct Acknowledged {
 
 /// How a write can fail, as the client sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum MishapKind {
+pub enum FailureKind {
     /// Surely without effect: not sent, or refused with 503.
     NotApplied,
     /// 504, or no answer.
@@ -41,18 +41,18 @@ pub enum MishapKind {
 
 /// A write that was not acknowledged.
 #[derive(Clone, Debug)]
-pub struct Mishap {
+pub struct FailedWrite {
     /// Its key.
     pub key: String,
     /// What would have been written.
     pub value: String,
     /// What is known.
-    pub kind: MishapKind,
+    pub kind: FailureKind,
     /// In words.
     pub text: String,
 }
 
-impl fmt::Display for Mishap {
+impl fmt::Display for FailedWrite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {:?}: {}", self.key, self.kind, self.text)
     }
@@ -64,7 +64,7 @@ pub struct WriterReport {
     /// In the order of their answers.
     pub acknowledged: Vec<Acknowledged>,
     /// The others.
-    pub mishaps: Vec<Mishap>,
+    pub failed_writes: Vec<FailedWrite>,
 }
 
 impl WriterReport {
@@ -133,8 +133,8 @@ fn write_until_stopped(
                 std::thread::sleep(PAUSE);
             }
             Err((kind, text)) => {
-                report.mishaps.push(Mishap { key, value, kind, text });
-                std::thread::sleep(PAUSE_AFTER_MISHAP);
+                report.failed_writes.push(FailedWrite { key, value, kind, text });
+                std::thread::sleep(PAUSE_AFTER_FAILURE);
             }
         }
     }
@@ -142,27 +142,27 @@ fn write_until_stopped(
 }
 
 /// Writes a key and returns its revision.
-pub fn write_once(client: &mut HttpClient, key: &str, value: &str) -> Result<u64, (MishapKind, String)> {
+pub fn write_once(client: &mut HttpClient, key: &str, value: &str) -> Result<u64, (FailureKind, String)> {
     let request = Request::new("PUT", &format!("/v1/storage/key/{key}"), &[], value.as_bytes());
     match client.send(&request) {
         Ok(answer) if answer.status == 200 => match (answer.etag(), answer.revision()) {
             (Some(etag), Some(revision)) if etag == revision => Ok(revision),
             (etag, revision) => {
                 let text = format!("a write's ETag {etag:?} and Keva-Revision {revision:?} must be the same");
-                Err((MishapKind::Wrong, text))
+                Err((FailureKind::Wrong, text))
             }
         },
         Ok(answer) => Err((kind_of_refusal(&answer), format!("{} {}", answer.status, answer.text()))),
-        Err(failure @ Failure::NotSent(_)) => Err((MishapKind::NotApplied, failure.to_string())),
-        Err(failure @ Failure::Unknown(_)) => Err((MishapKind::Unknown, failure.to_string())),
+        Err(failure @ Failure::NotSent(_)) => Err((FailureKind::NotApplied, failure.to_string())),
+        Err(failure @ Failure::Unknown(_)) => Err((FailureKind::Unknown, failure.to_string())),
     }
 }
 
-fn kind_of_refusal(answer: &Answer) -> MishapKind {
+fn kind_of_refusal(answer: &Answer) -> FailureKind {
     match answer.status {
-        503 => MishapKind::NotApplied,
-        504 => MishapKind::Unknown,
-        _ => MishapKind::Wrong,
+        503 => FailureKind::NotApplied,
+        504 => FailureKind::Unknown,
+        _ => FailureKind::Wrong,
     }
 }
 
@@ -180,11 +180,13 @@ pub fn assert_all_there(client: &mut HttpClient, acknowledged: &[Acknowledged]) 
 }
 
 /// Reads every write that was surely not applied, and panics if one is there.
-pub fn assert_none_there(client: &mut HttpClient, mishaps: &[Mishap]) {
-    for mishap in mishaps.iter().filter(|mishap| mishap.kind == MishapKind::NotApplied) {
+pub fn assert_none_there(client: &mut HttpClient, failed_writes: &[FailedWrite]) {
+    for failed_write in
+        failed_writes.iter().filter(|failed_write| failed_write.kind == FailureKind::NotApplied)
+    {
         let answer = client
-            .request("GET", &format!("/v1/storage/key/{}", mishap.key), &[], b"")
-            .unwrap_or_else(|failure| panic!("read {}: {failure}", mishap.key));
-        assert_eq!(answer.status, 204, "this write was said to have no effect, and it has: {mishap}");
+            .request("GET", &format!("/v1/storage/key/{}", failed_write.key), &[], b"")
+            .unwrap_or_else(|failure| panic!("read {}: {failure}", failed_write.key));
+        assert_eq!(answer.status, 204, "this write was said to have no effect, and it has: {failed_write}");
     }
 }

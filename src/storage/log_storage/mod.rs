@@ -328,14 +328,14 @@ impl<D: Directory> Storage for LogStorage<D> {
     fn start_over(&mut self, reason: String) -> StorageError {
         if self.is_sole_voter() {
             return StorageError::Refused(format!(
-                "{reason}. This one is from when the node voted alone and may hold data that no other node has, so it is \
-                 left unchanged. If the other nodes work without it, move it away and start the node again: it gets all \
-                 data from them. Otherwise put the newest directory back"
+                "{reason}. This directory is from when the node was the only voter. It may hold data that no other node \
+                 has, so it is left unchanged. If the other nodes work without it, move it away and start the node \
+                 again: it gets all data from them. Otherwise put the newest directory back"
             ));
         }
         match self.change_slot(|slot| slot.setting_aside = slot.incarnation.0) {
             Ok(()) => StorageError::StartOver(format!(
-                "{reason}. This one is set aside, and the node gets all data from the other nodes"
+                "{reason}. This directory is set aside, and the node gets all data from the other nodes"
             )),
             Err(error) => error,
         }

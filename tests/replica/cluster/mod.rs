@@ -18,7 +18,7 @@ use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::{LogicalTime, Millis};
 
 use support::level_1;
-use support::members::{beginning, voters};
+use support::members::{bootstrap, voters};
 use support::memory_storage::MemoryStorage;
 
 pub(crate) use requests::{WRITTEN, not_applied, put, put_with_ttl, read_of, value_in, write_of};
@@ -184,7 +184,7 @@ impl Cluster {
         node.incarnation = Incarnation(node.incarnation.0 + 1).max(node.storage.incarnation());
         let seed = seed.wrapping_mul(1_000_003) + id.0 * 31 + node.incarnation.0;
         let mut config = ReplicaConfig { snapshot_log_bytes, history_bytes, ..config(id, founders) };
-        (config.raft.seed, config.beginning.own.process_id) = (seed, node.process_id());
+        (config.raft.seed, config.bootstrap.own.process_id) = (seed, node.process_id());
         let storage = std::mem::take(&mut node.storage);
         node.started_at = now;
         node.replica = Some(Replica::new(config, storage, Millis(0)).expect("a good disk"));
@@ -381,11 +381,11 @@ pub(crate) fn is_append_response(envelope: &Envelope) -> bool {
 pub(crate) fn config(id: NodeId, founders: u64) -> ReplicaConfig {
     let founders = voters(founders, ELECTION_TIMEOUT_MS);
     ReplicaConfig {
-        beginning: beginning(id, &founders),
+        bootstrap: bootstrap(id, &founders),
         raft: Config {
             id,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
-            commit_news_pause_ms: COMMIT_NEWS_PAUSE_MS,
+            commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
             seed: 1,
             founders: Some(founders),
         },

@@ -64,7 +64,7 @@ pub fn config(id: u64, count: u64) -> Config {
         id: NodeId(id),
         election_timeout_ms: ELECTION_TIMEOUT_MS,
         seed: id,
-        commit_news_pause_ms: 0,
+        commit_delay_ms: 0,
         // Nodes after `count` are new, and have to join.
         founders: (id <= count).then(|| voters(count, ELECTION_TIMEOUT_MS)),
     }
