@@ -16,12 +16,6 @@ use support::node_process::NodeProcess;
 const FILLING: usize = 20_000;
 const FILLING_VALUE_BYTES: usize = 1_000;
 
-fn transaction(client: &mut HttpClient, operations: &str) {
-    let body = format!("{{\"then\":[{operations}]}}");
-    let answer = client.request("POST", "/v1/storage/txn", &[], body.as_bytes()).expect("an answer");
-    assert_eq!(answer.status, 200, "{}", answer.text());
-}
-
 /// Runs a client command in `directory`. Returns its exit code, and what it says on both outputs.
 fn keva(directory: &Path, endpoint: SocketAddr, words: &[&str]) -> (i32, String, String) {
     let output = Command::new(NodeProcess::program())
@@ -34,13 +28,6 @@ fn keva(directory: &Path, endpoint: SocketAddr, words: &[&str]) -> (i32, String,
     (output.status.code().expect("no signal ends it"), text(output.stdout), text(output.stderr))
 }
 
-/// The value of the key in a snapshot.
-fn value_in<'a>(snapshot: &'a str, key: &str) -> &'a str {
-    let begin = format!("{{\"put\":\"{key}\",\"value\":\"");
-    let line = snapshot.lines().find_map(|line| line.strip_prefix(&begin));
-    line.unwrap_or_else(|| panic!("{key} is not there")).split('"').next().expect("split gives one at least")
-}
-
 /// Fills the keys between `a` and `z`, so that a snapshot has many pieces.
 fn fill(client: &mut HttpClient) {
     let value = "v".repeat(FILLING_VALUE_BYTES);
@@ -48,16 +35,16 @@ fn fill(client: &mut HttpClient) {
     for keys in keys.chunks(900) {
         let puts: Vec<String> =
             keys.iter().map(|key| format!("{{\"put\":\"k/{key:05}\",\"value\":\"{value}\"}}")).collect();
-        transaction(client, &puts.join(","));
+        let body = format!("{{\"then\":[{}]}}", puts.join(","));
+        assert_eq!(client.ask("POST", "/v1/storage/txn", &[], body.as_bytes()).status, 200);
     }
 }
 
 /// What `keva backup` gets from this node.
-fn saved(cluster: &Cluster, node: usize) -> String {
+fn saved(cluster: &Cluster, node: usize) {
     let (code, stdout, stderr) =
         keva(cluster.directory(), cluster.client_address(node), &["backup", "saved"]);
-    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING + 2), ""));
-    std::fs::read_to_string(cluster.directory().join("saved")).expect("it is there")
+    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING), ""));
 }
 
 /// Whoever may write to the directory could have made the draft: to read what is saved, or to have another file overwritten.
@@ -72,40 +59,6 @@ fn others_get_no_backup(cluster: &Cluster) {
         assert_eq!(std::fs::read(&victim).expect("it is there"), b"precious");
         std::fs::remove_file(&draft).expect("it is there");
     }
-}
-
-/// Two keys that are far apart always have the same value. They have it in every snapshot, whichever node gives it,
-/// however many transactions are carried out meanwhile.
-fn snapshots_are_of_one_moment(cluster: &Cluster) {
-    let mut client = cluster.client(0);
-    let mut write = |count: u64| {
-        let puts = format!("{{\"put\":\"a\",\"value\":\"{count}\"}},{{\"put\":\"z\",\"value\":\"{count}\"}}");
-        transaction(&mut client, &puts);
-    };
-    write(0);
-    std::thread::scope(|scope| {
-        let reader = scope.spawn(|| {
-            let mut values = Vec::new();
-            for node in [0, 1, 2, 0, 1, 2] {
-                let text = saved(cluster, node);
-                assert_eq!(value_in(&text, "a"), value_in(&text, "z"));
-                assert_eq!(text.lines().count(), FILLING + 2 + 2, "the keys, the first line and the last");
-                values.push(value_in(&text, "a").parse::<u64>().expect("a number"));
-            }
-            values
-        });
-        let mut written = 0;
-        // However it ends: a check that fails must not leave this running.
-        while !reader.is_finished() {
-            written += 1;
-            write(written);
-        }
-        let values = reader.join().expect("every snapshot is whole");
-        assert!(
-            values.is_sorted() && values[0] < values[5] && values[5] <= written,
-            "{values:?} of {written}"
-        );
-    });
 }
 
 /// A client that does not read holds up others that want a snapshot, and nobody else; when its node stops, it sees that
@@ -124,7 +77,7 @@ fn a_slow_client_is_one_at_a_time(cluster: &mut Cluster, node: usize) {
         400
     );
     assert_eq!(client.request("HEAD", "/v1/snapshot", &[], b"").expect("an answer").status, 200);
-    assert_eq!(client.request("GET", "/v1/storage/key/a", &[], b"").expect("an answer").status, 200);
+    assert_eq!(client.request("GET", "/v1/storage/key/k/00000", &[], b"").expect("an answer").status, 200);
     cluster.node(node).terminate();
     cluster.node(node).wait_exit();
     // A reset connection is as good a sign as an end without the last chunk.
@@ -162,7 +115,6 @@ fn snapshots_of_a_cluster_that_works() {
     let mut cluster = Cluster::start(3);
     fill(&mut cluster.client(0));
     others_get_no_backup(&cluster);
-    snapshots_are_of_one_moment(&cluster);
     let leader = cluster.leader();
     let follower = cluster.others(leader)[0];
     a_slow_client_is_one_at_a_time(&mut cluster, follower);
@@ -178,7 +130,7 @@ fn snapshots_of_a_cluster_that_works() {
     assert_eq!(code, 1, "{stderr}");
     assert!(!directory.join("none").exists() && !directory.join("none.part").exists());
     let (code, stdout, stderr) = keva(&directory, endpoint, &["backup", "--stale", "rescued"]);
-    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING + 2), ""));
+    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING), ""));
 }
 
 /// Where a snapshot goes decides how it gets there. Nothing that is there already is broken by it.

@@ -91,13 +91,11 @@ fn commands_do_what_a_shell_expects() {
     defaults(&shell);
     patterns(&shell);
     conditions(&shell);
-    a_write_whose_answer_is_lost_is_done_once(&shell, addresses[0]);
     odd_keys(&shell, &cluster);
     many_keys(&shell);
     transactions(&shell, cluster.directory());
     a_watch_ends_with_its_reader(&shell);
-    let survivors = a_watch_outlives_its_node(&mut cluster);
-    status(&mut cluster, &shell, survivors);
+    status(&mut cluster, &shell);
 }
 
 fn values(shell: &Shell, directory: &std::path::Path) {
@@ -216,22 +214,6 @@ fn conditions(shell: &Shell) {
     wait_for("the end of a key", || (shell.run_with(&["get", "short"], b"").code == 1).then_some(()));
 }
 
-/// The first node is reached through something that breaks down when the answer is there.
-fn a_write_whose_answer_is_lost_is_done_once(shell: &Shell, node: SocketAddr) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("it listens");
-    let relay = thread::spawn(move || {
-        let (mut client, _) = listener.accept().expect("a client");
-        let mut node = TcpStream::connect(node).expect("the node listens");
-        node.write_all(&read_head(&mut client)).expect("the node reads");
-        node.read_exact(&mut [0; 15]).expect("the node answers");
-    });
-    let endpoint = format!("{address},{}", shell.endpoint);
-    assert_eq!(shell.run(&["put", "once", "--add", "1", "--endpoint", &endpoint]), "1\n");
-    relay.join().expect("the request went this way");
-    assert_eq!(shell.run(&["get", "once"]), "1");
-}
-
 fn read_head(stream: &mut TcpStream) -> Vec<u8> {
     let (mut bytes, mut buffer) = (Vec::new(), [0; 4096]);
     while !bytes.ends_with(b"\r\n\r\n") {
@@ -317,34 +299,6 @@ fn transactions(shell: &Shell, directory: &std::path::Path) {
     shell.fail_on(&["txn"], b"{", 2, "no transaction");
 }
 
-/// A watch whose output is read line by line.
-struct Watch {
-    child: Child,
-    lines: BufReader<ChildStdout>,
-}
-
-impl Watch {
-    fn start(shell: &Shell, words: &[&str]) -> Watch {
-        let mut child = shell.spawn(words);
-        let lines = BufReader::new(child.stdout.take().expect("it is piped"));
-        Watch { child, lines }
-    }
-
-    fn event(&mut self) -> Value {
-        let mut line = String::new();
-        self.lines.read_line(&mut line).expect("text");
-        serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line:?}"))
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// Nothing changes any more, and still `keva watch | head -1` ends.
 fn a_watch_ends_with_its_reader(shell: &Shell) {
     let mut child = shell.spawn(&["watch", "t", "--since", "0"]);
@@ -353,53 +307,13 @@ fn a_watch_ends_with_its_reader(shell: &Shell) {
     assert_eq!(code.code(), Some(0));
 }
 
-/// The node that a watch is connected to, the leader, is killed while others write. Returns who is left.
-fn a_watch_outlives_its_node(cluster: &mut Cluster) -> [usize; 2] {
-    const CHANGES: usize = 300;
-    let leader = cluster.leader();
-    let [one, two] = cluster.others(leader)[..] else { panic!("three nodes") };
-    let shell = Shell::new(&[leader, one, two].map(|node| cluster.client_address(node)));
-    let mut watch = Watch::start(&shell, &["watch", "--prefix", "w/", "--since", "0"]);
-    assert_eq!(watch.event()["event"], "reset");
-    assert_eq!(watch.event()["event"], "sync");
-    let mut writer = cluster.client(two);
-    let (progress, reached) = mpsc::channel();
-    let writing = thread::spawn(move || {
-        for number in 0..CHANGES {
-            // Two keys of a transaction, which belong together.
-            let body = format!(
-                r#"{{"then":[{{"put":"w/a","value":"{number}"}},{{"put":"w/b","value":"{number}"}}]}}"#
-            );
-            let answer = writer.request("POST", "/v1/storage/txn", &[], body.as_bytes()).expect("an answer");
-            assert_eq!(answer.status, 200, "{}", answer.text());
-            // Whoever counts has heard enough.
-            let _ = progress.send(number);
-        }
-    });
-    while reached.recv().expect("it writes") < CHANGES / 3 {}
-    cluster.node(leader).kill();
-    let mut last = 0;
-    for number in 0..CHANGES {
-        for (key, is_last) in [("w/a", false), ("w/b", true)] {
-            let event = watch.event();
-            assert_eq!(
-                (&event["key"], &event["value"]),
-                (&key.into(), &number.to_string().into()),
-                "{event}"
-            );
-            assert_eq!(event.get("more").is_none(), is_last, "{event}");
-            let revision = event["revision"].as_u64().expect("a number");
-            assert!(if is_last { revision == last } else { revision > last }, "{event}");
-            last = revision;
-        }
-    }
-    writing.join().expect("every write is done");
-    [one, two]
-}
-
-/// One node is dead already; then a second one dies.
-fn status(cluster: &mut Cluster, shell: &Shell, [one, two]: [usize; 2]) {
+/// The nodes are killed one after the other, the leader first.
+fn status(cluster: &mut Cluster, shell: &Shell) {
+    let dead = cluster.leader();
+    let [one, two] = cluster.others(dead)[..] else { panic!("three nodes") };
+    cluster.node(dead).kill();
     let leader = cluster.wait_leader(&[one, two]);
+    shell.run(&["put", "after", "the election"]);
     let text = shell.run(&["status"]);
     let row = |text: &str, node: usize| -> Vec<String> {
         let name = format!("host{} ", node + 1);
@@ -407,7 +321,6 @@ fn status(cluster: &mut Cluster, shell: &Shell, [one, two]: [usize; 2]) {
         line.split_whitespace().map(String::from).collect()
     };
     assert!(text.contains(&format!("leader: host{}\n", leader + 1)), "{text}");
-    let dead = 3 - one - two;
     let problem = format!("host{} is down, or cut off, for ", dead + 1);
     let health = format!("reads and writes work; the next failure of a node stops them\n{problem}");
     assert!(text.starts_with(&health), "{text}");

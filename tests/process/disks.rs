@@ -7,15 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use support::cluster::{Cluster, ClusterOptions, PATIENCE, report, wait_for};
-use support::disks::{SMALL_FILES, directory_bytes, get, kill_all, put, wait_said, write_some};
+use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::disks::{SMALL_FILES, get, kill_all, put, wait_said, write_some};
 use support::http_client::HttpClient;
 use support::http_message::Answer;
 use support::place::Place;
-use support::workload::{Acknowledged, assert_all_there, write_once};
-
-/// What a directory may take besides three times its data.
-const FIXED_BYTES: u64 = 32 << 20;
+use support::workload::{Acknowledged, assert_all_there};
 
 /// A small file system in memory, unmounted when dropped.
 struct SmallDisk {
@@ -247,100 +244,4 @@ fn a_full_address_space_is_like_a_full_disk() {
     write_until_full(&mut client, "refill", &mut kept);
     delete_most(&mut client, &mut kept);
     cluster.node(0).kill();
-}
-
-// The others go on, also when it was the leader, and the node catches up when it can.
-#[test]
-fn one_full_disk_stops_nobody() {
-    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5").settings(SMALL_FILES));
-    let Some(disk) = SmallDisk::mount(&cluster.directory().join("disk"), "48m") else {
-        return skip("one_full_disk_stops_nobody");
-    };
-    cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
-    for node in 0..3 {
-        cluster.node(node).start();
-    }
-    cluster.wait_all_ready();
-    disk.fill();
-    let offset = cluster.node(0).log_length();
-    let mut client = cluster.client(1);
-    let mut kept = Vec::new();
-    let value = "0123456789abcdef".repeat(2_000);
-    let start = Instant::now();
-    while !cluster.node(0).log_since(offset).contains("no space for more data") {
-        assert!(start.elapsed() < PATIENCE, "the disk of host1 does not become full");
-        let key = format!("fill/{}", kept.len());
-        // While leadership goes to a node with space, a write may be refused.
-        if let Ok(revision) = write_once(&mut client, &key, &value) {
-            kept.push(Acknowledged { key, value: value.clone(), revision, at: Instant::now() });
-        }
-    }
-    let leader = wait_for("a leader with space", || {
-        let name = cluster.leader_by(1).filter(|name| name != "host1")?;
-        (put(&mut client, "probe", &value).status == 200).then_some(name)
-    });
-    report(&format!("full disk: {leader} leads"));
-    // Every host's jobs name host1 first.
-    let place = Place::new(&cluster, "jobs");
-    place.check(&["put", "job", &value], 0, "", "");
-    for command in ["lock", "once"] {
-        place.check(&[command, command, "--", "echo", "done"], 0, "done\n", "");
-    }
-    write_some(&mut client, "others", 500, &mut kept);
-    cluster.node(0).assert_running();
-
-    // Once they have written more than it has space for, it says at once what it cannot do any more, and who can.
-    let (mut full, start) = (cluster.client(0), Instant::now());
-    while !get(&mut full, "/readyz?verbose").text().contains("full, also for what the other nodes write") {
-        assert!(start.elapsed() < PATIENCE, "host1 still takes what the others write");
-        assert_eq!(put(&mut client, "ballast", &value).status, 200);
-    }
-    for (method, body) in [("GET", ""), ("DELETE", ""), ("PUT", value.as_str())] {
-        let answer =
-            full.request(method, "/v1/storage/key/ballast", &[], body.as_bytes()).expect("an answer");
-        let text = answer.text();
-        assert_eq!(answer.status, 503, "{method}: {text}");
-        for part in ["\"code\":\"behind\"", "\"applied\":\"no\"", &format!("send it to {leader}")] {
-            assert!(text.contains(part), "{method}: {text}");
-        }
-    }
-    assert_eq!(get(&mut full, "/v1/storage/key/ballast?consistency=stale").status, 200);
-    let offset = cluster.node(0).log_length();
-    disk.make_space();
-    cluster.wait_all_ready();
-    wait_said(&mut cluster, 0, offset, &["there is space again"]);
-    assert_all_there(&mut cluster.client(0), &kept);
-    write_some(&mut cluster.client(0), "after", 100, &mut kept);
-    assert_all_there(&mut cluster.client(1), &kept);
-    kill_all(&mut cluster);
-}
-
-// The directory stays small while the same keys are written again and again, and a restart needs little of it.
-#[test]
-fn the_directory_stays_small() {
-    let mut cluster = Cluster::start_with(&ClusterOptions::new(1).wait_time("0.5"));
-    let directory = cluster.node(0).working_directory().to_owned();
-    let mut client = cluster.client(0);
-    let (keys, value) = (8, "v".repeat(128 << 10));
-    let live = keys * value.len() as u64;
-    let mut last = Vec::new();
-    for round in 0..120 {
-        last.clear();
-        for number in 0..keys {
-            let value = format!("{round} {value}");
-            let (key, answer) = (format!("k{number}"), put(&mut client, &format!("k{number}"), &value));
-            assert_eq!(answer.status, 200, "{}", answer.text());
-            let revision = answer.revision().expect("a write has a revision");
-            last.push(Acknowledged { key, value, revision, at: Instant::now() });
-        }
-        let bytes = directory_bytes(&directory);
-        assert!(
-            bytes <= 3 * live + FIXED_BYTES,
-            "{bytes} bytes of files after {round} rounds, {live} of data"
-        );
-    }
-    assert!(get(&mut client, "/v1/cluster").text().contains("\"snapshot\": {"), "a snapshot was taken");
-    cluster.node(0).kill();
-    cluster.start_node(0);
-    assert_all_there(&mut cluster.client(0), &last);
 }

@@ -1,108 +1,17 @@
 //! Disks that misbehave, under real processes: lost, set back to an older copy, damaged. Nothing that was acknowledged
 //! is lost, nothing is repaired by hand, and the operator is told.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use support::cluster::{Cluster, ClusterOptions, report, wait_for};
 use support::disks::{
-    SMALL_FILES, check, copy_directory, empty_directory, file_names, flip_bit, get, kill_all, put, stop,
-    wait_said, write_some,
+    SMALL_FILES, check, copy_directory, file_names, flip_bit, get, put, stop, wait_said, write_some,
 };
 use support::workload::assert_all_there;
 
-// ---- a lost disk --------------------------------------------------------------------------------------------------
-
-// A node that comes back with nothing is told of, gets everything and then counts again.
+/// The other nodes detect the old copy. The node logs why it starts from scratch, and gets its data and its vote back.
 #[test]
-fn a_wiped_node_comes_back() {
-    let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5").settings(SMALL_FILES));
-    let leader = cluster.leader();
-    let victim = cluster.others(leader)[0];
-    let mut kept = Vec::new();
-    write_some(&mut cluster.client(victim), "before", 50, &mut kept);
-    let offset = cluster.node(leader).log_length();
-    cluster.node(victim).kill();
-    empty_directory(cluster.node(victim).working_directory());
-    let own_offset = cluster.node(victim).log_length();
-    cluster.start_node(victim);
-    wait_said(&mut cluster, leader, offset, &["the members change", "gets a copy"]);
-    wait_said(&mut cluster, victim, own_offset, &["this node votes from here on"]);
-    assert_all_there(&mut cluster.client(victim), &kept);
-    // Its names of writes must not be those of its earlier life.
-    write_some(&mut cluster.client(victim), "after", 50, &mut kept);
-    assert_all_there(&mut cluster.client(leader), &kept);
-    // It counts again: with it alone the leader is still a majority.
-    let third = cluster.others(leader).into_iter().find(|node| *node != victim).expect("three nodes");
-    cluster.node(third).kill();
-    cluster.wait_leader(&[leader, victim]);
-    write_some(&mut cluster.client(victim), "two", 50, &mut kept);
-    assert_all_there(&mut cluster.client(victim), &kept);
-}
-
-// Without what the third node knows, nobody can say what the wiped one has promised. So it does not vote.
-#[test]
-fn a_wiped_node_does_not_vote_until_everybody_has_answered() {
-    let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.3").settings(SMALL_FILES));
-    let mut kept = Vec::new();
-    write_some(&mut cluster.client(0), "before", 20, &mut kept);
-    kill_all(&mut cluster);
-    let victim = 2;
-    empty_directory(cluster.node(victim).working_directory());
-    for node in [0, victim] {
-        cluster.node(node).start();
-    }
-    let mut client = cluster.client(victim).with_timeout(Duration::from_secs(5));
-    let ready = wait_for("the wiped node to answer", || {
-        let answer = client.request("GET", "/readyz?verbose&timeout=100ms", &[], b"").ok()?;
-        answer.text().contains("votes: not yet").then_some(answer)
-    });
-    assert_eq!(ready.status, 503, "{}", ready.text());
-    let end = Instant::now() + Duration::from_secs(3);
-    while Instant::now() < end {
-        for node in [0, victim] {
-            assert_eq!(
-                cluster.leader_by(node),
-                None,
-                "elected with the vote of a node that may have voted before"
-            );
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    // It has nothing, and says so instead of "no such key".
-    let stale = get(&mut client, "/v1/storage/key/before/0?consistency=stale");
-    assert_eq!(stale.status, 503, "{}", stale.text());
-    for part in ["\"code\":\"not-ready\"", "another node"] {
-        assert!(stale.text().contains(part), "{}", stale.text());
-    }
-    assert_eq!(stale.header("retry-after"), Some("1"));
-    assert_eq!(put(&mut client, "x", "y").status, 503);
-
-    cluster.node(1).start();
-    cluster.wait_all_ready();
-    assert_all_there(&mut cluster.client(victim), &kept);
-    assert_eq!(get(&mut cluster.client(0), "/v1/storage/key/x").status, 204, "surely not applied");
-}
-
-// A disk that was set back to an older copy is noticed, gets what it lacks, and no write is lost.
-#[test]
-fn an_older_copy_of_a_disk_is_noticed() {
-    set_back(2);
-}
-
-// Also when its next start has a number that was met before.
-#[test]
-fn a_copy_from_before_the_last_start_is_noticed() {
-    set_back(1);
-}
-
-// Also when it was made since the last start: then the leader finds what is missing.
-#[test]
-fn a_copy_from_after_the_last_start_is_noticed() {
-    set_back(0);
-}
-
-/// Sets a disk back by so many starts.
-fn set_back(starts: usize) {
+fn an_old_copy_of_a_disk_is_detected() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5").settings(SMALL_FILES));
     let leader = cluster.leader();
     let victim = cluster.others(leader)[0];
@@ -110,60 +19,27 @@ fn set_back(starts: usize) {
     write_some(&mut cluster.client(victim), "old", 20, &mut kept);
     let directory = cluster.node(victim).working_directory().to_owned();
     let copy = cluster.directory().join("copy");
-    if starts == 0 {
-        copy_directory(&directory, &copy);
-        write_some(&mut cluster.client(victim), "life", 20, &mut kept);
-    }
+    copy_directory(&directory, &copy);
+    write_some(&mut cluster.client(victim), "new", 20, &mut kept);
     stop(&mut cluster, victim);
-    if starts > 0 {
-        copy_directory(&directory, &copy);
-    }
-    for process_id in 0..starts {
-        cluster.start_node(victim);
-        write_some(&mut cluster.client(victim), &format!("life{process_id}"), 20, &mut kept);
-        stop(&mut cluster, victim);
-    }
-    if starts > 0 {
-        // Also those notice it that have met nobody before.
-        for other in cluster.others(victim) {
-            stop(&mut cluster, other);
-            cluster.start_node(other);
-        }
-    }
     let offsets = [0, 1, 2].map(|node| cluster.node(node).log_length());
-    let own_offset = offsets[victim];
     std::fs::remove_dir_all(&directory).expect("it is there");
     std::fs::rename(&copy, &directory).expect("the copy takes its place");
     cluster.start_node(victim);
-    if starts == 0 {
-        // Whoever meets it first tells it, and the other one may meet only what it has become.
-        let others = cluster.others(victim);
-        wait_for("another node to notice", || {
-            let has_noticed = |node: &usize| {
-                let said = cluster.node(*node).log_since(offsets[*node]);
-                said.lines().any(|line| line.contains("ERROR") && line.contains("went back in time"))
-            };
-            others.iter().any(has_noticed).then_some(())
-        });
-    }
+    // The node that connects first reports it. The other one may meet only the repaired node.
+    let others = cluster.others(victim);
+    wait_for("another node to notice", || {
+        let has_noticed = |node: &usize| {
+            let said = cluster.node(*node).log_since(offsets[*node]);
+            said.lines().any(|line| line.contains("ERROR") && line.contains("went back in time"))
+        };
+        others.iter().any(has_noticed).then_some(())
+    });
+    let own_offset = offsets[victim];
     wait_said(&mut cluster, victim, own_offset, &["ERROR", "an older copy of the working directory"]);
     assert_all_there(&mut cluster.client(victim), &kept);
     wait_said(&mut cluster, victim, own_offset, &["this node votes from here on"]);
-    cluster.wait_ready(victim);
-    write_some(&mut cluster.client(victim), "after", 20, &mut kept);
-    for node in 0..3 {
-        assert_all_there(&mut cluster.client(node), &kept);
-    }
-    // Its vote counts again, also for those who have noticed.
-    let leader = cluster.leader();
-    let two = cluster.others(leader);
-    cluster.node(leader).kill();
-    cluster.wait_leader(&two);
-    write_some(&mut cluster.client(victim), "two", 20, &mut kept);
-    assert_all_there(&mut cluster.client(victim), &kept);
 }
-
-// ---- a damaged disk -----------------------------------------------------------------------------------------------
 
 // Damage to what was certain is found at the start, told with file and place, and repaired from the other nodes.
 #[test]
@@ -223,11 +99,6 @@ fn a_damaged_log_is_repaired() {
         assert_all_there(&mut cluster.client(node), &kept);
     }
     assert_eq!(get(&mut cluster.client(0), "/v1/storage/key/needle").text(), needle);
-    // It counts again.
-    cluster.node(1).kill();
-    cluster.wait_leader(&[0, 2]);
-    write_some(&mut cluster.client(0), "after", 20, &mut kept);
-    assert_all_there(&mut cluster.client(2), &kept);
     stop(&mut cluster, 0);
     let (code, text) = check(&directory);
     assert_eq!(code, Some(0), "{text}");

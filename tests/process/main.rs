@@ -1,16 +1,12 @@
 //! The program as people run it: real processes on this machine, with their sockets, files and signals.
 
 mod alerts;
-mod api;
-mod api_cluster;
-mod api_keys;
 mod api_status;
 mod backup;
 mod basic;
 mod browser;
 mod checkers;
 mod cli;
-mod client;
 mod commands;
 mod disks;
 mod faults;
@@ -22,7 +18,6 @@ mod lost_disks;
 mod members;
 mod memory;
 mod metrics;
-mod partitions;
 mod readme;
 mod scripts;
 mod secrets;

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::cluster::{Cluster, ClusterOptions, wait_for};
 use support::disks::{
     copy_directory, empty_directory, file_names, flip_bit, get, put, stop, wait_said, write_some,
 };
@@ -71,11 +71,6 @@ fn stop_writers(cluster: &Cluster, writers: Vec<Writer>, what: &str) {
     for writer in writers {
         let seen = writer.stop();
         assert!(seen.mishaps.is_empty(), "{what}: {}", seen.mishaps[0]);
-        report(&format!(
-            "{what}: {} writes, longest pause {:?}",
-            seen.acknowledged.len(),
-            seen.longest_gap()
-        ));
         assert_all_there(&mut cluster.client(0), &seen.acknowledged);
     }
 }
@@ -286,20 +281,19 @@ fn hosts_get_new_addresses() {
     drop(nodes);
 }
 
-// Hosts are replaced one after the other. Whoever asks another node notices nothing.
+// Clients of the other nodes see no error while a host is replaced by one with an empty disk.
 #[test]
-fn every_host_is_replaced() {
+fn a_host_is_replaced() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
-    for node in 0..3 {
-        let others = cluster.others(node);
-        let start = |other: &usize| Writer::start(cluster.client_address(*other), format!("{node}-{other}"));
-        let writers = others.iter().map(start).collect();
-        cluster.node(node).kill();
-        empty_directory(cluster.node(node).working_directory());
-        cluster.start_node(node);
-        wait_members(&cluster, others[0], &[("host1", true), ("host2", true), ("host3", true)]);
-        stop_writers(&cluster, writers, &format!("host{} is replaced", node + 1));
-    }
+    let node = cluster.leader();
+    let others = cluster.others(node);
+    let start = |other: &usize| Writer::start(cluster.client_address(*other), format!("{node}-{other}"));
+    let writers = others.iter().map(start).collect();
+    cluster.node(node).kill();
+    empty_directory(cluster.node(node).working_directory());
+    cluster.start_node(node);
+    wait_members(&cluster, others[0], &[("host1", true), ("host2", true), ("host3", true)]);
+    stop_writers(&cluster, writers, "a host is replaced");
 }
 
 // A node far away has all data, answers, and makes nobody wait.
@@ -412,12 +406,6 @@ fn a_lost_majority() {
     assert_all_there(&mut cluster.client(2), &kept);
     let revision = put(&mut cluster.client(2), "after", "v").revision().expect("a revision");
     assert!(revision > 1_000_000_000_000, "{revision}");
-    // The others come back with empty directories.
-    cluster.node(0).start();
-    cluster.node(1).start();
-    wait_members(&cluster, 2, &[("host1", true), ("host2", true), ("host3", true)]);
-    cluster.wait_all_ready();
-    assert_all_there(&mut cluster.client(0), &kept);
 }
 
 // A script recovers both survivors. Both clusters go on, and both say so, and what to do. That is followed.

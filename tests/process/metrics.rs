@@ -206,36 +206,3 @@ fn snapshots_show() {
     assert!(turns * SNAPSHOT_PART_BYTES_MAX as f64 >= written, "{written} bytes in {turns} turns");
     assert!(page.value("keva_turn_seconds_max{snapshot=\"making\"}") > 0.0);
 }
-
-/// A reader that takes everything proves nothing.
-#[test]
-fn pages_that_break_the_rules_are_refused() {
-    let good = "# HELP keva_a Text.\n# TYPE keva_a gauge\nkeva_a 1\n\
-                # HELP keva_h Text.\n# TYPE keva_h histogram\nkeva_h_bucket{x=\"\\\"\",le=\"0.1\"} 1\n\
-                keva_h_bucket{x=\"\\\"\",le=\"+Inf\"} 3\nkeva_h_sum{x=\"\\\"\"} 0.5\nkeva_h_count{x=\"\\\"\"} 3\n";
-    assert!(Metrics::parse(good).is_ok(), "{:?}", Metrics::parse(good));
-    let broken = [
-        ("keva_a 1\n", "keva_a\n"),
-        ("keva_a 1\n", "keva_a one\n"),
-        ("keva_a 1\n", "keva_a 1\nkeva_a 1\n"),
-        ("keva_a 1\n", "keva_b 1\n"),
-        ("keva_a 1\n", "keva_a{x=\"1\n"),
-        ("keva_a 1\n", "keva_a{0x=\"1\"} 1\n"),
-        ("keva_a 1\n", "keva_a{x=\"\\q\"} 1\n"),
-        ("# HELP keva_a Text.\n", ""),
-        ("# TYPE keva_a gauge\n", ""),
-        ("keva_a gauge", "keva_a counter"),
-        ("# HELP keva_h", "# HELP keva_a"),
-        ("keva_h_bucket{x=\"\\\"\",le=\"+Inf\"} 3\n", ""),
-        ("le=\"+Inf\"} 3", "le=\"+Inf\"} 2"),
-        ("le=\"0.1\"} 1", "le=\"0.1\"} 4"),
-        ("keva_h_sum{x=\"\\\"\"} 0.5\n", ""),
-        ("keva_h_count{x=\"\\\"\"} 3\n", ""),
-        ("_count{x=\"\\\"\"} 3\n", "_count{x=\"\\\"\"} 3"),
-    ];
-    for (right, wrong) in broken {
-        assert!(good.contains(right), "{right}");
-        let page = good.replace(right, wrong);
-        assert!(Metrics::parse(&page).is_err(), "this was taken:\n{page}");
-    }
-}

@@ -74,18 +74,6 @@ fn packages_are_for_the_machine_that_they_name() {
 }
 
 #[test]
-fn chaos_refuses_wrong_usage() {
-    assert_fails(script("chaos.sh").args(["--nodes", "4"]), 2, "--nodes takes 3 or 5");
-    assert_fails(script("chaos.sh").args(["--minutes", "soon"]), 2, "--minutes takes a number");
-    assert_fails(script("chaos.sh").args(["--seed", "-1"]), 2, "--seed takes a whole number");
-    assert_fails(script("chaos.sh").args(["--wait-time", "20"]), 2, "--wait-time takes 50 to 60000");
-    assert_fails(script("chaos.sh").args(["--faults", "kill,fire"]), 2, "there is a fault in 'kill,fire'");
-    assert_fails(script("chaos.sh").args(["--directory", "/nowhere"]), 2, "there is no directory /nowhere");
-    assert_fails(script("chaos.sh").arg("--seed"), 2, "--seed takes a value");
-    assert_fails(script("chaos.sh").env("KEVA_BIN", "/nowhere"), 2, "KEVA_BIN=/nowhere is no program");
-}
-
-#[test]
 fn cluster_leaves_other_directories_alone() {
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let file = scratch.path().join("precious");

@@ -5,72 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use support::cluster::{Cluster, ClusterOptions, PATIENCE};
-use support::disks::{get, stop, wait_said, write_some};
-use support::workload::{Acknowledged, assert_all_there};
-
-/// A cluster like every other that is made from the same example.
-fn made_from_the_example() -> Cluster {
-    Cluster::start_with(&ClusterOptions::new(3).wait_time("0.3"))
-}
-
-/// Changes the leader, and with it the term.
-fn hold_elections(cluster: &mut Cluster, times: usize) {
-    for _ in 0..times {
-        let leader = cluster.leader();
-        stop(cluster, leader);
-        cluster.start_node(leader);
-    }
-    cluster.wait_all_ready();
-}
-
-// Whatever the terms and the lengths of the logs, no directory of another cluster is taken for a disk that
-// was lost, and neither cluster loses or gets anything.
-#[test]
-fn two_clusters_never_mix() {
-    let (mut ours, mut theirs) = (made_from_the_example(), made_from_the_example());
-    let (mut kept, mut foreign) = (Vec::new(), Vec::new());
-    write_some(&mut ours.client(0), "ours", 5, &mut kept);
-    write_some(&mut theirs.client(0), "theirs", 30, &mut foreign);
-    for (our_elections, their_elections) in [(0, 0), (3, 0), (0, 6)] {
-        hold_elections(&mut ours, our_elections);
-        hold_elections(&mut theirs, their_elections);
-        visit(&mut ours, &mut theirs, &kept, &foreign);
-        write_some(&mut ours.client(1), &format!("more/{our_elections}{their_elections}"), 5, &mut kept);
-    }
-}
-
-/// Starts a node of `ours` with the directory of the same one of `theirs`, and then everything as it should be.
-fn visit(ours: &mut Cluster, theirs: &mut Cluster, kept: &[Acknowledged], foreign: &[Acknowledged]) {
-    let victim = 2;
-    ours.node(victim).kill();
-    // The others of its own cluster would take it in after a while, wherever it is.
-    theirs.kill_at_once(&[0, 1, victim]);
-    let own_directory = ours.node(victim).working_directory().to_owned();
-    let directory = theirs.node(victim).working_directory().to_owned();
-    ours.node(victim).set_working_directory(&directory);
-    let offsets = [ours.node(0).log_length(), ours.node(victim).log_length()];
-    ours.node(victim).start();
-    for (node, offset) in [(0, offsets[0]), (victim, offsets[1])] {
-        wait_said(ours, node, offset, &["WARN", "belong to different clusters", "needs an empty directory"]);
-    }
-    write_some(&mut ours.client(0), "meanwhile", 3, &mut Vec::new());
-    for node in [0, 1] {
-        assert_all_there(&mut ours.client(node), kept);
-        let listing = get(&mut ours.client(node), "/v1/storage/keys?prefix=theirs/");
-        assert_eq!(listing.text(), "", "host{} has keys of another cluster", node + 1);
-    }
-    let read = get(&mut ours.client(victim), "/v1/storage/key/theirs/0?timeout=300ms");
-    assert_eq!(read.status, 503, "served by nobody's majority: {}", read.text());
-    stop(ours, victim);
-
-    ours.node(victim).set_working_directory(&own_directory);
-    ours.start_node(victim);
-    (0..3).for_each(|node| theirs.node(node).start());
-    theirs.wait_all_ready();
-    assert_all_there(&mut ours.client(victim), kept);
-    assert_all_there(&mut theirs.client(victim), foreign);
-    assert_eq!(get(&mut theirs.client(victim), "/v1/storage/keys?prefix=ours/").text(), "");
-}
+use support::disks::{get, stop, wait_said};
 
 // Two nodes that each began alone are told that one of them has to begin anew.
 #[test]

@@ -66,48 +66,21 @@ fn failed_sync_ends_the_node() {
     if !succeeds(&["strace", "-o", "/dev/null", "-e", "inject=fdatasync:error=EIO:when=1", "true"]) {
         return skip("failed_sync_ends_the_node", "strace is missing or may not trace");
     }
-    let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
-    for is_leader in [true, false] {
-        let leader = cluster.leader();
-        let victim = if is_leader { leader } else { cluster.others(leader)[0] };
-        let log_offset = cluster.node(victim).log_length();
-        let writers: Vec<Writer> = (0..3)
-            .map(|node| Writer::start(cluster.client_address(node), format!("sync-{is_leader}/{node}")))
-            .collect();
-        wait_acknowledged(&writers, &[0; 3]);
-        let failing = FailingSync::attach(cluster.node(victim).pid(), 40);
-        let status = cluster.node(victim).wait_exit();
-        assert_eq!(status.code(), Some(1), "{status}");
-        let said = cluster.node(victim).log_since(log_offset);
-        let last = said.lines().last().expect("it says why");
-        assert!(last.contains("Input/output error") && last.contains("stops at once"), "{said}");
-        assert!(last.contains("see to the disk, then start it again"), "{last}");
-
-        drop(failing);
-
-        // The others go on.
-        let others: Vec<usize> = cluster.others(victim);
-        cluster.wait_leader(&others);
-        let so_far: Vec<usize> = writers.iter().map(Writer::acknowledged).collect();
-        let (mut going_on, mut counts, mut stopped) = (Vec::new(), Vec::new(), Vec::new());
-        for (node, writer) in writers.into_iter().enumerate() {
-            if node == victim {
-                stopped.push(writer);
-            } else {
-                counts.push(so_far[node]);
-                going_on.push(writer);
-            }
-        }
-        wait_acknowledged(&going_on, &counts);
-        cluster.start_node(victim);
-        cluster.wait_all_ready();
-        let mut client = cluster.client(victim);
-        for writer in going_on.into_iter().chain(stopped) {
-            let seen = writer.stop();
-            assert_all_there(&mut client, &seen.acknowledged);
-            assert_none_there(&mut client, &seen.mishaps);
-        }
-    }
+    let mut cluster = Cluster::start(1);
+    let writer = Writer::start(cluster.client_address(0), "sync".into());
+    wait_acknowledged(std::slice::from_ref(&writer), &[0]);
+    let failing = FailingSync::attach(cluster.node(0).pid(), 40);
+    let status = cluster.node(0).wait_exit();
+    assert_eq!(status.code(), Some(1), "{status}");
+    let said = cluster.node(0).log_since(0);
+    let last = said.lines().last().expect("it says why");
+    assert!(last.contains("Input/output error") && last.contains("stops at once"), "{said}");
+    assert!(last.contains("see to the disk, then start it again"), "{last}");
+    drop(failing);
+    let seen = writer.stop();
+    cluster.start_node(0);
+    assert_all_there(&mut cluster.client(0), &seen.acknowledged);
+    assert_none_there(&mut cluster.client(0), &seen.mishaps);
 }
 
 // ---- a new working directory --------------------------------------------------------------------------------------

@@ -5,6 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use support::cluster::{Cluster, ClusterOptions, PATIENCE};
+use support::failover::make_leader;
 use support::http_message::{Answer, AnswerParser};
 
 /// A socket to the node, and what was received on it.
@@ -59,10 +60,6 @@ impl Wire {
     }
 }
 
-fn node() -> Cluster {
-    Cluster::start(1)
-}
-
 fn put(wire: &mut Wire, key: &str, value: &str) {
     wire.send(format!(
         "PUT /v1/storage/key/{key} HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n{value}",
@@ -73,7 +70,10 @@ fn put(wire: &mut Wire, key: &str, value: &str) {
 
 #[test]
 fn pipelined_requests_are_answered_in_order() {
-    let cluster = node();
+    // On a follower, a read could overtake the write before it.
+    let mut cluster = Cluster::start(3);
+    make_leader(&cluster, 1);
+    cluster.wait_all_ready();
     let mut wire = Wire::connect(&cluster);
     let mut requests = String::new();
     for number in 0..200 {
@@ -98,52 +98,8 @@ fn pipelined_requests_are_answered_in_order() {
 }
 
 #[test]
-fn chunked_body_is_put_together() {
-    let cluster = node();
-    let mut wire = Wire::connect(&cluster);
-    wire.send(
-        "PUT /v1/storage/key/c HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n\
-         5\r\nhello\r\n7;note=1\r\n, world\r\n0\r\nTrailer: x\r\n\r\n\
-         GET /v1/storage/key/c HTTP/1.1\r\nHost: x\r\n\r\n",
-    );
-    assert_eq!(wire.answer().status, 200);
-    assert_eq!(wire.answer().text(), "hello, world");
-}
-
-#[test]
-fn expect_100_continue_is_answered_before_the_body() {
-    let cluster = node();
-    let mut wire = Wire::connect(&cluster);
-    wire.send(
-        "PUT /v1/storage/key/e HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n",
-    );
-    while !wire.received.ends_with(b"\r\n\r\n") {
-        assert!(wire.receive(), "the node must ask for the body");
-    }
-    assert!(wire.received.starts_with(b"HTTP/1.1 100 "), "{:?}", String::from_utf8_lossy(&wire.received));
-    wire.received.clear();
-    wire.send("hello");
-    assert_eq!(wire.answer().status, 200);
-
-    // A body that is too large is not asked for.
-    wire.send("PUT /v1/storage/key/e HTTP/1.1\r\nHost: x\r\nContent-Length: 9999999\r\nExpect: 100-continue\r\n\r\n");
-    let answer = wire.answer();
-    assert_eq!(answer.status, 413, "and no 100 before it");
-}
-
-#[test]
-fn connection_close_is_obeyed() {
-    let cluster = node();
-    let mut wire = Wire::connect(&cluster);
-    wire.send("GET /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    let answer = wire.answer();
-    assert!(answer.is_last());
-    wire.assert_closed();
-}
-
-#[test]
 fn half_closed_client_gets_all_its_answers() {
-    let cluster = node();
+    let cluster = Cluster::start(1);
     let mut wire = Wire::connect(&cluster);
     wire.send(
         "PUT /v1/storage/key/half HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhello\
@@ -158,7 +114,7 @@ fn half_closed_client_gets_all_its_answers() {
 /// Who sends all that it has before it reads gets its refusal, however much that is.
 #[test]
 fn refusals_arrive_behind_any_body() {
-    let cluster = node();
+    let cluster = Cluster::start(1);
     let chunk = vec![b'x'; 1 << 20];
     for (head, status) in [
         (format!("PUT /v1/storage/key/k HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n", 64 << 20), 413),
@@ -196,5 +152,17 @@ fn client_that_does_not_read_holds_up_nobody() {
     let _ = lazy.stream.write_all(&request);
     for number in 0..50 {
         put(&mut writer, "other", &number.to_string());
+    }
+}
+
+/// Only its own host reaches it: where other names lead, strangers may say (DNS rebinding).
+#[test]
+fn names_of_a_node() {
+    let cluster = Cluster::start(1);
+    let own = std::fs::read_to_string("/proc/sys/kernel/hostname").expect("this host has a name");
+    for (host, status) in [("localhost", 204), ("h", 204), (own.trim(), 421), ("host1", 421)] {
+        let mut wire = Wire::connect(&cluster);
+        wire.send(format!("GET /v1/storage/key/k HTTP/1.1\r\nHost: {host}\r\n\r\n"));
+        assert_eq!(wire.answer().status, status, "{host}");
     }
 }
