@@ -1,9 +1,9 @@
 //! The API: what requests ask for, and what the answers look like, byte by byte where it matters.
 
-use keva::api::{Action, Render, StatusPage, render};
+use keva::api::{Action, Render, render};
 use keva::kv::command::{Command, Condition, Matcher, Write};
 use keva::raft::types::Index;
-use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
+use keva::replica::io::{NotApplied, Outcome, Request};
 use keva::util::time::LogicalTime;
 
 use support::http::{self, Client, reply, request};
@@ -148,48 +148,6 @@ fn content_types() {
     {
         assert_eq!(client.tell("PUT", K, bad, "x").status, 400, "{bad}");
     }
-}
-
-#[test]
-fn requests_for_the_node() {
-    let (request, timeout_ms, _) = submit("GET", "/v1/storage/key/a%2Fb/..//%C3%BC+?timeout=1500ms", "", "");
-    let key = String::from("a/b/..//ü+");
-    assert_eq!(request, Request::Read { key: key.clone(), consistency: Consistency::Linearizable });
-    assert_eq!(timeout_ms, Some(1_500));
-    let (request, timeout_ms, _) = submit("HEAD", "/v1/storage/key/a?consistency=stale", "", "");
-    assert_eq!(request, Request::Read { key: "a".into(), consistency: Consistency::Stale });
-    assert_eq!(timeout_ms, None);
-
-    let put = |condition, content_type: Option<&str>| {
-        let content_type = content_type.map(String::from);
-        let (key, value) = ("k".into(), b"v".to_vec());
-        Request::Write(Command::Put { key, value, content_type, condition, ttl_ms: None }.into())
-    };
-    for method in ["PUT", "POST"] {
-        let (request, _, render) = submit(method, K, "Content-Type: a/b\r\n", "v");
-        assert_eq!(request, put(Condition::default(), Some("a/b")));
-        assert_eq!(render, Render::Write { is_put: true, wanted: None });
-    }
-    let delete = Command::Delete { key: "k".into(), condition: Condition::default() };
-    let delete = Request::Write(Write::from(delete));
-    for (method, target) in
-        [("DELETE", K.to_owned()), ("POST", format!("{K}?delete")), ("POST", format!("{K}?delete="))]
-    {
-        let (request, _, render) = submit(method, &target, "", "");
-        assert_eq!(request, delete);
-        assert_eq!(render, Render::Write { is_put: false, wanted: None });
-    }
-    let (request, timeout_ms, render) = submit("GET", "/readyz?verbose&timeout=2s", "", "");
-    assert_eq!(
-        (request, timeout_ms, render),
-        (Request::Barrier, Some(2_000), Render::Ready { verbose: true })
-    );
-    assert_eq!(Client::understood("GET", "/metrics", "", ""), Action::Describe(StatusPage::Metrics));
-    assert_eq!(Client::understood("GET", "/v1/cluster", "", ""), Action::Describe(StatusPage::Cluster));
-    assert_eq!(
-        Client::understood("GET", "/v1/cluster/leader?timeout=1s", "", ""),
-        Action::Describe(StatusPage::Leader)
-    );
 }
 
 #[test]

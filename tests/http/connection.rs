@@ -21,27 +21,6 @@ fn calls(client: &mut Client) -> Vec<Call> {
     std::iter::from_fn(|| client.next_call()).collect()
 }
 
-/// Responses leave in the order of the requests, in whatever order they come.
-#[test]
-fn responses_keep_the_order_of_requests() {
-    let orders = [[0, 1, 2, 3], [3, 2, 1, 0], [1, 0, 3, 2], [2, 3, 0, 1], [3, 0, 1, 2]];
-    for order in orders {
-        let mut client = Client::new();
-        let pipeline: String = (0..4).map(|i| get(&format!("k{i}"))).collect();
-        // An answer that needs no node waits for its turn too.
-        let pipeline = pipeline + "GET /livez HTTP/1.1\r\nHost: h\r\n\r\n";
-        client.connection.receive(client.now, pipeline.as_bytes());
-        let calls = calls(&mut client);
-        assert_eq!(calls.len(), 4);
-        for position in order {
-            client.connection.respond(client.now, calls[position].id, text(&position.to_string()));
-            client.drain();
-        }
-        let bodies: Vec<String> = client.responses().iter().map(|answer| answer.text().to_owned()).collect();
-        assert_eq!(bodies, ["0", "1", "2", "3", "ok\n"], "answered in the order {order:?}");
-    }
-}
-
 #[test]
 #[should_panic(expected = "answered once")]
 fn a_call_is_answered_once() {

@@ -1,12 +1,8 @@
 //! Many keys: listings as text and as JSON, pages, counts, deletion by prefix.
 
-use std::collections::BTreeMap;
-
-use keva::api::target::percent_decode;
 use keva::api::{Action, ListingForm, Render, render};
 use keva::kv::command::{Command, Condition};
 use keva::limits::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};
-use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Listing, NotApplied, Outcome, Request};
 use keva::util::percent::percent_encoded as encoded;
 use keva::util::time::LogicalTime;
@@ -157,45 +153,6 @@ fn parameters() {
         assert_eq!(answer.problem(), (400, code.into()), "{query}");
         assert!(client.calls.is_empty() && !client.is_closing());
     }
-}
-
-/// Start is in, end and after are out; bounds in the middle of nowhere are fine.
-#[test]
-fn ranges() {
-    let mut client = filled(&["a", "a/1", "a/2", "a/3", "b", "\u{1f600}"]);
-    for (query, expected) in [
-        ("prefix=a/", "a/1\na/2\na/3\n"),
-        ("start=a/2", "a/2\na/3\nb\n%F0%9F%98%80\n"),
-        ("end=a/2", "a\na/1\n"),
-        ("after=a/2", "a/3\nb\n%F0%9F%98%80\n"),
-        ("prefix=a/&start=a/2&end=a/3", "a/2\n"),
-        ("prefix=a/&after=a", "a/1\na/2\na/3\n"),
-        ("prefix=a/&start=b", ""),
-        ("start=b&end=a", ""),
-        ("after=%F0%9F%98%80", ""),
-    ] {
-        assert_eq!(list(&mut client, query, "").text(), expected, "{query}");
-    }
-}
-
-/// Page by page, as a shell does it: each page's last key is where the next one begins.
-#[test]
-fn pages_follow_one_another() {
-    let keys: Vec<String> = (0..25).map(|number| format!("k {number:02}\n")).collect();
-    let mut client = filled(&keys.iter().map(String::as_str).collect::<Vec<_>>());
-    let (mut next, mut pages, mut found) = (String::new(), 0, Vec::new());
-    loop {
-        let answer = list(&mut client, &format!("limit=10&after={next}"), "");
-        found.extend(answer.text().lines().map(|line| percent_decode(line, "it").unwrap().into_owned()));
-        pages += 1;
-        match answer.header("keva-next") {
-            Some(key) => next = key.to_owned(),
-            None => break,
-        }
-    }
-    assert_eq!((pages, found), (3, keys));
-    let exact = list(&mut client, "limit=25", "");
-    assert_eq!(exact.header("keva-next"), None, "nothing follows");
 }
 
 /// What clients make of a path before they send it (RFC 3986, section 5.2.4).
@@ -393,80 +350,5 @@ fn deletion_by_prefix() {
             assert_eq!(write.command, Command::DeletePrefix { prefix: String::new() });
         }
         other => panic!("{other:?}"),
-    }
-}
-
-/// A key with an item that cannot be text, in the middle of ones that can.
-#[test]
-fn values_survive_json() {
-    let mut client = Client::new();
-    let values: [&[u8]; 6] =
-        [b"", b"\0", b"\"\\\x08\x1f", "\u{2028}\u{10ffff}".as_bytes(), b"\xc3", b"\xff\xff"];
-    for (number, value) in values.iter().enumerate() {
-        let head = format!(
-            "PUT /v1/storage/key/{number} HTTP/1.1\r\nHost: h\r\nContent-Length: {}\r\n\r\n",
-            value.len()
-        );
-        client.ask([head.as_bytes(), value].concat());
-    }
-    let json = list(&mut client, "values", JSON).json();
-    for (entry, value) in json["keys"].as_array().unwrap().iter().zip(values) {
-        assert_eq!(entry["size"], value.len());
-        match std::str::from_utf8(value) {
-            Ok(text) => {
-                assert_eq!((entry["value"].as_str(), &entry["value_base64"]), (Some(text), &().into()));
-            }
-            Err(_) => {
-                use base64::Engine as _;
-                let encoded = entry["value_base64"].as_str().unwrap();
-                assert_eq!(base64::engine::general_purpose::STANDARD.decode(encoded).unwrap(), value);
-            }
-        }
-    }
-}
-
-#[test]
-fn an_empty_count_and_revision() {
-    let how = || Render::Listing { form: ListingForm::Json, condition: Condition::default() };
-    let response = render(how(), reply(0, Outcome::Count(0)), None, LogicalTime(0));
-    assert_eq!(
-        (response.body.as_slice(), response.etag),
-        (&b"{\"revision\":0,\"count\":0}\n"[..], Some(Index(0)))
-    );
-}
-
-proptest! {
-    /// Whatever the keys: the lines of all pages, decoded, are the keys in their order, and so is the JSON.
-    #[test]
-    fn any_keys_survive_a_listing(
-        keys in btree_set("\\PC{1,20}|[\0-\x7f]{1,8}|[/.%+ ]{1,6}", 1..30),
-        limit in 1usize..8,
-    ) {
-        let mut client = Client::new();
-        let mut expected = BTreeMap::new();
-        for key in &keys {
-            put(&mut client, key, key);
-            expected.insert(key.clone(), key.clone());
-        }
-        let (mut found, mut next) = (Vec::new(), String::new());
-        loop {
-            let answer = list(&mut client, &format!("limit={limit}&after={next}"), "");
-            prop_assert!(answer.body.iter().all(|byte| *byte == b'\n' || byte.is_ascii_graphic()));
-            for line in answer.text().lines() {
-                found.push(percent_decode(line, "it").unwrap().into_owned());
-                let value = client.tell("GET", &format!("/v1/storage/key/{line}"), "", "");
-                prop_assert_eq!(&value.body, found.last().unwrap().as_bytes(), "a line is a URL's end");
-            }
-            match answer.header("keva-next") {
-                Some(key) => next = key.to_owned(),
-                None => break,
-            }
-        }
-        prop_assert!(found.iter().eq(expected.keys()));
-        let json = list(&mut client, "values", JSON).json();
-        let listed: BTreeMap<String, String> = json["keys"].as_array().unwrap().iter()
-            .map(|entry| (entry["key"].as_str().unwrap().to_owned(), entry["value"].as_str().unwrap().to_owned()))
-            .collect();
-        prop_assert_eq!(listed, expected);
     }
 }

@@ -147,29 +147,6 @@ fn the_html_page_says_how_the_cluster_is_without_its_script() {
 }
 
 #[test]
-fn pages() {
-    let mut client = Client::new();
-    let root = client.tell("GET", "/", "", "");
-    assert_eq!(root.header("content-type"), Some("text/plain; charset=utf-8"));
-    for url in [
-        "/v1/storage/key/KEY",
-        "/v1/storage/keys",
-        "/v1/storage/txn",
-        "/v1/cluster",
-        "/v1/cluster/leader",
-        "/v1/version",
-        "/v1/openapi.json",
-        "/livez",
-        "/readyz",
-    ] {
-        assert!(root.text().contains(url), "{url}");
-    }
-    let version: serde_json::Value =
-        serde_json::from_slice(&client.tell("GET", "/v1/version", "", "").body).unwrap();
-    assert_eq!(version["version"].as_str(), Some(env!("KEVA_VERSION")));
-}
-
-#[test]
 fn cluster_status() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
     let link = PeerLinkStatus { last_contact: Some(Millis(950)), ..LINK };

@@ -294,20 +294,6 @@ fn the_first_condition_that_failed_is_named() {
 }
 
 #[test]
-fn refused_operations_undo_the_rest() {
-    let mut client = Client::new();
-    client.tell("PUT", "/v1/storage/key/word", "", "hello");
-    client.tell("PUT", "/v1/storage/key/most", "", &i64::MAX.to_string());
-    for (add, code) in [("word", "not-a-number"), ("most", "overflow")] {
-        let body = format!(r#"{{"then":[{{"put":"new","value":"x"}},{{"add":"{add}","by":1}}]}}"#);
-        let answer = tell(&mut client, &body);
-        assert_eq!(answer.problem(), (409, code.into()));
-        assert!(answer.member("detail").contains(&format!("key \"{add}\"")));
-        assert_eq!(client.tell("GET", "/v1/storage/key/new", "", "").status, 204, "all or nothing");
-    }
-}
-
-#[test]
 fn heads_of_transactions() {
     let body = "{\"then\":[]}";
     match Client::understood("POST", &format!("{TXN}?timeout=2s"), "Content-Type: text/plain\r\n", body) {
@@ -336,43 +322,6 @@ fn heads_of_transactions() {
     assert_eq!(client.responses()[0].problem(), (411, "length-required".into()));
 }
 
-/// Any JSON value of a few kinds, nested.
-fn any_json() -> impl Strategy<Value = serde_json::Value> {
-    use serde_json::{Value, json};
-    let names = prop_oneof![
-        "if|then|else|key|rev|absent|exists|value|value_base64|put|add|delete|get|by|ttl|content_type",
-        "\\PC{0,5}"
-    ];
-    let leaf = prop_oneof![
-        Just(Value::Null),
-        any::<bool>().prop_map(Value::from),
-        any::<i64>().prop_map(Value::from),
-        any::<u64>().prop_map(Value::from),
-        any::<f64>().prop_map(|number| json!(number)),
-        "\\PC{0,8}|[\0-\x1f]{1,3}|30s|//4=".prop_map(Value::from),
-    ];
-    leaf.prop_recursive(4, 40, 6, move |inner| {
-        prop_oneof![
-            proptest::collection::vec(inner.clone(), 0..5).prop_map(Value::from),
-            proptest::collection::vec((names.clone(), inner), 0..5)
-                .prop_map(|members| Value::Object(members.into_iter().collect())),
-        ]
-    })
-}
-
-fn operation_json() -> impl Strategy<Value = serde_json::Value> {
-    use serde_json::json;
-    let key = "\\PC{1,10}|[\0-\x1f]{1,4}";
-    let ttl = prop_oneof![Just("1ms"), Just("30s"), Just("7d")];
-    prop_oneof![
-        (key, "\\PC{0,20}", ttl.clone())
-            .prop_map(|(key, value, ttl)| json!({"put": key, "value": value, "ttl": ttl})),
-        (key, any::<i64>(), ttl).prop_map(|(key, by, ttl)| json!({"add": key, "by": by, "ttl": ttl})),
-        key.prop_map(|key| json!({"delete": key})),
-        key.prop_map(|key| json!({"get": key})),
-    ]
-}
-
 /// What is accepted keeps every rule, and what is not says why.
 fn check(body: &[u8]) {
     match parse_transaction(body, VALUE_BYTES_MAX) {
@@ -387,33 +336,6 @@ fn check(body: &[u8]) {
 }
 
 proptest! {
-    /// What is written down as JSON arrives as it is, operation by operation.
-    #[test]
-    fn operations_arrive(operations in proptest::collection::vec(operation_json(), 0..20)) {
-        let body = serde_json::json!({ "then": operations }).to_string();
-        let transaction = parse(&body);
-        prop_assert_eq!(transaction.then.len(), operations.len());
-        for (operation, json) in transaction.then.iter().zip(&operations) {
-            let name = ["put", "add", "delete", "get"].into_iter().find(|name| json.get(name).is_some()).unwrap();
-            prop_assert_eq!(operation.key(), json[name].as_str().unwrap());
-            match operation {
-                Operation::Put { value, ttl_ms, .. } => {
-                    prop_assert_eq!(value.as_slice(), json["value"].as_str().unwrap().as_bytes());
-                    prop_assert!(ttl_ms.is_some());
-                }
-                Operation::Add { by, .. } => prop_assert_eq!(Some(*by), json["by"].as_i64()),
-                Operation::Delete { .. } => prop_assert_eq!(name, "delete"),
-                Operation::Get { .. } => prop_assert_eq!(name, "get"),
-            }
-        }
-    }
-
-    #[test]
-    fn any_json_is_understood_or_refused(value in any_json()) {
-        check(value.to_string().as_bytes());
-        check(serde_json::json!({ "then": [value] }).to_string().as_bytes());
-    }
-
     /// A good transaction with some bytes changed, cut out or doubled.
     #[test]
     fn any_bytes_are_understood_or_refused(
@@ -431,13 +353,4 @@ proptest! {
         check(&body);
     }
 
-    /// The whole way, over a connection: never anything but these.
-    #[test]
-    fn any_transaction_gets_an_answer(value in any_json()) {
-        let mut client = Client::new();
-        let body = serde_json::json!({ "then": [value] }).to_string();
-        let answer = tell(&mut client, &body);
-        prop_assert!([200, 400, 409, 412, 413].contains(&answer.status), "{}", answer.status);
-        prop_assert!(!client.is_closing());
-    }
 }

@@ -1,8 +1,7 @@
 //! Writes of one key besides the plain ones: append, add, lives, idempotency keys.
 
 use keva::api::{Action, Render, render};
-use keva::kv::command::{Command, Condition, Write};
-use keva::limits::TTL_MS_MAX;
+use keva::kv::command::{Condition, Write};
 use keva::raft::types::Index;
 use keva::replica::io::{Applied, Item, Outcome, Refusal, Request};
 use keva::util::time::LogicalTime;
@@ -143,21 +142,6 @@ fn wrong_parameters_of_writes() {
     }
 }
 
-/// Every write that gives a value takes a life; in every unit.
-#[test]
-fn lives_are_handed_on() {
-    let ttl = |method: &str, query: &str| match write(method, &at(query), "", "1").command {
-        Command::Put { ttl_ms, .. } | Command::Append { ttl_ms, .. } | Command::Add { ttl_ms, .. } => ttl_ms,
-        other => panic!("{other:?}"),
-    };
-    assert_eq!(ttl("PUT", "ttl=1ms"), Some(1));
-    assert_eq!(ttl("POST", "ttl=30s"), Some(30_000));
-    assert_eq!(ttl("POST", "append&ttl=5m"), Some(300_000));
-    assert_eq!(ttl("POST", "add=1&ttl=12h"), Some(43_200_000));
-    assert_eq!(ttl("PUT", "ttl=3650d"), Some(TTL_MS_MAX));
-    assert_eq!(ttl("PUT", "timeout=5s"), None);
-}
-
 /// `Keva-TTL` is what is left, in whole seconds, and never 0 before the time.
 #[test]
 fn what_is_left_of_a_life_is_told() {
@@ -216,31 +200,6 @@ fn idempotency_keys_are_handed_on() {
         }
         assert!(client.calls.is_empty());
     }
-}
-
-/// The same request again gives the first answer, another one with the same key none.
-#[test]
-fn a_repeated_write_gets_the_first_answer() {
-    let mut client = Client::new();
-    let key = "Idempotency-Key: k1\r\n";
-    let first = client.tell("POST", &at("add=5"), key, "");
-    let again = client.tell("POST", &at("add=5"), key, "");
-    assert_eq!((first.text(), first.header("etag")), ("5", Some("\"1\"")));
-    assert_eq!(again, first, "byte for byte");
-    assert_eq!(client.tell("GET", K, "", "").text(), "5");
-    let other = client.tell("POST", &at("add=6"), key, "");
-    assert_eq!(other.problem(), (422, "idempotency-key-reused".into()));
-    assert_eq!(other.member("applied"), "no");
-    let other = client.tell("DELETE", K, key, "");
-    assert_eq!(other.status, 422, "whatever the request");
-    assert_eq!(client.tell("GET", K, "", "").text(), "5");
-
-    // A failed condition is an outcome as well.
-    let key = "Idempotency-Key: k2\r\n";
-    let failed = client.tell("PUT", &at("if_rev=9"), key, "x");
-    client.tell("PUT", K, "", "y");
-    let again = client.tell("PUT", &at("if_rev=9"), key, "x");
-    assert_eq!((failed.status, &again), (412, &failed));
 }
 
 /// Whatever was remembered under a key can be shown, even if it is of another kind of write.

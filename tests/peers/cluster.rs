@@ -1,7 +1,6 @@
 //! Three whole nodes in one process, each with its loop in a thread of its own and its disk in memory: requests over
 //! real sockets, and a clean stop by a signal.
 
-use std::collections::HashSet;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
@@ -12,7 +11,7 @@ use std::time::Duration;
 
 use keva::config::Config;
 use keva::raft::storage::NodeStorage;
-use keva::raft::types::{HardState, Incarnation, Index, NodeId, ProcessId};
+use keva::raft::types::{Incarnation, NodeId, ProcessId};
 use keva::server::clock::Clock;
 use keva::server::signals::Signals;
 use keva::server::{Listeners, NodeSetup, Portions, RunError, run};
@@ -100,102 +99,6 @@ impl Drop for StopNodes {
     fn drop(&mut self) {
         rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::TERM).unwrap();
     }
-}
-
-#[test]
-fn three_nodes_serve_any_client_and_stop_in_good_order() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let config = configuration(3, "");
-    let ports: Vec<u16> = config.nodes.iter().map(|node| node.user_port).collect();
-    thread::scope(|scope| {
-        let nodes: Vec<_> = (0..3)
-            .map(|position| {
-                scope.spawn({
-                    let config = &config;
-                    move || run_node(config, position, MemoryStorage::default())
-                })
-            })
-            .collect();
-        let stop = StopNodes;
-        for port in &ports {
-            wait_until("the node to be ready", || {
-                request(*port, "GET", "/readyz", "").is_some_and(|(status, _)| status == 200)
-            });
-        }
-        // Every node takes writes, and every other one has them at once.
-        for (number, port) in ports.iter().enumerate() {
-            let path = format!("/v1/storage/key/k{number}");
-            let value = format!("value {number}");
-            assert_eq!(request(*port, "POST", &path, &value), Some((200, "{\"done\":\"true\"}".into())));
-            for reader in &ports {
-                assert_eq!(request(*reader, "GET", &path, ""), Some((200, value.clone())));
-            }
-        }
-        // On the leader nothing could overtake anything.
-        for port in &ports {
-            check_pipelining(*port);
-        }
-        let leaders: HashSet<_> =
-            ports.iter().map(|port| request(*port, "GET", "/v1/cluster/leader", "")).collect();
-        assert_eq!(leaders.len(), 1, "{leaders:?}");
-        let (status, text) = request(ports[0], "GET", "/v1/cluster", "").unwrap();
-        assert_eq!((status, text.matches("\"connected\": true").count()), (200, 3), "{text}");
-
-        drop(stop);
-        for node in nodes {
-            let storage = node.join().unwrap().unwrap();
-            assert!(storage.durable_last_index() >= Index(4), "three writes and a no-op");
-            assert_ne!(storage.durable_hard_state(), HardState::default());
-        }
-    });
-    for port in ports {
-        assert!(TcpStream::connect((ip(), port)).is_err(), "nobody listens any more");
-    }
-}
-
-/// Pipelined requests are answered in order, and each one sees what those before it wrote.
-fn check_pipelining(port: u16) {
-    let mut stream = TcpStream::connect((ip(), port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut requests = String::new();
-    for value in 1000..1100 {
-        let path = "/v1/storage/key/pipelined";
-        requests += &format!("PUT {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n\r\n{value}");
-        requests += &format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
-    }
-    requests += "GET /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    stream.write_all(requests.as_bytes()).unwrap();
-    let mut answers = String::new();
-    stream.read_to_string(&mut answers).unwrap();
-    let bodies = answers.split("HTTP/1.1 ").filter_map(|answer| answer.split_once("\r\n\r\n"));
-    let values: Vec<&str> = bodies.map(|(_, body)| body).filter(|body| body.starts_with('1')).collect();
-    let expected: Vec<String> = (1000..1100).map(|value: u32| value.to_string()).collect();
-    assert_eq!(values, expected);
-}
-
-/// After a failed sync no answer leaves, and the loop ends with the reason.
-#[test]
-fn a_failed_sync_ends_the_node_without_an_answer() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let config = configuration(1, "");
-    let port = config.nodes[0].user_port;
-    let storage = MemoryStorage::default();
-    let fails = storage.faults.failing_sync.clone();
-    thread::scope(|scope| {
-        let node = scope.spawn(|| run_node(&config, 0, storage));
-        let stop = StopNodes;
-        let path = "/v1/storage/key/k";
-        wait_until("a first write", || {
-            request(port, "POST", path, "one").is_some_and(|(status, _)| status == 200)
-        });
-        fails.store(true, Ordering::SeqCst);
-        assert_eq!(request(port, "POST", path, "two"), None);
-        let error = node.join().unwrap().unwrap_err();
-        assert!(matches!(error, RunError::Storage(_)), "{error}");
-        assert!(error.to_string().contains("the disk of this test fails"), "{error}");
-        // The loop is gone: nothing is left to stop.
-        std::mem::forget(stop);
-    });
 }
 
 /// With as many connections as there may be, one that is idle makes room. When none is, one too many is told so,

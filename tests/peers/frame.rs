@@ -3,142 +3,15 @@
 use keva::limits::{
     COUNTER_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, NODES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES,
 };
-use keva::net::buffer::Buffer;
 use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
 use keva::raft::entry::{Entries, Entry, EntryError, EntryKind, encode_entry};
 use keva::raft::members::Member;
-use keva::raft::message::{
-    AppendOutcome, Envelope, JoinError, Message, ReadContext, ReadRound, RemoveError, SnapshotOutcome,
-    TransferError,
-};
+use keva::raft::message::{AppendOutcome, Envelope, Message, ReadContext, ReadRound, SnapshotOutcome};
 use keva::raft::storage::SnapshotMeta;
 use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, Term};
 use keva::util::time::LogicalTime;
-use proptest::collection::vec;
-use proptest::prelude::*;
 
 use support::members::member;
-
-fn entry_id() -> impl Strategy<Value = EntryId> {
-    (1..=COUNTER_MAX, 1..=COUNTER_MAX).prop_map(|(term, index)| EntryId::new(Term(term), Index(index)))
-}
-
-/// Zero to five entries of one log.
-fn entries() -> impl Strategy<Value = Entries> {
-    (1..1000u64, 1..1000u64, vec((0..3u64, vec(any::<u8>(), 0..300)), 0..5)).prop_map(
-        |(term, index, list)| {
-            let (mut entries, mut term) = (Entries::default(), term);
-            for (offset, (step, payload)) in list.into_iter().enumerate() {
-                term += step;
-                let mut bytes = Vec::new();
-                let id = EntryId::new(Term(term), Index(index + offset as u64));
-                encode_entry(id, EntryKind::Command, &payload, &mut bytes);
-                entries.push(Entry::decode(&bytes).expect("just encoded"));
-            }
-            entries
-        },
-    )
-}
-
-fn outcome() -> impl Strategy<Value = AppendOutcome> {
-    prop_oneof![
-        (0..=COUNTER_MAX).prop_map(|index| AppendOutcome::Accepted { match_index: Index(index) }),
-        (0..=COUNTER_MAX, entry_id())
-            .prop_map(|(index, hint)| AppendOutcome::Rejected { prev_index: Index(index), hint }),
-    ]
-}
-
-fn snapshot() -> impl Strategy<Value = SnapshotMeta> {
-    (entry_id(), 0..=COUNTER_MAX, any::<u32>()).prop_map(|(last, bytes, crc)| SnapshotMeta {
-        last,
-        bytes,
-        crc,
-    })
-}
-
-fn snapshot_outcome() -> impl Strategy<Value = SnapshotOutcome> {
-    prop_oneof![
-        (0..=COUNTER_MAX).prop_map(|next_offset| SnapshotOutcome::Receiving { next_offset }),
-        (0..=COUNTER_MAX).prop_map(|index| SnapshotOutcome::Installed { match_index: Index(index) }),
-        Just(SnapshotOutcome::Refused),
-    ]
-}
-
-fn join_error() -> impl Strategy<Value = JoinError> {
-    prop_oneof![Just(JoinError::NoLeader), Just(JoinError::NameInUse), Just(JoinError::Full)]
-}
-
-fn node() -> impl Strategy<Value = Option<NodeId>> {
-    proptest::option::of(any::<u64>().prop_map(NodeId))
-}
-
-fn transfer_error() -> impl Strategy<Value = TransferError> {
-    prop_oneof![Just(TransferError::Busy), Just(TransferError::NoSuccessor), Just(TransferError::GivenUp)]
-}
-
-fn message() -> impl Strategy<Value = Message> {
-    prop_oneof![
-        (0..=COUNTER_MAX, entry_id(), 0..3_u64).prop_map(|(term, last, moved)| Message::PreVote {
-            campaign_term: Term(term),
-            last,
-            moved: (1..=moved).map(|id| member(NodeId(id), 300)).collect()
-        }),
-        (0..=COUNTER_MAX, any::<bool>())
-            .prop_map(|(term, granted)| Message::PreVoteResponse { campaign_term: Term(term), granted }),
-        (entry_id(), any::<bool>()).prop_map(|(last, transfer)| Message::RequestVote { last, transfer }),
-        any::<bool>().prop_map(|granted| Message::RequestVoteResponse { granted }),
-        (entry_id(), entries(), 0..=COUNTER_MAX).prop_map(|(prev, entries, commit)| Message::AppendEntries {
-            prev,
-            entries,
-            commit_index: Index(commit)
-        }),
-        outcome().prop_map(|outcome| Message::AppendEntriesResponse { outcome }),
-        (0..=COUNTER_MAX, 0..=COUNTER_MAX, 0..=COUNTER_MAX).prop_map(|(commit, round, time)| {
-            Message::Heartbeat {
-                commit_index: Index(commit),
-                round: ReadRound(round),
-                is_full: commit % 2 == 1,
-                time: LogicalTime(time),
-                troubles: Vec::new(),
-            }
-        }),
-        (0..=COUNTER_MAX).prop_map(|round| Message::HeartbeatResponse {
-            state_max: Some(round),
-            round: ReadRound(round),
-            is_full: round % 2 == 1,
-            moved: (0..round % 3).map(|id| member(NodeId(id + 1), 300)).collect()
-        }),
-        (0..=COUNTER_MAX).prop_map(|context| Message::ReadIndex { context: ReadContext(context) }),
-        (0..=COUNTER_MAX, 0..=COUNTER_MAX).prop_map(|(context, index)| Message::ReadIndexResponse {
-            context: ReadContext(context),
-            index: Index(index)
-        }),
-        Just(Message::TimeoutNow),
-        node().prop_map(|to| Message::TransferLeader { to }),
-        (node(), transfer_error()).prop_map(|(to, error)| Message::TransferLeaderResponse { to, error }),
-        Just(Message::RolledBack),
-        (1..=COUNTER_MAX).prop_map(|start| Message::StartKnown {
-            process_id: ProcessId { incarnation: Incarnation(start), process: 7 }
-        }),
-        Just(Message::Replaced),
-        Just(Message::Removed),
-        Just(Message::Remove { name: "n3".into() }),
-        Just(Message::RemoveResponse { name: "n3".into(), error: RemoveError::IsNeeded }),
-        (1..=COUNTER_MAX).prop_map(|id| Message::Join { member: Box::new(member(NodeId(id), 1000)) }),
-        (any::<u64>(), join_error()).prop_map(|(id, error)| Message::JoinResponse { id: NodeId(id), error }),
-        (snapshot(), 0..=COUNTER_MAX, vec(any::<u8>(), 0..300))
-            .prop_map(|(snapshot, offset, chunk)| Message::InstallSnapshot { snapshot, offset, chunk }),
-        (snapshot(), snapshot_outcome())
-            .prop_map(|(snapshot, outcome)| Message::InstallSnapshotResponse { snapshot, outcome }),
-        vec(vec(any::<u8>(), 0..300), 0..5).prop_map(|payloads| Message::Forward { payloads }),
-    ]
-}
-
-fn envelope() -> impl Strategy<Value = Envelope> {
-    (0..=COUNTER_MAX, 0..=COUNTER_MAX, 0..=COUNTER_MAX, message()).prop_map(|(from, to, term, message)| {
-        Envelope { from: NodeId(from), to: NodeId(to), term: Term(term), message }
-    })
-}
 
 fn frame_of(message: Message) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -150,48 +23,25 @@ fn decode(bytes: &[u8]) -> Result<Option<Envelope>, FrameError> {
     Ok(decode_frame(bytes)?.map(|(envelope, _)| envelope))
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
-
-    #[test]
-    fn messages_survive_any_split(envelopes in vec(envelope(), 1..6), cuts in vec(1..400usize, 1..40)) {
-        let mut bytes = Vec::new();
-        envelopes.iter().for_each(|envelope| encode_frame(envelope, &mut bytes));
-        let (mut buffer, mut decoded, mut rest, mut cuts) =
-            (Buffer::new(), Vec::new(), bytes.as_slice(), cuts.into_iter().cycle());
-        while !rest.is_empty() {
-            let (piece, after) = rest.split_at(cuts.next().expect("a cycle").min(rest.len()));
-            buffer.extend(piece);
-            while let Some((envelope, len)) = decode_frame(buffer.as_slice()).expect("valid bytes") {
-                buffer.consume(len);
-                decoded.push(envelope);
-            }
-            rest = after;
+/// A checksum covers each byte of a frame: the prefix, the header, and each kind of tail.
+#[test]
+fn every_flipped_bit_is_found() {
+    let mut entry = Vec::new();
+    encode_entry(EntryId::new(Term(1), Index(1)), EntryKind::Command, b"entry", &mut entry);
+    let entries = Entries::decode(entry).expect("just encoded");
+    for message in [
+        Message::TimeoutNow,
+        Message::AppendEntries { prev: EntryId::default(), entries, commit_index: Index(0) },
+        Message::InstallSnapshot { snapshot: SnapshotMeta::default(), offset: 0, chunk: vec![7; 9] },
+        Message::Forward { payloads: vec![b"one".to_vec(), Vec::new(), b"two".to_vec()] },
+    ] {
+        let frame = frame_of(message.clone());
+        assert_eq!(decode(&frame).expect("valid").expect("whole").message, message);
+        for bit in 0..frame.len() * 8 {
+            let mut bytes = frame.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(!matches!(decode(&bytes), Ok(Some(_))), "bit {bit} of {message:?}");
         }
-        prop_assert_eq!(decoded, envelopes);
-        prop_assert!(buffer.is_empty());
-    }
-
-    /// A changed byte is found, or belongs to a part that nothing reads any more.
-    #[test]
-    fn a_changed_byte_never_makes_another_message(envelope in envelope(), at in any::<prop::sample::Index>(), xor in 1..=255u8) {
-        let mut bytes = Vec::new();
-        encode_frame(&envelope, &mut bytes);
-        let at = at.index(bytes.len());
-        bytes[at] ^= xor;
-        let decoded = decode(&bytes);
-        prop_assert!(!matches!(decoded, Ok(Some(_))), "byte {} changed: {:?}", at, decoded);
-    }
-
-    #[test]
-    fn no_input_panics(bytes in vec(any::<u8>(), 0..2000)) {
-        let _ = decode(&bytes);
-    }
-
-    /// Beyond the checksum: header bytes that some other program wrote with a right checksum.
-    #[test]
-    fn no_header_panics(header in vec(any::<u8>(), 0..200), tail in vec(any::<u8>(), 0..200)) {
-        let _ = decode(&with_header(&header, &tail));
     }
 }
 

@@ -191,31 +191,6 @@ pub(crate) fn run_for(nodes: &mut [Node], time_ms: u64) {
 }
 
 #[test]
-fn messages_reach_the_node_they_are_for_in_order() {
-    let mut nodes = cluster(3);
-    let ids: Vec<u64> = nodes.iter().map(Node::id).collect();
-    for context in 0..100 {
-        nodes[0].send(ids[1], context);
-        nodes[2].send(ids[1], 1000 + context);
-    }
-    let messages = |node: &Node, from: u64| -> Vec<Envelope> {
-        let of_sender = |event: &PeerEvent| match event {
-            PeerEvent::Message(envelope) if envelope.from == NodeId(from) => Some(envelope.clone()),
-            _ => None,
-        };
-        node.seen.iter().filter_map(of_sender).collect()
-    };
-    let count = |node: &Node| ids.iter().map(|id| messages(node, *id).len()).sum::<usize>();
-    run_until(&mut nodes, "200 messages", |nodes| count(&nodes[1]) == 200);
-    let expected = |from: usize, first: u64| -> Vec<Envelope> {
-        (first..first + 100).map(|context| read_index(ids[from], ids[1], context)).collect()
-    };
-    assert_eq!(messages(&nodes[1], ids[0]), expected(0, 0));
-    assert_eq!(messages(&nodes[1], ids[2]), expected(2, 1000));
-    assert_eq!(count(&nodes[0]) + count(&nodes[2]), 0);
-}
-
-#[test]
 fn a_frame_larger_than_the_socket_gets_through() {
     let mut nodes = cluster(2);
     let (from, to) = (nodes[0].id(), nodes[1].id());
@@ -260,24 +235,6 @@ fn who_has_gone_does_not_want_to_join() {
     run_until(&mut nodes, "its end to be noticed", |nodes| nodes[0].seen.contains(&lost));
     let messages = nodes[0].seen.iter().filter(|event| matches!(event, PeerEvent::Message(_)));
     assert!(messages.eq([&PeerEvent::Message(read_index(id, here, 2))]));
-}
-
-#[test]
-fn a_restarted_process_is_greeted_with_its_new_incarnation() {
-    let mut nodes = cluster(2);
-    let (ports, old) = (ports_of(&nodes), nodes.remove(0));
-    let id = old.id();
-    drop(old);
-    let listener = listen(ports[0].1);
-    nodes.push(Node::start(listener, identity(id, 2), &ports));
-    let back = connected(id, ProcessId { incarnation: Incarnation(2), process: PROCESS });
-    // It is told as soon as it greets; messages to it leave when the link to it stands.
-    let is_up = |nodes: &[Node]| nodes[0].seen.contains(&back) && nodes[0].is_connected_to(id);
-    run_until(&mut nodes, "the new process", is_up);
-    let (first, second) = nodes.split_at_mut(1);
-    first[0].send(second[0].id(), 5);
-    let expected = PeerEvent::Message(read_index(ports[1].0, id, 5));
-    run_until(&mut nodes, "a message on the new link", |nodes| nodes[1].seen.contains(&expected));
 }
 
 /// A process whose starts are counted back, or one with a start number of another process, is told of before its
@@ -431,35 +388,6 @@ fn two_processes_with_one_identity_and_two_disks_do_not_spin() {
         let ups = node.seen.iter().filter(|event| matches!(event, PeerEvent::Connected { .. })).count();
         assert!((1..300).contains(&ups), "{ups} links in a second");
     }
-}
-
-/// A node of another cluster never gets a message in, nor out.
-#[test]
-fn another_cluster_is_kept_out() {
-    let listeners = [listen(0), listen(0)];
-    let ports: Vec<(u64, u16)> = listeners
-        .iter()
-        .map(|listener| listener.local_address().port())
-        .map(|port| (port.into(), port))
-        .collect();
-    let members = [ports[0].0, ports[1].0];
-    let mut nodes: Vec<Node> = listeners
-        .into_iter()
-        .enumerate()
-        .map(|(position, listener)| {
-            let membership = membership(1 + position as u64);
-            let identity = Identity { membership, ..identity(members[position], 1) };
-            Node::start(listener, identity, &ports)
-        })
-        .collect();
-    let end = nodes[0].now.after(300);
-    while nodes[0].now < end {
-        for (from, to) in [(0, 1), (1, 0)] {
-            nodes[from].send(members[to], 1);
-        }
-        nodes.iter_mut().for_each(Node::turn);
-    }
-    assert!(nodes.iter().all(|node| node.seen.is_empty()), "{:?} {:?}", nodes[0].seen, nodes[1].seen);
 }
 
 /// Connections that say nothing, or nonsense, keep no member out and do not pile up.

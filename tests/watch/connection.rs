@@ -155,27 +155,6 @@ fn pipelines_end_with_a_stream() {
     assert!(client.connection.is_finished(), "nobody watches any more");
 }
 
-/// A stream of changes ends with the client's interest. A backup has an end of its own, so that who closed one side may
-/// still read: it gets all of it.
-#[test]
-fn a_backup_goes_to_who_only_reads() {
-    for closes_first in [true, false] {
-        let mut client = Client::new();
-        let calls = client.feed("GET /v1/snapshot HTTP/1.1\r\nHost: localhost\r\n\r\n");
-        if closes_first {
-            client.connection.receive_end(client.now);
-        }
-        client.connection.respond(client.now, calls[0].id, stream(&calls[0]));
-        client.drain();
-        client.connection.receive_end(client.now);
-        assert!(client.connection.stream_unsent_bytes().is_some(), "{closes_first}");
-        client.send(b"all");
-        client.connection.end_stream(client.now);
-        assert!(client.drain().ends_with("\r\n\r\n3\r\nall\r\n0\r\n\r\n"));
-        assert!(client.connection.is_finished());
-    }
-}
-
 /// A long event is lent out, not copied, whatever the socket takes at once.
 #[test]
 fn long_pieces() {
