@@ -111,222 +111,178 @@ fn frequent_slips_are_explained() {
     assert!(all.contains("two brackets on each side"), "{all}");
 }
 
-#[test]
-fn each_broken_rule_says_where_and_what_to_do() {
-    let long_name = "x".repeat(256);
-    let long_identity = format!("identity = '{long_name}'");
-    let id = "identity = 'host1'";
-    let address = "address = '10.0.0.1'";
-    let keva_port = "keva_port = 8370";
-    let wait = "wait_time = 3";
-    let cases: &[(&str, &str, &[&str])] = &[
-        (id, "identity = ''", &["keva.toml:3: node 1 in the file: identity is empty; give"]),
-        (id, &long_identity, &["keva.toml:3:", "256 bytes", "to 255 at most"]),
-        (id, "identity = 'a b'", &["keva.toml:3:", "'a b' contains ' '", "use letters, digits"]),
-        (id, "identity = 'a\\tb'", &["keva.toml:3:", "contains '\\\\'"]),
-        (id, "identity = 'hôst'", &["'hôst' contains 'ô'"]),
-        (id, "identity = 7", &["keva.toml:3:", "expected a string"]),
-        (
-            id,
-            "",
-            &["keva.toml:2: node 1 in the file: identity is missing; add a line such as identity = 'host1'"],
-        ),
-        (id, "identity = 'host2'", &["keva.toml:9: node host2:", "line 3 has the same identity", "its own"]),
-        (address, "", &["keva.toml:2: node host1: address is missing; add a line"]),
-        (
-            address,
-            "address = '0.0.0.0'",
-            &["keva.toml:4: node host1:", "'0.0.0.0' is no address to reach", "bind_address"],
-        ),
-        (address, "address = '::'", &["no address to reach", "bind_address"]),
-        (address, "address = '*'", &["no address to reach", "bind_address"]),
-        (address, "address = '::ffff:0.0.0.0'", &["no address to reach"]),
-        (address, "address = '0.0.0.1'", &["no address to reach"]),
-        (address, "address = '224.0.0.1'", &["means many hosts"]),
-        (address, "address = 'ff02::1'", &["means many hosts"]),
-        (address, "address = '255.255.255.255'", &["means many hosts"]),
-        (address, "address = '10.0.0.1:8370'", &["without brackets; ports go into keva_port and user_port"]),
-        (address, "address = 'http://box'", &["ports go into keva_port"]),
-        (address, "address = '[::1]'", &["without brackets"]),
-        (address, "address = ''", &["'' is neither an IP address nor a host name"]),
-        (address, "address = '10.0.0.256'", &["'10.0.0.256' is neither"]),
-        (address, "address = 'a..b'", &["is neither"]),
-        (address, "address = 'my host'", &["is neither"]),
-        (address, "address = '-box'", &["is neither"]),
-        (
-            address,
-            &format!("{address}\nbind_address = 'eth0'"),
-            &["keva.toml:5: node host1: bind_address 'eth0' is not an IP", "0.0.0.0"],
-        ),
-        (keva_port, "", &["node host1: keva_port is missing; add a line such as keva_port = 8370"]),
-        (
-            keva_port,
-            "keva_port = 0",
-            &["keva.toml:5: node host1: keva_port '0' is out of range; use 1 to 65535"],
-        ),
-        (keva_port, "keva_port = 65536", &["'65536' is out of range; use 1 to 65535"]),
-        (keva_port, "keva_port = -1", &["'-1' is out of range; use 1 to 65535"]),
-        (keva_port, "keva_port = '99999999999999999999999'", &["is out of range; use 1 to 65535"]),
-        (keva_port, "keva_port = 'http'", &["'http' is not a number", "use 1 to 65535"]),
-        (keva_port, "keva_port = ''", &["'' is not a number"]),
-        (keva_port, "keva_port = '+80'", &["'+80' is not a number"]),
-        (keva_port, "keva_port = 80.5", &["'80.5' is not a number"]),
-        (
-            keva_port,
-            "keva_port = true",
-            &["keva.toml:5:", "boolean", "expected a number or a number in quotes"],
-        ),
-        (keva_port, "keva_port = [1]", &["keva.toml:5:", "expected a number"]),
-        (
-            keva_port,
-            "keva_port = 8380",
-            &[
-                "keva.toml:6: node host1: user_port 8380 is already the keva_port of host1 at 10.0.0.1; use another",
-            ],
-        ),
-        (
-            keva_port,
-            "keva_prot = 8370",
-            &["keva.toml:5: unknown setting 'keva_prot'; did you mean keva_port?"],
-        ),
-        (keva_port, "keva-port = 8370", &["did you mean keva_port?"]),
-        (keva_port, "KEVA_PORT = 8370", &["did you mean keva_port?"]),
-        (
-            keva_port,
-            "colour = 'red'",
-            &["keva.toml:5: unknown setting 'colour'; there are identity, address"],
-        ),
-        (keva_port, "keva_port = 1\nkeva_port = 2", &["keva.toml:6:", "duplicate key"]),
-        ("user_port = 8380", "", &["node host1: user_port is missing"]),
-        (wait, "wait_time = 0", &["keva.toml:7: node host1: wait_time '0' is out of range; use 50ms to 5m"]),
-        (wait, "wait_time = '0.049'", &["'0.049' is out of range; use 50ms to 5m"]),
-        (wait, "wait_time = 300.001", &["is out of range; use 50ms to 5m"]),
-        (wait, "wait_time = -3", &["'-3' is out of range"]),
-        (wait, "wait_time = -0.5", &["'-0.5' is out of range"]),
-        (wait, "wait_time = '1.0005'", &["'1.0005' is finer than", "use 50ms to 5m"]),
-        (wait, "wait_time = 'soon'", &["'soon' is not a number with a known unit; use 50ms to 5m"]),
-        (wait, "wait_time = nan", &["'NaN' is not a number"]),
-        (wait, "wait_time = inf", &["is not a number"]),
-        (wait, "wait_time = '5 parsecs'", &["'5 parsecs' is not a number with a known unit"]),
-        ("cluster = 'test'", "cluster = ''", &["keva.toml:1: cluster is empty"]),
-        ("cluster = 'test'", "cluster = 'a/b'", &["keva.toml:1: cluster 'a/b' contains '/'"]),
-        (
-            "cluster = 'test'",
-            "trusted_network = true\nsecret_file = 'x'",
-            &["keva.toml:1: trusted_network is for clusters without a secret"],
-        ),
-        #[cfg(feature = "tls")]
-        (
-            "cluster = 'test'",
-            "[access]\nkey_file = 'a'",
-            &["keva.toml:2: certificate_file and key_file belong together"],
-        ),
-        ("cluster = 'test'", "[[token]]\nname = 'a'", &["keva.toml:1: a [[token]] needs name and sha256"]),
-        (
-            "cluster = 'test'",
-            "[[token]]\nname = 'a'\nsha256 = 'keva_a'",
-            &["keva.toml:3: sha256 is not the hash"],
-        ),
-        (
-            "cluster = 'test'",
-            "[[token]]\nname = 'root'\nsha256 = ''",
-            &["keva.toml:2: there is another token root"],
-        ),
-        (
-            "cluster = 'test'",
-            "[[token]]\nname = 'a b'\nsha256 = ''",
-            &["keva.toml:2: name 'a b' contains ' '"],
-        ),
-        (
-            "cluster = 'test'",
-            "[anonymous]\nraed = ['a']",
-            &["keva.toml:2: unknown setting 'raed'; there are read, write"],
-        ),
-        (
-            "cluster = 'test'",
-            "clustre = 'test'",
-            &["keva.toml:1: unknown setting 'clustre'; did you mean cluster?"],
-        ),
-        (
-            "cluster = 'test'",
-            "[access]\nhost_names = ['keva.lan', 'http://keva.lan']",
-            &["keva.toml:2: 'http://keva.lan' in host_names is no host name", "without http:// and port"],
-        ),
-        ("cluster = 'test'", "[limit]", &["keva.toml:1: unknown setting 'limit'; did you mean limits?"]),
-        ("cluster = 'test'", "[limits]\nmax_value = '1MiB'", &["keva.toml:2: unknown setting 'max_value'"]),
-        (
-            "cluster = 'test'",
-            "[limits]\nmax_value_size = 0",
-            &["keva.toml:2: max_value_size '0' is out of range; use 1B to 16MiB"],
-        ),
-        ("cluster = 'test'", "[limits]\nmax_value_size = '17MiB'", &["use 1B to 16MiB"]),
-        (
-            "cluster = 'test'",
-            "[limits]\nmax_value_size = '1MB'",
-            &["'1MB' has an ambiguous unit: write KiB, MiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[limits]\nclient_connections = 0",
-            &["client_connections '0' is out of range; use 1 to 65536"],
-        ),
-        (
-            "cluster = 'test'",
-            "[limits]\nrequest_timeout = 0",
-            &["request_timeout '0' is out of range; use 10ms to 5m"],
-        ),
-        (
-            "cluster = 'test'",
-            "[limits]\nidle_timeout = '2h'",
-            &["idle_timeout '2h' is out of range; use 100ms to 1h"],
-        ),
-        ("cluster = 'test'", "[limits]\nhead_timeout = 0", &["head_timeout '0' is out of range"]),
-        ("cluster = 'test'", "[limits]\nstall_timeout = 0", &["stall_timeout '0' is out of range"]),
-        (
-            "cluster = 'test'",
-            "[limits]\nhistory_size = '63KiB'",
-            &["keva.toml:2: history_size '63KiB' is out of range; use 64KiB to 1GiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[limits]\nhistory_size = '2GiB'",
-            &["history_size '2GiB' is out of range; use 64KiB to 1GiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[storage]\nsegment_size = '1KiB'",
-            &["keva.toml:2: segment_size '1KiB' is out of range; use 1MiB to 256MiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[storage]\nsegment_size = 1048577",
-            &["segment_size '1048577' is out of range; use a multiple of 4KiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[storage]\nsnapshot_log_size = '1000KiB'",
-            &["keva.toml:2: snapshot_log_size '1000KiB' is out of range; use 1MiB to 64GiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[storage]\nsnapshot_log_size = '65GiB'",
-            &["snapshot_log_size '65GiB' is out of range"],
-        ),
-        (
-            "cluster = 'test'",
-            "[storage]\nsnapshot_log_size = '8M'",
-            &["snapshot_log_size '8M'", "ambiguous unit", "use 1MiB to 64GiB"],
-        ),
-        ("cluster = 'test'", "cluster = ", &["keva.toml:1:"]),
-        ("[[node]]", "[node]", &["keva.toml:"]),
-    ];
-    for (from, to, parts) in cases {
+/// Pairs of a text and the parts that the message about it must have.
+type Cases<'a> = &'a [(&'a str, &'a [&'a str])];
+
+/// Puts each text in the place of `from` in a valid file.
+fn check_messages(from: &str, cases: Cases) {
+    for (to, parts) in cases {
         let message = spoiled(from, to);
         assert!(!message.contains('\n'), "more than one line: {message}");
         for part in *parts {
             assert!(message.contains(part), "for {to}\nthe message\n  {message}\nlacks\n  {part}");
         }
     }
+}
+
+#[test]
+fn wrong_identities_are_explained() {
+    let long_identity = format!("identity = '{}'", "x".repeat(256));
+    let cases: Cases = &[
+        ("identity = ''", &["keva.toml:3: node 1 in the file: identity is empty; give"]),
+        (&long_identity, &["keva.toml:3:", "256 bytes", "to 255 at most"]),
+        ("identity = 'a b'", &["keva.toml:3:", "'a b' contains ' '", "use letters, digits"]),
+        ("identity = 'a\\tb'", &["keva.toml:3:", "contains '\\\\'"]),
+        ("identity = 'hôst'", &["'hôst' contains 'ô'"]),
+        ("identity = 7", &["keva.toml:3:", "expected a string"]),
+        (
+            "",
+            &["keva.toml:2: node 1 in the file: identity is missing; add a line such as identity = 'host1'"],
+        ),
+        ("identity = 'host2'", &["keva.toml:9: node host2:", "line 3 has the same identity", "its own"]),
+    ];
+    check_messages("identity = 'host1'", cases);
+}
+
+#[test]
+fn wrong_addresses_are_explained() {
+    let address = "address = '10.0.0.1'";
+    let cases: Cases = &[
+        ("", &["keva.toml:2: node host1: address is missing; add a line"]),
+        (
+            "address = '0.0.0.0'",
+            &["keva.toml:4: node host1:", "'0.0.0.0' is no address to reach", "bind_address"],
+        ),
+        ("address = '::'", &["no address to reach", "bind_address"]),
+        ("address = '*'", &["no address to reach", "bind_address"]),
+        ("address = '::ffff:0.0.0.0'", &["no address to reach"]),
+        ("address = '0.0.0.1'", &["no address to reach"]),
+        ("address = '224.0.0.1'", &["means many hosts"]),
+        ("address = 'ff02::1'", &["means many hosts"]),
+        ("address = '255.255.255.255'", &["means many hosts"]),
+        ("address = '10.0.0.1:8370'", &["without brackets; ports go into keva_port and user_port"]),
+        ("address = 'http://box'", &["ports go into keva_port"]),
+        ("address = '[::1]'", &["without brackets"]),
+        ("address = ''", &["'' is neither an IP address nor a host name"]),
+        ("address = '10.0.0.256'", &["'10.0.0.256' is neither"]),
+        ("address = 'a..b'", &["is neither"]),
+        ("address = 'my host'", &["is neither"]),
+        ("address = '-box'", &["is neither"]),
+        (
+            &format!("{address}\nbind_address = 'eth0'"),
+            &["keva.toml:5: node host1: bind_address 'eth0' is not an IP", "0.0.0.0"],
+        ),
+    ];
+    check_messages(address, cases);
+}
+
+#[test]
+fn wrong_ports_are_explained() {
+    let cases: Cases = &[
+        ("", &["node host1: keva_port is missing; add a line such as keva_port = 8370"]),
+        ("keva_port = 0", &["keva.toml:5: node host1: keva_port '0' is out of range; use 1 to 65535"]),
+        ("keva_port = 65536", &["'65536' is out of range; use 1 to 65535"]),
+        ("keva_port = -1", &["'-1' is out of range; use 1 to 65535"]),
+        ("keva_port = '99999999999999999999999'", &["is out of range; use 1 to 65535"]),
+        ("keva_port = 'http'", &["'http' is not a number", "use 1 to 65535"]),
+        ("keva_port = ''", &["'' is not a number"]),
+        ("keva_port = '+80'", &["'+80' is not a number"]),
+        ("keva_port = 80.5", &["'80.5' is not a number"]),
+        ("keva_port = true", &["keva.toml:5:", "boolean", "expected a number or a number in quotes"]),
+        ("keva_port = [1]", &["keva.toml:5:", "expected a number"]),
+        (
+            "keva_port = 8380",
+            &[
+                "keva.toml:6: node host1: user_port 8380 is already the keva_port of host1 at 10.0.0.1; use another",
+            ],
+        ),
+        ("keva_prot = 8370", &["keva.toml:5: unknown setting 'keva_prot'; did you mean keva_port?"]),
+        ("keva-port = 8370", &["did you mean keva_port?"]),
+        ("KEVA_PORT = 8370", &["did you mean keva_port?"]),
+        ("colour = 'red'", &["keva.toml:5: unknown setting 'colour'; there are identity, address"]),
+        ("keva_port = 1\nkeva_port = 2", &["keva.toml:6:", "duplicate key"]),
+    ];
+    check_messages("keva_port = 8370", cases);
+    check_messages("user_port = 8380", &[("", &["node host1: user_port is missing"])]);
+}
+
+#[test]
+fn wrong_wait_times_are_explained() {
+    let cases: Cases = &[
+        ("wait_time = 0", &["keva.toml:7: node host1: wait_time '0' is out of range; use 50ms to 5m"]),
+        ("wait_time = '0.049'", &["'0.049' is out of range; use 50ms to 5m"]),
+        ("wait_time = 300.001", &["is out of range; use 50ms to 5m"]),
+        ("wait_time = -3", &["'-3' is out of range"]),
+        ("wait_time = -0.5", &["'-0.5' is out of range"]),
+        ("wait_time = '1.0005'", &["'1.0005' is finer than", "use 50ms to 5m"]),
+        ("wait_time = 'soon'", &["'soon' is not a number with a known unit; use 50ms to 5m"]),
+        ("wait_time = nan", &["'NaN' is not a number"]),
+        ("wait_time = inf", &["is not a number"]),
+        ("wait_time = '5 parsecs'", &["'5 parsecs' is not a number with a known unit"]),
+    ];
+    check_messages("wait_time = 3", cases);
+}
+
+#[test]
+fn other_wrong_settings_are_explained() {
+    let cases: Cases = &[
+        ("cluster = ''", &["keva.toml:1: cluster is empty"]),
+        ("cluster = 'a/b'", &["keva.toml:1: cluster 'a/b' contains '/'"]),
+        (
+            "trusted_network = true\nsecret_file = 'x'",
+            &["keva.toml:1: trusted_network is for clusters without a secret"],
+        ),
+        #[cfg(feature = "tls")]
+        ("[access]\nkey_file = 'a'", &["keva.toml:2: certificate_file and key_file belong together"]),
+        ("[[token]]\nname = 'a'", &["keva.toml:1: a [[token]] needs name and sha256"]),
+        ("[[token]]\nname = 'a'\nsha256 = 'keva_a'", &["keva.toml:3: sha256 is not the hash"]),
+        ("[[token]]\nname = 'root'\nsha256 = ''", &["keva.toml:2: there is another token root"]),
+        ("[[token]]\nname = 'a b'\nsha256 = ''", &["keva.toml:2: name 'a b' contains ' '"]),
+        ("[anonymous]\nraed = ['a']", &["keva.toml:2: unknown setting 'raed'; there are read, write"]),
+        ("clustre = 'test'", &["keva.toml:1: unknown setting 'clustre'; did you mean cluster?"]),
+        (
+            "[access]\nhost_names = ['keva.lan', 'http://keva.lan']",
+            &["keva.toml:2: 'http://keva.lan' in host_names is no host name", "without http:// and port"],
+        ),
+        ("[limit]", &["keva.toml:1: unknown setting 'limit'; did you mean limits?"]),
+        ("[limits]\nmax_value = '1MiB'", &["keva.toml:2: unknown setting 'max_value'"]),
+        (
+            "[limits]\nmax_value_size = 0",
+            &["keva.toml:2: max_value_size '0' is out of range; use 1B to 16MiB"],
+        ),
+        ("[limits]\nmax_value_size = '17MiB'", &["use 1B to 16MiB"]),
+        ("[limits]\nmax_value_size = '1MB'", &["'1MB' has an ambiguous unit: write KiB, MiB"]),
+        ("[limits]\nclient_connections = 0", &["client_connections '0' is out of range; use 1 to 65536"]),
+        ("[limits]\nrequest_timeout = 0", &["request_timeout '0' is out of range; use 10ms to 5m"]),
+        ("[limits]\nidle_timeout = '2h'", &["idle_timeout '2h' is out of range; use 100ms to 1h"]),
+        ("[limits]\nhead_timeout = 0", &["head_timeout '0' is out of range"]),
+        ("[limits]\nstall_timeout = 0", &["stall_timeout '0' is out of range"]),
+        (
+            "[limits]\nhistory_size = '63KiB'",
+            &["keva.toml:2: history_size '63KiB' is out of range; use 64KiB to 1GiB"],
+        ),
+        ("[limits]\nhistory_size = '2GiB'", &["history_size '2GiB' is out of range; use 64KiB to 1GiB"]),
+        (
+            "[storage]\nsegment_size = '1KiB'",
+            &["keva.toml:2: segment_size '1KiB' is out of range; use 1MiB to 256MiB"],
+        ),
+        (
+            "[storage]\nsegment_size = 1048577",
+            &["segment_size '1048577' is out of range; use a multiple of 4KiB"],
+        ),
+        (
+            "[storage]\nsnapshot_log_size = '1000KiB'",
+            &["keva.toml:2: snapshot_log_size '1000KiB' is out of range; use 1MiB to 64GiB"],
+        ),
+        ("[storage]\nsnapshot_log_size = '65GiB'", &["snapshot_log_size '65GiB' is out of range"]),
+        (
+            "[storage]\nsnapshot_log_size = '8M'",
+            &["snapshot_log_size '8M'", "ambiguous unit", "use 1MiB to 64GiB"],
+        ),
+        ("cluster = ", &["keva.toml:1:"]),
+    ];
+    check_messages("cluster = 'test'", cases);
+    check_messages("[[node]]", &[("[node]", &["keva.toml:"])]);
 }
 
 #[test]

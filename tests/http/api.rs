@@ -58,16 +58,8 @@ fn answers_of_the_original() {
     );
 }
 
-/// Absent is an answer, not knowing is another.
 #[test]
-fn absent_and_unknown_differ() {
-    let read = || Render::Read { missing_is_error: None, condition: Condition::default() };
-    let absent = render(read(), reply(7, Outcome::Value(None)), None, LogicalTime(0));
-    let unreachable =
-        render(read(), reply(7, Outcome::NotApplied(NotApplied::NoLeader)), None, LogicalTime(0));
-    assert_eq!(absent.status.code, 204);
-    assert_eq!(unreachable.status.code, 503);
-
+fn a_missing_key_can_be_an_error() {
     let mut client = Client::new();
     let answer = client.tell("GET", &format!("{K}?missing=404"), "", "");
     assert_eq!((answer.status, answer.member("code").as_str()), (404, "key-not-found"));
@@ -380,6 +372,9 @@ fn nothing_is_ignored() {
 #[test]
 fn failures_of_the_node() {
     let write = || Render::Write { is_put: true, wanted: None };
+    let read = Render::Read { missing_is_error: None, condition: Condition::default() };
+    let no_leader = reply(7, Outcome::NotApplied(NotApplied::NoLeader));
+    assert_eq!(render(read, no_leader, None, LogicalTime(0)).status.code, 503, "not 204: the key may exist");
     let rows = [
         (Outcome::NotApplied(NotApplied::Overloaded), 503, "overloaded", "no"),
         (Outcome::NotApplied(NotApplied::NoLeader), 503, "no-leader", "no"),

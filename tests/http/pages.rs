@@ -151,32 +151,14 @@ fn cluster_status() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
     let link = PeerLinkStatus { last_contact: Some(Millis(950)), ..LINK };
     let mut status = ReplicaStatus {
-        id: NodeId(1),
-        role: RoleName::Leader,
-        term: Term(4),
-        leader: Some(NodeId(1)),
-        commit_index: Index(20),
-        applied_index: Index(19),
-        last_index: Index(21),
         log_start: EntryId::new(Term(2), Index(9)),
         snapshot: Some(SnapshotMeta { last: EntryId::new(Term(3), Index(12)), bytes: 777, crc: 1 }),
-        snapshot_draft: None,
-        standing: MemberStatus::Voter,
-        cluster: Some(ClusterId(7)),
-        configuration_index: Index(1),
-        is_full: false,
-        falls_behind: false,
-        join_error: None,
-        separated: Vec::new(),
-        is_among_new: false,
-        awaits: Vec::new(),
         leader_is_full: true,
-        keys: 5,
-        data_bytes: 50,
         peers: vec![
             PeerStatus { id: NodeId(2), match_index: Index(20), last_contact: Some(Millis(990)) },
             PeerStatus { id: NodeId(3), match_index: Index(0), last_contact: None },
         ],
+        ..status()
     };
     let page = |status: &ReplicaStatus| json(&describe(StatusPage::Cluster, &view_of(status, &nodes, link)));
     let json = page(&status);
@@ -339,25 +321,14 @@ fn requests_to_hand_over() {
 fn ends_of_a_hand_over() {
     let nodes = [node(1, "host1"), node(2, "host2")];
     let view = view_of(&status(), &nodes, LINK);
-    let stays = |to, error| Outcome::NotHandedOver(to, error);
+    let (any, host2) =
+        (|error| Outcome::NotHandedOver(None, error), |error| Outcome::NotHandedOver(Some(NodeId(2)), error));
     let rows = [
-        (stays(None, TransferError::Busy), 503, "hand-over-busy", "no", "to another node already"),
-        (
-            stays(Some(NodeId(2)), TransferError::NoSuccessor),
-            503,
-            "no-successor",
-            "no",
-            "host2 cannot take over",
-        ),
-        (stays(None, TransferError::NoSuccessor), 503, "no-successor", "no", "no other node can"),
-        (
-            stays(Some(NodeId(2)), TransferError::GivenUp),
-            504,
-            "hand-over-failed",
-            "unknown",
-            "host2 did not take over",
-        ),
-        (stays(None, TransferError::GivenUp), 504, "hand-over-failed", "unknown", "the other node did not"),
+        (any(TransferError::Busy), 503, "hand-over-busy", "no", "to another node already"),
+        (host2(TransferError::NoSuccessor), 503, "no-successor", "no", "host2 cannot take over"),
+        (any(TransferError::NoSuccessor), 503, "no-successor", "no", "no other node can"),
+        (host2(TransferError::GivenUp), 504, "hand-over-failed", "unknown", "host2 did not take over"),
+        (any(TransferError::GivenUp), 504, "hand-over-failed", "unknown", "the other node did not"),
         (Outcome::NotApplied(NotApplied::NoLeader), 503, "no-leader", "no", "no leader could be reached"),
         (Outcome::OutcomeUnknown, 504, "outcome-unknown", "unknown", "GET /v1/cluster/leader says who leads"),
     ];

@@ -47,6 +47,8 @@ enum Needs {
     WriteAll,
 }
 
+const TXN: &str = "/v1/storage/txn";
+
 /// Every path and method of the API's own description, with a request for it.
 const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("GET", "/", "/", "", Needs::Nothing),
@@ -87,31 +89,13 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("GET", "/v1/storage/keys", "/v1/storage/keys?watch", "", Needs::ReadAll),
     ("DELETE", "/v1/storage/keys", "/v1/storage/keys?prefix=app/", "", Needs::Write),
     ("DELETE", "/v1/storage/keys", "/v1/storage/keys?all", "", Needs::WriteAll),
-    ("POST", "/v1/storage/txn", "/v1/storage/txn", r#"{"then":[]}"#, Needs::Token),
-    ("POST", "/v1/storage/txn", "/v1/storage/txn", r#"{"then":[{"get":"app/k"}]}"#, Needs::Read),
-    ("POST", "/v1/storage/txn", "/v1/storage/txn", r#"{"then":[],"else":[{"get":"db"}]}"#, Needs::ReadAll),
-    (
-        "POST",
-        "/v1/storage/txn",
-        "/v1/storage/txn",
-        r#"{"if":[{"key":"db","absent":true}],"then":[]}"#,
-        Needs::ReadAll,
-    ),
-    ("POST", "/v1/storage/txn", "/v1/storage/txn", r#"{"then":[{"put":"app/k","value":"1"}]}"#, Needs::Write),
-    (
-        "POST",
-        "/v1/storage/txn",
-        "/v1/storage/txn",
-        r#"{"then":[],"else":[{"add":"app/n","by":1}]}"#,
-        Needs::Write,
-    ),
-    (
-        "POST",
-        "/v1/storage/txn",
-        "/v1/storage/txn",
-        r#"{"then":[{"get":"app/k"},{"delete":"db"}]}"#,
-        Needs::WriteAll,
-    ),
+    ("POST", TXN, TXN, r#"{"then":[]}"#, Needs::Token),
+    ("POST", TXN, TXN, r#"{"then":[{"get":"app/k"}]}"#, Needs::Read),
+    ("POST", TXN, TXN, r#"{"then":[],"else":[{"get":"db"}]}"#, Needs::ReadAll),
+    ("POST", TXN, TXN, r#"{"if":[{"key":"db","absent":true}],"then":[]}"#, Needs::ReadAll),
+    ("POST", TXN, TXN, r#"{"then":[{"put":"app/k","value":"1"}]}"#, Needs::Write),
+    ("POST", TXN, TXN, r#"{"then":[],"else":[{"add":"app/n","by":1}]}"#, Needs::Write),
+    ("POST", TXN, TXN, r#"{"then":[{"get":"app/k"},{"delete":"db"}]}"#, Needs::WriteAll),
 ];
 
 #[test]
@@ -455,6 +439,7 @@ fn requests() -> impl Strategy<Value = (&'static str, String, String, String)> {
     (0..14, key.clone(), key, condition).prop_map(move |(kind, key, other, condition)| {
         let at = |query: &str| format!("/v1/storage/key/{key}{query}");
         let list = |query: &str| format!("/v1/storage/keys?prefix={key}{query}");
+        let txn = |body: String| ("POST", TXN.to_owned(), "", body);
         let (method, target, headers, body) = match kind {
             0 => ("GET", at(""), condition, String::new()),
             1 => ("HEAD", at(""), condition, String::new()),
@@ -468,24 +453,8 @@ fn requests() -> impl Strategy<Value = (&'static str, String, String, String)> {
             9 => ("GET", list(&format!("&after={other}")), "", String::new()),
             10 => ("DELETE", list(""), "", String::new()),
             11 => ("GET", at("?wait=1s"), condition, String::new()),
-            12 => {
-                let requirement = format!(r#"{{"key":"{key}","value":"1"}}"#);
-                (
-                    "POST",
-                    "/v1/storage/txn".into(),
-                    "",
-                    format!(r#"{{"if":[{requirement}],"then":[{{"get":"{other}"}}]}}"#),
-                )
-            }
-            _ => {
-                let then = format!(r#"{{"put":"{key}","value":"2"}}"#);
-                (
-                    "POST",
-                    "/v1/storage/txn".into(),
-                    "",
-                    format!(r#"{{"then":[{then}],"else":[{{"get":"{other}"}}]}}"#),
-                )
-            }
+            12 => txn(format!(r#"{{"if":[{{"key":"{key}","value":"1"}}],"then":[{{"get":"{other}"}}]}}"#)),
+            _ => txn(format!(r#"{{"then":[{{"put":"{key}","value":"2"}}],"else":[{{"get":"{other}"}}]}}"#)),
         };
         (method, target, headers.to_owned(), body)
     })

@@ -43,47 +43,47 @@ fn with_headers(headers: &str) -> Vec<u8> {
 #[test]
 fn framing_attacks() {
     let smuggled = "GET /livez HTTP/1.1\r\nHost: h\r\n\r\n";
-    let rows: &[(&str, String, u16)] = &[
-        ("length and coding", "Content-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n".into(), 400),
-        ("coding and length", "Transfer-Encoding: chunked\r\nContent-Length: 3\r\n\r\n0\r\n\r\n".into(), 400),
-        ("differing lengths", "Content-Length: 3\r\nContent-Length: 4\r\n\r\nabcd".into(), 400),
-        ("equal lengths", "Content-Length: 3\r\nContent-Length: 3\r\n\r\nabc".into(), 400),
-        ("list of lengths", "Content-Length: 3, 3\r\n\r\nabc".into(), 400),
-        ("signed length", "Content-Length: +3\r\n\r\nabc".into(), 400),
-        ("negative length", "Content-Length: -3\r\n\r\nabc".into(), 400),
-        ("hexadecimal length", "Content-Length: 0x3\r\n\r\nabc".into(), 400),
-        ("empty length", "Content-Length:\r\n\r\n".into(), 400),
-        ("length with space inside", "Content-Length: 1 1\r\n\r\nabc".into(), 400),
-        ("length beyond 64 bits", "Content-Length: 18446744073709551620\r\n\r\nabc".into(), 413),
-        ("length above the limit", "Content-Length: 200001\r\n\r\nabc".into(), 413),
-        ("folded line", "X-A: 1\r\n 2\r\nContent-Length: 0\r\n\r\n".into(), 400),
-        ("folded with tab", "X-A: 1\r\n\t2\r\nContent-Length: 0\r\n\r\n".into(), 400),
-        ("space before the colon", "Content-Length : 3\r\n\r\nabc".into(), 400),
-        ("tab before the colon", "Transfer-Encoding\t: chunked\r\n\r\n".into(), 400),
-        ("space in a name", "X A: 1\r\nContent-Length: 0\r\n\r\n".into(), 400),
-        ("no colon", "Content-Length\r\n\r\n".into(), 400),
-        ("no name", ": 3\r\n\r\n".into(), 400),
-        ("NUL in a value", "X: a\0b\r\nContent-Length: 0\r\n\r\n".into(), 400),
-        ("control character in a value", "X: a\x08b\r\nContent-Length: 0\r\n\r\n".into(), 400),
-        ("bare CR in a value", "X: a\rContent-Length: 3\r\n\r\n".into(), 400),
-        ("bare LF after a header", "X: a\nContent-Length: 0\r\n\r\n".into(), 400),
-        ("bare LF at the end", "Content-Length: 0\r\n\n".into(), 400),
-        ("CR CR LF", "Content-Length: 0\r\r\n\r\n".into(), 400),
-        ("unknown coding", "Transfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n".into(), 501),
-        ("chunked not last", "Transfer-Encoding: chunked, gzip\r\n\r\n0\r\n\r\n".into(), 400),
-        ("no chunked at all", "Transfer-Encoding: gzip\r\n\r\n".into(), 400),
-        ("identity", "Transfer-Encoding: identity\r\n\r\n".into(), 400),
-        ("empty coding", "Transfer-Encoding:\r\n\r\n".into(), 400),
-        ("chunked twice", "Transfer-Encoding: chunked, chunked\r\n\r\n0\r\n\r\n".into(), 400),
+    let rows: &[(&str, &str, u16)] = &[
+        ("length and coding", "Content-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", 400),
+        ("coding and length", "Transfer-Encoding: chunked\r\nContent-Length: 3\r\n\r\n0\r\n\r\n", 400),
+        ("differing lengths", "Content-Length: 3\r\nContent-Length: 4\r\n\r\nabcd", 400),
+        ("equal lengths", "Content-Length: 3\r\nContent-Length: 3\r\n\r\nabc", 400),
+        ("list of lengths", "Content-Length: 3, 3\r\n\r\nabc", 400),
+        ("signed length", "Content-Length: +3\r\n\r\nabc", 400),
+        ("negative length", "Content-Length: -3\r\n\r\nabc", 400),
+        ("hexadecimal length", "Content-Length: 0x3\r\n\r\nabc", 400),
+        ("empty length", "Content-Length:\r\n\r\n", 400),
+        ("length with space inside", "Content-Length: 1 1\r\n\r\nabc", 400),
+        ("length beyond 64 bits", "Content-Length: 18446744073709551620\r\n\r\nabc", 413),
+        ("length above the limit", "Content-Length: 200001\r\n\r\nabc", 413),
+        ("folded line", "X-A: 1\r\n 2\r\nContent-Length: 0\r\n\r\n", 400),
+        ("folded with tab", "X-A: 1\r\n\t2\r\nContent-Length: 0\r\n\r\n", 400),
+        ("space before the colon", "Content-Length : 3\r\n\r\nabc", 400),
+        ("tab before the colon", "Transfer-Encoding\t: chunked\r\n\r\n", 400),
+        ("space in a name", "X A: 1\r\nContent-Length: 0\r\n\r\n", 400),
+        ("no colon", "Content-Length\r\n\r\n", 400),
+        ("no name", ": 3\r\n\r\n", 400),
+        ("NUL in a value", "X: a\0b\r\nContent-Length: 0\r\n\r\n", 400),
+        ("control character in a value", "X: a\x08b\r\nContent-Length: 0\r\n\r\n", 400),
+        ("bare CR in a value", "X: a\rContent-Length: 3\r\n\r\n", 400),
+        ("bare LF after a header", "X: a\nContent-Length: 0\r\n\r\n", 400),
+        ("bare LF at the end", "Content-Length: 0\r\n\n", 400),
+        ("CR CR LF", "Content-Length: 0\r\r\n\r\n", 400),
+        ("unknown coding", "Transfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n", 501),
+        ("chunked not last", "Transfer-Encoding: chunked, gzip\r\n\r\n0\r\n\r\n", 400),
+        ("no chunked at all", "Transfer-Encoding: gzip\r\n\r\n", 400),
+        ("identity", "Transfer-Encoding: identity\r\n\r\n", 400),
+        ("empty coding", "Transfer-Encoding:\r\n\r\n", 400),
+        ("chunked twice", "Transfer-Encoding: chunked, chunked\r\n\r\n0\r\n\r\n", 400),
         (
             "chunked twice on two lines",
-            "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n".into(),
+            "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
             400,
         ),
-        ("chunked in disguise", "Transfer-Encoding: \x0bchunked\r\n\r\n0\r\n\r\n".into(), 400),
-        ("chunked with a parameter", "Transfer-Encoding: chunked;q=1\r\n\r\n0\r\n\r\n".into(), 400),
-        ("xchunked", "Transfer-Encoding: xchunked\r\n\r\n0\r\n\r\n".into(), 400),
-        ("two hosts", "Host: other\r\nContent-Length: 0\r\n\r\n".into(), 400),
+        ("chunked in disguise", "Transfer-Encoding: \x0bchunked\r\n\r\n0\r\n\r\n", 400),
+        ("chunked with a parameter", "Transfer-Encoding: chunked;q=1\r\n\r\n0\r\n\r\n", 400),
+        ("xchunked", "Transfer-Encoding: xchunked\r\n\r\n0\r\n\r\n", 400),
+        ("two hosts", "Host: other\r\nContent-Length: 0\r\n\r\n", 400),
     ];
     for (name, headers, status) in rows {
         let mut request = with_headers(headers);
@@ -162,6 +162,7 @@ fn chunked_bodies() {
 #[test]
 fn request_lines() {
     let host = "Host: h\r\n\r\n";
+    let line = |bytes: usize| format!("GET /{} HTTP/1.1\r\n{host}", "a".repeat(bytes - 14));
     let rows: &[(&str, String, u16, Fate)] = &[
         ("HTTP/2 preface", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".into(), 505, Closed),
         ("HTTP/1.2", format!("GET / HTTP/1.2\r\n{host}"), 505, Closed),
@@ -200,25 +201,9 @@ fn request_lines() {
         ("TRACE", format!("TRACE / HTTP/1.1\r\n{host}"), 405, Open),
         ("own method", format!("FROB {K} HTTP/1.1\r\n{host}"), 405, Open),
         ("lower-case method", format!("get {K} HTTP/1.1\r\n{host}"), 405, Open),
-        (
-            "longest line",
-            format!("GET /{} HTTP/1.1\r\n{host}", "a".repeat(REQUEST_LINE_BYTES_MAX - 14)),
-            404,
-            Open,
-        ),
-        (
-            "line too long",
-            format!("GET /{} HTTP/1.1\r\n{host}", "a".repeat(REQUEST_LINE_BYTES_MAX - 13)),
-            414,
-            Closed,
-        ),
+        ("longest line", line(REQUEST_LINE_BYTES_MAX), 404, Open),
+        ("line too long", line(REQUEST_LINE_BYTES_MAX + 1), 414, Closed),
         ("endless line", "A".repeat(14_000), 414, Closed),
-        (
-            "head too long",
-            format!("GET / HTTP/1.1\r\nHost: h\r\nX: {}\r\n\r\n", "a".repeat(17_000)),
-            431,
-            Closed,
-        ),
         ("64 headers", format!("GET / HTTP/1.1\r\n{}{host}", "X: a\r\n".repeat(63)), 200, Open),
         ("65 headers", format!("GET / HTTP/1.1\r\n{}{host}", "X: a\r\n".repeat(64)), 431, Closed),
     ];
@@ -243,31 +228,21 @@ fn head_limit_is_exact() {
 /// RFC 9112, section 9.3.
 #[test]
 fn persistence() {
-    let rows: &[(&str, &str, Fate, Option<&str>)] = &[
-        ("1.1", "GET /livez HTTP/1.1\r\nHost: h\r\n\r\n", Open, None),
-        ("1.1 close", "GET /livez HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n", Closed, Some("close")),
-        (
-            "1.1 close in a list",
-            "GET /livez HTTP/1.1\r\nHost: h\r\nConnection: te, CLOSE\r\n\r\n",
-            Closed,
-            Some("close"),
-        ),
-        (
-            "close wins",
-            "GET /livez HTTP/1.1\r\nHost: h\r\nConnection: keep-alive\r\nConnection: close\r\n\r\n",
-            Closed,
-            Some("close"),
-        ),
-        ("1.0", "GET /livez HTTP/1.0\r\n\r\n", Closed, Some("close")),
-        ("1.0 keep-alive", "GET /livez HTTP/1.0\r\nConnection: Keep-Alive\r\n\r\n", Open, Some("keep-alive")),
-    ];
-    for (name, request, fate, header) in rows {
+    for (name, fate, header) in [
+        ("1.1", Open, None),
+        ("1.1\r\nConnection: close", Closed, Some("close")),
+        ("1.1\r\nConnection: te, CLOSE", Closed, Some("close")),
+        ("1.1\r\nConnection: keep-alive\r\nConnection: close", Closed, Some("close")),
+        ("1.0", Closed, Some("close")),
+        ("1.0\r\nConnection: Keep-Alive", Open, Some("keep-alive")),
+    ] {
         let mut client = Client::new();
-        client.feed(request);
+        let host = if name.starts_with("1.1") { "Host: h\r\n" } else { "" };
+        client.feed(format!("GET /livez HTTP/{name}\r\n{host}\r\n"));
         let answers = client.responses();
         assert_eq!(answers[0].status, 200, "{name}");
-        assert_eq!(answers[0].header("connection"), *header, "{name}");
-        assert_eq!(client.is_closing(), *fate == Closed, "{name}");
+        assert_eq!(answers[0].header("connection"), header, "{name}");
+        assert_eq!(client.is_closing(), fate == Closed, "{name}");
     }
     check(
         "coding in 1.0",
@@ -288,30 +263,21 @@ fn persistence() {
 /// Errors that are found in the head: a short body is skipped, a long one ends the connection.
 #[test]
 fn early_errors_and_bodies() {
-    let put = |target: &str, headers: &str, body: &str| {
-        format!("PUT {target} HTTP/1.1\r\nHost: h\r\n{headers}\r\n{body}").into_bytes()
-    };
-    let body = "x".repeat(1000);
-    check("short body", &put("/nowhere", "Content-Length: 1000\r\n", &body), &[404], Open);
-    check("long body", &put("/nowhere", "Content-Length: 100000\r\n", &body), &[404], Closed);
-    check("chunked body", &put("/nowhere", "Transfer-Encoding: chunked\r\n", "0\r\n\r\n"), &[404], Closed);
-    check(
-        "waiting client",
-        &put("/nowhere", "Content-Length: 1000\r\nExpect: 100-continue\r\n", ""),
-        &[404],
-        Closed,
-    );
-    check(
-        "too large, waiting",
-        &put(K, "Content-Length: 999999\r\nExpect: 100-continue\r\n", ""),
-        &[413],
-        Closed,
-    );
-    check("too large", &put(K, "Content-Length: 999999\r\n", &body), &[413], Closed);
-    check("unknown expectation", &put(K, "Content-Length: 1000\r\nExpect: tea\r\n", &body), &[417], Closed);
-    check("unknown expectation, no body", &put(K, "Content-Length: 0\r\nExpect: tea\r\n", ""), &[417], Open);
-    check("no length", &put(K, "", ""), &[411], Open);
-
+    let body = &"x".repeat(1000)[..];
+    for (target, headers, body, status, fate) in [
+        ("/nowhere", "Content-Length: 1000\r\n", body, 404, Open),
+        ("/nowhere", "Content-Length: 100000\r\n", body, 404, Closed),
+        ("/nowhere", "Transfer-Encoding: chunked\r\n", "0\r\n\r\n", 404, Closed),
+        ("/nowhere", "Content-Length: 1000\r\nExpect: 100-continue\r\n", "", 404, Closed),
+        (K, "Content-Length: 999999\r\nExpect: 100-continue\r\n", "", 413, Closed),
+        (K, "Content-Length: 999999\r\n", body, 413, Closed),
+        (K, "Content-Length: 1000\r\nExpect: tea\r\n", body, 417, Closed),
+        (K, "Content-Length: 0\r\nExpect: tea\r\n", "", 417, Open),
+        (K, "", "", 411, Open),
+    ] {
+        let request = format!("PUT {target} HTTP/1.1\r\nHost: h\r\n{headers}\r\n{body}");
+        check(headers, request.as_bytes(), &[status], fate);
+    }
     // A body that means nothing is skipped too.
     let get = format!("GET {K} HTTP/1.1\r\nHost: h\r\nContent-Length: 1000\r\n\r\n{body}");
     check("GET with a body", get.as_bytes(), &[204], Open);

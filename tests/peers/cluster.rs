@@ -10,7 +10,6 @@ use std::thread;
 use std::time::Duration;
 
 use keva::config::Config;
-use keva::raft::storage::NodeStorage;
 use keva::raft::types::{Incarnation, NodeId, ProcessId};
 use keva::server::clock::Clock;
 use keva::server::signals::Signals;
@@ -18,6 +17,7 @@ use keva::server::{Listeners, NodeSetup, Portions, RunError, run};
 use keva::util::uptime::uptime;
 
 use support::cluster::{PATIENCE, wait_for};
+use support::http_client::HttpClient;
 use support::loopback::LoopbackAddress;
 use support::memory_storage::MemoryStorage;
 
@@ -34,58 +34,33 @@ fn ip() -> Ipv4Addr {
     address().ip()
 }
 
-fn configuration(size: usize, limits: &str) -> Config {
-    let nodes = (0..size).map(|number| {
-        format!(
-            "[[node]]\nidentity = 'host{number}'\naddress = '{}'\nkeva_port = {}\nuser_port = {}\nwait_time = 3\n",
-            ip(),
-            address().keva_port(number),
-            address().user_port(number)
-        )
-    });
-    let text = nodes.collect::<String>() + "[access]\nhost_names = ['x']\n" + limits;
+fn configuration(limits: &str) -> Config {
+    let (ip, keva_port, user_port) = (ip(), address().keva_port(0), address().user_port(0));
+    let node =
+        format!("identity = 'host0'\naddress = '{ip}'\nkeva_port = {keva_port}\nuser_port = {user_port}");
+    let text = format!("[[node]]\n{node}\n[access]\nhost_names = ['x']\n{limits}");
     Config::parse(&text, Path::new("keva.toml")).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
-fn run_node<S: NodeStorage>(config: &Config, position: usize, storage: S) -> Result<S, RunError> {
-    run_with_clock(config, position, storage, Clock::start())
-}
-
-fn run_with_clock<S: NodeStorage>(
-    config: &Config,
-    position: usize,
-    storage: S,
-    clock: Clock,
-) -> Result<S, RunError> {
-    let node = &config.nodes[position];
+fn run_node(config: &Config, storage: MemoryStorage, clock: Clock) -> Result<MemoryStorage, RunError> {
+    let node = &config.nodes[0];
     let setup = NodeSetup {
         config,
         node,
         storage,
-        id: NodeId(1 + position as u64),
+        id: NodeId(1),
         process_id: ProcessId { incarnation: Incarnation(1), process: 7 },
         has_lost_data: false,
-        seed: position as u64,
+        seed: 0,
         portions: Portions::default(),
     };
     run(setup, Listeners::bind(config, node).unwrap(), Signals::take_over().unwrap(), clock)
 }
 
-/// One request on a connection of its own: the status and the body.
-fn request(port: u16, method: &str, path: &str, body: &str) -> Option<(u16, String)> {
-    let mut stream = TcpStream::connect((ip(), port)).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let head = format!(
-        "{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
-        body.len()
-    );
-    stream.write_all(head.as_bytes()).ok()?;
-    stream.write_all(body.as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let status = answer.split(' ').nth(1)?.parse().ok()?;
-    let body = answer.split_once("\r\n\r\n").map(|(_, body)| body.to_string())?;
-    Some((status, body))
+/// The status of the answer to a GET on a connection of its own.
+fn status(port: u16, path: &str) -> Option<u16> {
+    let mut client = HttpClient::new((ip(), port).into());
+    Some(client.request("GET", path, &[("Connection", "close")], b"").ok()?.status)
 }
 
 fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
@@ -106,12 +81,12 @@ impl Drop for StopNodes {
 #[test]
 fn connections_are_limited() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let config = configuration(1, "[limits]\nclient_connections = 2\n");
+    let config = configuration("[limits]\nclient_connections = 2\n");
     let port = config.nodes[0].user_port;
     thread::scope(|scope| {
-        let node = scope.spawn(|| run_node(&config, 0, MemoryStorage::default()));
+        let node = scope.spawn(|| run_node(&config, MemoryStorage::default(), Clock::start()));
         let stop = StopNodes;
-        let status = |path: &str| request(port, "GET", path, "").map(|(status, _)| status);
+        let status = |path: &str| status(port, path);
         let hold = |path: &str| {
             let mut stream = TcpStream::connect((ip(), port)).unwrap();
             stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -163,16 +138,14 @@ fn interrupted_time() -> Duration {
 #[test]
 fn a_life_does_not_begin_before_its_request() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let config = configuration(1, "");
+    let config = configuration("");
     let port = config.nodes[0].user_port;
     let storage = MemoryStorage::default();
     let looks = Arc::clone(LOOKS.get_or_init(|| Arc::clone(&storage.looks)));
     thread::scope(|scope| {
-        let node = scope.spawn(|| run_with_clock(&config, 0, storage, Clock::reading(interrupted_time)));
+        let node = scope.spawn(|| run_node(&config, storage, Clock::reading(interrupted_time)));
         let stop = StopNodes;
-        wait_until("the node", || {
-            request(port, "GET", "/readyz", "").is_some_and(|(status, _)| status == 200)
-        });
+        wait_until("the node", || status(port, "/readyz") == Some(200));
         let mut stream = TcpStream::connect((ip(), port)).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut ask = |head: &str| {

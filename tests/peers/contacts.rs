@@ -21,6 +21,13 @@ use crate::puppet::{Puppet, connect_from};
 use support::cluster::PATIENCE;
 use support::members::{member, membership};
 
+/// Two listening sockets and their ports.
+fn two_listeners() -> ([Listener; 2], [u16; 2]) {
+    let listeners = [listen(0), listen(0)];
+    let ports = listeners.each_ref().map(|listener| listener.local_address().port());
+    (listeners, ports)
+}
+
 /// Addresses are enough. One may lead back to the node itself, and two to the same other one. The others see where
 /// it is.
 #[test]
@@ -41,7 +48,7 @@ fn addresses_lead_to_nodes() {
     let contacts: Vec<Member> =
         contacts.into_iter().map(|it| Member { name: format!("somewhere:{}", it.id.0), ..it }).collect();
     for node in &mut nodes {
-        node.peers = Peers::new(new_node(node.id()), &contacts, Box::new(node.tcp.clone()), 50, 1);
+        node.reset_peers(new_node(node.id()), &contacts);
     }
     run_until(&mut nodes, "one link each way", |nodes| {
         let has_only = |node: &Node, id| node.is_connected_to(id) && node.peers.status().count() == 1;
@@ -64,8 +71,7 @@ fn addresses_lead_to_nodes() {
 /// Whoever has got what it lacked is no problem any more, although it was only known by its address.
 #[test]
 fn a_refusal_ends_with_its_reason() {
-    let listeners = [listen(0), listen(0)];
-    let [own, other] = listeners.each_ref().map(|listener| listener.local_address().port());
+    let ([here, there], [own, other]) = two_listeners();
     let start = |listener: Listener, cluster: Option<u64>, starts: u64, to: u16| {
         let id = listener.local_address().port().into();
         let known = identity(id, starts);
@@ -73,10 +79,9 @@ fn a_refusal_ends_with_its_reason() {
         let identity = Identity { own, membership: cluster.and_then(membership), ..known };
         let contact = Member { name: format!("somewhere:{to}"), ..others(&[(1, to)], NodeId(0)).remove(0) };
         let mut node = Node::start(listener, identity.clone(), &[]);
-        node.peers = Peers::new(identity, &[contact], Box::new(node.tcp.clone()), 50, 1);
+        node.reset_peers(identity, &[contact]);
         node
     };
-    let [here, there] = listeners;
     let is_refused = |node: &Node| node.peers.named().any(|(_, refusal)| refusal.is_some());
     let mut nodes = vec![start(here, Some(7), 1, other), start(there, Some(8), 1, own)];
     run_until(&mut nodes, "a refusal", |nodes| is_refused(&nodes[0]));
@@ -129,17 +134,15 @@ fn earlier_directories_are_gone() {
 /// A node that is no member yet, and whose list of them is older than all who are there, asks on through its file.
 #[test]
 fn an_old_list_of_members_is_no_end() {
-    let listeners = [listen(0), listen(0)];
-    let [own, other] = listeners.each_ref().map(|listener| listener.local_address().port());
+    let ([here, there], [own, other]) = two_listeners();
     let membership = identity(1, 1).membership.map(|it| Membership { listed: Index(0), ..it });
     let new = Identity { membership, ..identity(own.into(), 1) };
     let in_file = others(&[(1, other)], NodeId(0)).remove(0);
-    let [here, there] = listeners;
     let mut nodes =
         vec![Node::start(here, new.clone(), &[]), Node::start(there, identity(other.into(), 1), &[])];
     let in_file =
         Member { name: NodeId(other.into()).to_string(), process_id: ProcessId::default(), ..in_file };
-    nodes[0].peers = Peers::new(new.clone(), &[in_file], Box::new(nodes[0].tcp.clone()), 50, 1);
+    nodes[0].reset_peers(new.clone(), &[in_file]);
     run_until(&mut nodes, "both to meet", |nodes| nodes[0].is_connected_to(other.into()));
     nodes[0].peers.set_members(Millis(0), &[Member { id: NodeId(2), ..new.own }]);
     drop(nodes.pop());
@@ -153,16 +156,14 @@ fn an_old_list_of_members_is_no_end() {
 /// A node whose name means nothing here is called back where it was seen.
 #[test]
 fn an_unknown_name_is_no_end() {
-    let listeners = [listen(0), listen(0)];
-    let [own, other] = listeners.each_ref().map(|listener| listener.local_address().port());
+    let ([here, there], [own, other]) = two_listeners();
     let named = |port: u16| {
         let known = identity(port.into(), 1);
         Identity { own: Member { address: "no such name".into(), keva_port: port, ..known.own }, ..known }
     };
-    let [here, there] = listeners;
     let mut nodes =
         vec![Node::start(here, named(own), &[]), Node::start(there, named(other), &[(own.into(), own)])];
-    nodes[0].peers = Peers::new(named(own), &[named(other).own], Box::new(nodes[0].tcp.clone()), 50, 1);
+    nodes[0].reset_peers(named(own), &[named(other).own]);
     run_until(&mut nodes, "one to reach the other", |nodes| nodes[1].is_connected_to(own.into()));
     let since = Instant::now();
     while !nodes[0].is_connected_to(other.into()) {
@@ -178,21 +179,19 @@ fn an_unknown_name_is_no_end() {
 #[test]
 fn who_calls_is_called_back_where_it_is() {
     for has_moved in [false, true] {
-        let (earlier, listeners) = (listen(0), [listen(0), listen(0)]);
-        let [own, caller] = listeners.each_ref().map(|listener| listener.local_address().port());
+        let (earlier, ([here, there], [own, caller])) = (listen(0), two_listeners());
         let id = if has_moved { caller.into() } else { 1 };
         let known = others(&[(id, earlier.local_address().port())], NodeId(0)).remove(0);
         let _silent = (!has_moved).then_some(earlier);
         let (member, new) = (identity(own.into(), 1), identity(caller.into(), 1));
-        let there =
+        let moved =
             Member { name: known.name.clone(), address: "127.0.0.1".into(), keva_port: caller, ..new.own };
         let membership = new.membership.filter(|_| has_moved);
-        let new = Identity { own: there, membership, ..identity(caller.into(), 1) };
+        let new = Identity { own: moved, membership, ..identity(caller.into(), 1) };
         let known = Member { process_id: identity(1, 1).own.process_id, ..known };
-        let [here, there] = listeners;
         let mut nodes =
             vec![Node::start(here, member.clone(), &[]), Node::start(there, new, &[(own.into(), own)])];
-        nodes[0].peers = Peers::new(member, &[known], Box::new(nodes[0].tcp.clone()), 50, 1);
+        nodes[0].reset_peers(member, &[known]);
         let since = nodes[0].now;
         run_until(&mut nodes, "the caller to be called back", |nodes| {
             nodes[0].is_connected_to(caller.into())
@@ -331,9 +330,7 @@ fn a_dead_network_is_tried_again_and_again() {
 /// says of itself.
 #[test]
 fn the_way_in_the_file_is_never_forgotten() {
-    let listeners = [listen(0), listen(0)];
-    let [own, other] = listeners.each_ref().map(|listener| listener.local_address().port());
-    let [here, there] = listeners;
+    let ([here, there], [own, other]) = two_listeners();
     let member = identity(own.into(), 1);
     let start = |listener: Listener, starts: u64| {
         let known = identity(other.into(), starts);
@@ -362,7 +359,7 @@ fn strangers_do_not_take_the_place_of_a_member_that_has_moved() {
     let [file, moved] =
         [9, 2].map(|last| Member { address: format!("127.0.0.{last}"), ..identity(2, 1).own });
     let mut node = Node::start(listener, own.clone(), &[]);
-    node.peers = Peers::new(own.clone(), std::slice::from_ref(&file), Box::new(node.tcp.clone()), 50, 1);
+    node.reset_peers(own.clone(), std::slice::from_ref(&file));
     node.peers.set_members(Millis(0), &[own.own, moved]);
     let member = connect_from(IpAddr::from([127, 0, 0, 2]), target);
     node.turn();

@@ -67,6 +67,16 @@ impl Node {
         }
     }
 
+    /// Replaces the table of peers, which closes all links. The listening socket stays.
+    pub(crate) fn reset_peers(&mut self, identity: Identity, others: &[Member]) {
+        self.peers = Peers::new(identity, others, Box::new(self.tcp.clone()), 50, 1);
+    }
+
+    /// How many links to peers have come up so far.
+    fn links_made(&self) -> usize {
+        self.seen.iter().filter(|event| matches!(event, PeerEvent::Connected { .. })).count()
+    }
+
     pub(crate) fn turn(&mut self) {
         self.poll.poll(&mut self.events, Some(Duration::ZERO)).unwrap();
         let looked_at = std::mem::replace(&mut self.looked_at, self.clock.now());
@@ -153,11 +163,8 @@ pub(crate) fn listen(port: u16) -> Listener {
 /// A cluster whose nodes know one another, every link up.
 fn cluster(size: usize) -> Vec<Node> {
     let listeners: Vec<Listener> = (0..size).map(|_| listen(0)).collect();
-    let ports: Vec<(u64, u16)> = listeners
-        .iter()
-        .map(|listener| listener.local_address().port())
-        .map(|port| (port.into(), port))
-        .collect();
+    let ports = listeners.iter().map(|listener| listener.local_address().port());
+    let ports: Vec<(u64, u16)> = ports.map(|port| (port.into(), port)).collect();
     let members: Vec<u64> = ports.iter().map(|(id, _)| *id).collect();
     let start = |listener: Listener| {
         let id = listener.local_address().port().into();
@@ -271,11 +278,10 @@ fn a_later_process_silences_the_earlier_one() {
         let mut nodes = cluster(1);
         let (target, peer) = (nodes[0].id(), 1);
         // Nobody listens on that port: only the links from the peer matter here.
-        let tcp = Box::new(nodes[0].tcp.clone());
         let ports = [(target, 0), (peer, 1)];
         // Nobody knows a cluster yet: whoever has the name is that node.
         let new_node = |id, start| Identity { membership: None, ..identity(id, start) };
-        nodes[0].peers = Peers::new(new_node(target, 1), &others(&ports, NodeId(target)), tcp, 50, 1);
+        nodes[0].reset_peers(new_node(target, 1), &others(&ports, NodeId(target)));
         let old_process = new_node(peer, 9);
         let mut old = Puppet::greet(&nodes[0], &old_process);
         let count =
@@ -327,9 +333,8 @@ fn whoever_greets_is_there() {
     let listener = TcpListener::bind((LOOPBACK, 0)).unwrap();
     listener.set_nonblocking(true).unwrap();
     let ports = [(target, 0), (peer, listener.local_addr().unwrap().port())];
-    let tcp = Box::new(nodes[0].tcp.clone());
     let own = identity(target, 1);
-    nodes[0].peers = Peers::new(own, &others(&ports, NodeId(target)), tcp, 50, 1);
+    nodes[0].reset_peers(own, &others(&ports, NodeId(target)));
     let mut earlier = Puppet::welcome(&mut nodes[0], &listener, &identity(peer, 1));
     let process_id = identity(peer, 2);
     let link = Puppet::greet(&nodes[0], &process_id);
@@ -349,11 +354,8 @@ fn a_broken_link_alone_is_no_loss() {
     let mut nodes = cluster(2);
     let (ports, id) = (ports_of(&nodes), nodes[1].id());
     // Its table with all sockets is dropped, its listening socket stays: nobody who dials is ever refused.
-    let tcp = Box::new(nodes[1].tcp.clone());
-    nodes[1].peers = Peers::new(identity(id, 1), &others(&ports, NodeId(id)), tcp, 50, 1);
-    let ups =
-        |node: &Node| node.seen.iter().filter(|event| matches!(event, PeerEvent::Connected { .. })).count();
-    run_until(&mut nodes, "the link to come back", |nodes| ups(&nodes[0]) == 2);
+    nodes[1].reset_peers(identity(id, 1), &others(&ports, NodeId(id)));
+    run_until(&mut nodes, "the link to come back", |nodes| nodes[0].links_made() == 2);
     assert!(!nodes[0].seen.iter().any(|event| matches!(event, PeerEvent::Lost { .. })));
 }
 
@@ -367,12 +369,13 @@ fn two_processes_with_one_identity_do_not_spin() {
     copy.own.process_id.process += 1;
     nodes.push(Node::start(listen(0), copy, &ports));
     run_for(&mut nodes, 1_000);
-    let ups =
-        |node: &Node| node.seen.iter().filter(|event| matches!(event, PeerEvent::Connected { .. })).count();
     for node in &nodes {
-        assert!(ups(node) < 100, "{} links in a second", ups(node));
+        assert!(node.links_made() < 100, "{} links in a second", node.links_made());
     }
-    assert!(ups(&nodes[0]) > 0 && ups(&nodes[1]) + ups(&nodes[2]) > 0, "one of them is heard");
+    assert!(
+        nodes[0].links_made() > 0 && nodes[1].links_made() + nodes[2].links_made() > 0,
+        "one of them is heard"
+    );
 }
 
 /// The same with working directories of their own, of which none is known to be the later one.
@@ -385,7 +388,7 @@ fn two_processes_with_one_identity_and_two_disks_do_not_spin() {
     nodes.push(Node::start(listen(0), other, &ports));
     run_for(&mut nodes, 1_000);
     for node in &nodes {
-        let ups = node.seen.iter().filter(|event| matches!(event, PeerEvent::Connected { .. })).count();
+        let ups = node.links_made();
         assert!((1..300).contains(&ups), "{ups} links in a second");
     }
 }

@@ -1,10 +1,11 @@
 //! What `scripts/package` has for those who watch a cluster: rules for Prometheus, and a dashboard for Grafana.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::File;
 use std::process::Command;
 
 use crate::metrics::metrics;
+use crate::program::{read, write};
 use support::cluster::{Cluster, wait_for};
 use support::metrics::Metrics;
 
@@ -26,7 +27,7 @@ fn they_ask_for_what_is_there() {
         name == WITH_CERTIFICATE || page.samples().any(|(sample, _)| sample.split('{').next() == Some(name))
     };
     for file in ["alerts.yml", "dashboard.json"] {
-        let text = fs::read_to_string(format!("{PACKAGE}/{file}")).expect("it is there");
+        let text = read(format!("{PACKAGE}/{file}"));
         let words = text.split(|char: char| !char.is_ascii_alphanumeric() && char != '_');
         let names: Vec<&str> =
             words.filter(|word| word.starts_with("keva_") || word.starts_with("process_")).collect();
@@ -42,14 +43,13 @@ fn killed_nodes_are_noticed() {
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let file = |name: &str, text: &str| {
         let path = scratch.path().join(name).display().to_string();
-        fs::write(&path, text).expect("it is written");
+        write(&path, text);
         path
     };
     let mut cluster = Cluster::start(3);
     let first = cluster.leader();
     let [second, last] = cluster.others(first)[..] else { panic!("there are three") };
-    let page =
-        cluster.client(first).request("GET", "/metrics", &[], b"").expect("an answer").text().to_owned();
+    let page = cluster.client(first).ask("GET", "/metrics", &[], b"").text().to_owned();
     promtool(&["check", "metrics"], &file("page", &page));
     promtool(&["check", "rules", &format!("{PACKAGE}/alerts.yml")], "/dev/null");
     promtool(&["test", "rules", &format!("{PACKAGE}/alerts_test.yml")], "/dev/null");

@@ -1,10 +1,7 @@
 //! Every status code that a cluster gives, over real sockets, and what curl makes of it.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
-
-use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, PATIENCE, wait_for};
-use support::http_message::{Answer, AnswerParser};
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
+use support::http_message::Answer;
 
 const K: &str = "/v1/storage/key/k";
 
@@ -25,17 +22,17 @@ fn without_a_majority() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time(LONG_WAIT_TIME));
     let leader = cluster.leader();
     let [one, two] = cluster.others(leader)[..] else { panic!("three nodes") };
-    cluster.client(one).request("PUT", K, &[], b"old").expect("an answer");
+    cluster.client(one).ask("PUT", K, &[], b"old");
     cluster.node(leader).pause();
     let mut client = cluster.client(one);
-    let unknown = client.request("PUT", &format!("{K}?timeout=300ms"), &[], b"new").expect("an answer");
+    let unknown = client.ask("PUT", &format!("{K}?timeout=300ms"), &[], b"new");
     assert_eq!((unknown.status, &problem(&unknown)["applied"]), (504, &"unknown".into()));
     for target in [
         format!("{K}?timeout=300ms"),
         "/v1/storage/keys?timeout=300ms".into(),
         "/readyz?timeout=300ms".into(),
     ] {
-        let answer = client.request("GET", &target, &[], b"").expect("an answer");
+        let answer = client.ask("GET", &target, &[], b"");
         assert_eq!(
             (answer.status, answer.header("Retry-After").is_some()),
             (503, true),
@@ -49,7 +46,7 @@ fn without_a_majority() {
     cluster.kill_at_once(&[leader, two]);
     let mut last = cluster.client(one);
     wait_for("the node to notice", || {
-        let answer = last.request("GET", "/v1/cluster/leader", &[], b"").expect("an answer");
+        let answer = last.ask("GET", "/v1/cluster/leader", &[], b"");
         (answer.status == 503).then_some(answer)
     });
     for (method, target) in [
@@ -61,15 +58,15 @@ fn without_a_majority() {
         ("GET", format!("{K}?watch&timeout=200ms")),
         ("GET", format!("{K}?wait=1s&timeout=200ms")),
     ] {
-        let answer = last.request(method, &target, &[], b"").expect("an answer");
+        let answer = last.ask(method, &target, &[], b"");
         assert_eq!(answer.status, 503, "{method} {target}: {}", answer.text());
         assert_eq!(problem(&answer)["applied"], "no", "{method} {target}");
         assert!(answer.header("Retry-After").is_some(), "{method} {target}: {answer:?}");
     }
-    let stale = last.request("GET", &format!("{K}?consistency=stale"), &[], b"").expect("an answer");
+    let stale = last.ask("GET", &format!("{K}?consistency=stale"), &[], b"");
     assert_eq!((stale.status, stale.text().as_str()), (200, "last"));
     for target in ["/livez", "/metrics", "/v1/cluster", "/v1/version", "/v1/openapi.json", "/"] {
-        assert_eq!(last.request("GET", target, &[], b"").expect("an answer").status, 200, "{target}");
+        assert_eq!(last.ask("GET", target, &[], b"").status, 200, "{target}");
     }
 }
 

@@ -8,6 +8,7 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::program::{outcome, read, write};
 use support::cluster::{Cluster, PATIENCE, wait_for};
 use support::http_client::HttpClient;
 use support::node_process::NodeProcess;
@@ -16,16 +17,9 @@ use support::node_process::NodeProcess;
 const FILLING: usize = 20_000;
 const FILLING_VALUE_BYTES: usize = 1_000;
 
-/// Runs a client command in `directory`. Returns its exit code, and what it says on both outputs.
+/// Runs a client command in `directory`. Returns its exit code, standard output and standard error.
 fn keva(directory: &Path, endpoint: SocketAddr, words: &[&str]) -> (i32, String, String) {
-    let output = Command::new(NodeProcess::program())
-        .current_dir(directory)
-        .args(words)
-        .env("KEVA_ENDPOINT", endpoint.to_string())
-        .output()
-        .expect("the program starts");
-    let text = |bytes| String::from_utf8(bytes).expect("text");
-    (output.status.code().expect("no signal ends it"), text(output.stdout), text(output.stderr))
+    outcome(crate::program::keva(directory).args(words).env("KEVA_ENDPOINT", endpoint.to_string()))
 }
 
 /// Fills the keys between `a` and `z`, so that a snapshot has many pieces.
@@ -51,7 +45,7 @@ fn saved(cluster: &Cluster, node: usize) {
 fn others_get_no_backup(cluster: &Cluster) {
     let directory = cluster.directory();
     let (victim, draft) = (directory.join("victim"), directory.join("nightly.part"));
-    std::fs::write(&victim, "precious").expect("there is space");
+    write(&victim, "precious");
     for link in [std::fs::hard_link::<&Path, &Path>, |from, to| std::os::unix::fs::symlink(from, to)] {
         link(&victim, &draft).expect("a link");
         let (code, _, stderr) = keva(directory, cluster.client_address(0), &["backup", "nightly"]);
@@ -70,14 +64,11 @@ fn a_slow_client_is_one_at_a_time(cluster: &mut Cluster, node: usize) {
     let mut received = vec![0];
     slow.read_exact(&mut received).expect("it begins");
     let mut client = cluster.client(node);
-    let answer = client.request("GET", "/v1/snapshot", &[], b"").expect("an answer");
+    let answer = client.ask("GET", "/v1/snapshot", &[], b"");
     assert_eq!(answer.status, 503, "{}", answer.text());
-    assert_eq!(
-        client.request("GET", "/v1/snapshot?consistency=old", &[], b"").expect("an answer").status,
-        400
-    );
-    assert_eq!(client.request("HEAD", "/v1/snapshot", &[], b"").expect("an answer").status, 200);
-    assert_eq!(client.request("GET", "/v1/storage/key/k/00000", &[], b"").expect("an answer").status, 200);
+    assert_eq!(client.ask("GET", "/v1/snapshot?consistency=old", &[], b"").status, 400);
+    assert_eq!(client.ask("HEAD", "/v1/snapshot", &[], b"").status, 200);
+    assert_eq!(client.ask("GET", "/v1/storage/key/k/00000", &[], b"").status, 200);
     cluster.node(node).terminate();
     cluster.node(node).wait_exit();
     // A reset connection is as good a sign as an end without the last chunk.
@@ -149,11 +140,11 @@ fn places_of_a_snapshot(directory: &Path, node: SocketAddr, saved: &str) {
     assert_eq!(keva(directory, node, &["backup", "socket"]).0, 1);
     assert!(directory.join("socket").metadata().is_ok_and(|there| there.file_type().is_socket()));
 
-    std::fs::write(directory.join("target"), "old").expect("written");
+    write(directory.join("target"), "old");
     symlink("target", directory.join("link")).expect("a name that is free");
     assert_eq!(keva(directory, node, &["backup", "link"]).0, 0);
     assert!(directory.join("link").is_symlink());
-    let target = std::fs::read_to_string(directory.join("target")).expect("it is there");
+    let target = read(directory.join("target"));
     assert_eq!(target.lines().count(), saved.lines().count());
 
     let draft = File::create(directory.join("busy.part")).expect("a name that is free");
@@ -170,8 +161,7 @@ fn what_was_saved_comes_back() {
     let directory = old.directory().to_owned();
     let mut client = old.client(0);
     let mut put = |key: &str, headers: &[(&str, &str)], value: &[u8]| {
-        let answer =
-            client.request("PUT", &format!("/v1/storage/key/{key}"), headers, value).expect("an answer");
+        let answer = client.ask("PUT", &format!("/v1/storage/key/{key}"), headers, value);
         assert_eq!(answer.status, 200, "{}", answer.text());
     };
     put("text", &[], "\u{e9}\"\\\n".as_bytes());
@@ -187,16 +177,16 @@ fn what_was_saved_comes_back() {
     }
     let (code, stdout, stderr) = keva(&directory, old.client_address(0), &["backup", "saved"]);
     assert_eq!((code, stdout.as_str(), stderr.as_str()), (0, "1107\n", ""));
-    let saved = std::fs::read_to_string(directory.join("saved")).expect("it is there");
+    let saved = read(directory.join("saved"));
     let (code, stdout, _) = keva(&directory, old.client_address(0), &["backup"]);
     assert_eq!((code, stdout.lines().count()), (0, saved.lines().count()));
     places_of_a_snapshot(&directory, old.client_address(0), &saved);
 
-    std::fs::write(directory.join("damaged"), saved.replacen("many/1\"", "many/l\"", 1)).expect("written");
+    write(directory.join("damaged"), saved.replacen("many/1\"", "many/l\"", 1));
     let endpoint = new.client_address(0);
     let (code, _, stderr) = keva(&directory, endpoint, &["restore", "damaged"]);
     assert!(code == 2 && stderr.contains("cannot restore damaged: it is damaged"), "{code} {stderr}");
-    std::fs::write(directory.join("all"), saved.repeat(2)).expect("written");
+    write(directory.join("all"), saved.repeat(2));
     let (code, _, stderr) = keva(&directory, endpoint, &["restore", "all"]);
     let newest = format!("tail -n +{}", 1107 + 2 + 1);
     assert!(code == 2 && stderr.contains("several snapshots") && stderr.contains(&newest), "{code} {stderr}");
@@ -206,8 +196,7 @@ fn what_was_saved_comes_back() {
     for key in ["text", "bytes", "empty", "odd%0Akey%22", "life", "large-text", "large-bytes", "many/1099"] {
         // Lives in steps of ten minutes, far from where one ends: the restored ones end a little later.
         let get = |cluster: &Cluster| {
-            let answer = cluster.client(0).request("GET", &format!("/v1/storage/key/{key}"), &[], b"");
-            let answer = answer.expect("an answer");
+            let answer = cluster.client(0).ask("GET", &format!("/v1/storage/key/{key}"), &[], b"");
             let ttl =
                 answer.header("keva-ttl").map(|seconds| seconds.parse::<u64>().expect("a number") / 600);
             (answer.status, answer.header("content-type").map(str::to_owned), ttl, answer.body.clone())
@@ -216,7 +205,7 @@ fn what_was_saved_comes_back() {
     }
 
     let [before, now] = [&old, &new].map(|cluster| {
-        let answer = cluster.client(0).request("GET", "/v1/storage/key/text", &[], b"").expect("an answer");
+        let answer = cluster.client(0).ask("GET", "/v1/storage/key/text", &[], b"");
         (answer.revision(), answer.etag())
     });
     assert!(now.1 > before.0, "a restored key is newer than all that was saved: {before:?} {now:?}");
@@ -231,11 +220,7 @@ fn what_was_saved_comes_back() {
         keva(&directory, endpoint, &["restore", "--merge", "saved", "--timeout", "100ms"]);
     assert!(code == 1 && stderr.contains("restore again with --merge"), "{code} {stderr}");
     new.start_node(0);
-    let restored = wait_for("the restored state", || {
-        let answer = new.client(0).request("GET", "/v1/storage/keys?count", &[], b"").ok()?;
-        (answer.status == 200).then(|| answer.text())
-    });
-    assert_eq!(restored, "1107\n");
+    assert_eq!(new.client(0).ask("GET", "/v1/storage/keys?count", &[], b"").text(), "1107\n");
 }
 
 /// What `keva backup` of the version wrote whose working directories this one refuses.
@@ -251,13 +236,10 @@ const SAVED_BY_THE_VERSION_BEFORE: &str = r#"{"keva_snapshot":1,"revision":5,"ke
 fn what_the_version_before_has_saved_comes_back() {
     let cluster = Cluster::start(1);
     let directory = cluster.directory();
-    std::fs::write(directory.join("saved"), SAVED_BY_THE_VERSION_BEFORE).expect("written");
+    write(directory.join("saved"), SAVED_BY_THE_VERSION_BEFORE);
     let restored = keva(directory, cluster.client_address(0), &["restore", "saved"]);
     assert_eq!(restored, (0, String::from("4\n"), String::new()));
-    let get = |key: &str| {
-        let path = format!("/v1/storage/key/{key}");
-        cluster.client(0).request("GET", &path, &[], b"").expect("an answer")
-    };
+    let get = |key: &str| cluster.client(0).ask("GET", &format!("/v1/storage/key/{key}"), &[], b"");
     assert_eq!(get("bin").body, b"\0\x01\xffbin");
     assert_eq!(get("config/name").body, b"plain");
     assert_eq!(get("typed").header("content-type"), Some("application/json"));

@@ -3,6 +3,7 @@
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use crate::program::{read, start_all, write};
 use support::cluster::{Cluster, ClusterOptions, report, wait_for};
 use support::disks::wait_said;
 use support::http_client::HttpClient;
@@ -43,7 +44,7 @@ fn original_walkthrough_works_verbatim() {
     let Some(_guard) = take_original_ports() else { return };
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("scratch directory");
     let config_file = directory.path().join("keva.toml");
-    std::fs::write(&config_file, ORIGINAL).expect("write keva.toml");
+    write(&config_file, ORIGINAL);
     let node = |name: &str, workdir: &str| {
         let workdir = directory.path().join(workdir);
         std::fs::create_dir(&workdir).expect("make the working directory");
@@ -136,11 +137,8 @@ fn second_process_on_a_directory_is_refused_with_the_holders_pid() {
 fn foreign_data_is_refused() {
     let mut cluster = Cluster::create(&ClusterOptions::new(3));
     let own_config = named_cluster(&cluster, "home");
-    for position in 0..3 {
-        cluster.node(position).set_config_file(&own_config);
-        cluster.node(position).start();
-    }
-    cluster.wait_all_ready();
+    (0..3).for_each(|node| cluster.node(node).set_config_file(&own_config));
+    start_all(&mut cluster);
     let first = cluster.node(0).working_directory().to_owned();
     cluster.kill_at_once(&[0, 1]);
 
@@ -181,16 +179,16 @@ fn node_of_another_cluster_is_not_let_in() {
     let answer = get(&mut stranger, "secret?timeout=2s");
     assert!(matches!(answer.status, 503 | 504), "{answer:?}");
     assert_eq!(get(&mut stranger, "secret?consistency=stale").status, 503, "nobody lets it take part");
-    let status = stranger.request("GET", "/v1/cluster", &[], b"").expect("an answer").text();
+    let status = stranger.ask("GET", "/v1/cluster", &[], b"").text();
     assert!(status.contains("\"last\": 0,") && status.contains("\"standing\": \"new\""), "{status}");
     wait_said(&mut cluster, 2, 0, &["WARN", "called 'another'"]);
 }
 
 /// The cluster's configuration file, for a cluster of this name.
 fn named_cluster(cluster: &Cluster, name: &str) -> std::path::PathBuf {
-    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("read keva.toml");
+    let text = read(cluster.directory().join("keva.toml"));
     let copy = cluster.directory().join(format!("{name}.toml"));
-    std::fs::write(&copy, format!("cluster = '{name}'\n{text}")).expect("write the copy");
+    write(&copy, format!("cluster = '{name}'\n{text}"));
     copy
 }
 

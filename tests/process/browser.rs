@@ -1,12 +1,13 @@
 //! The page at `/` in a real browser: `scripts/check.sh browser`.
 
-use std::fs::{self, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::process::Command;
 
 use keva::secrets::{Secret, Token};
 
+use crate::program::write;
 use support::browser::Browser;
 use support::cluster::{Cluster, ClusterOptions, report, wait_for};
 use support::http_client::HttpClient;
@@ -23,11 +24,11 @@ const HANDS: &str = r"
 
 fn put(client: &mut HttpClient, key: &str, value: &str) {
     let path = format!("/v1/storage/key/{key}");
-    assert_eq!(client.request("PUT", &path, &[], value.as_bytes()).expect("an answer").status, 200);
+    assert_eq!(client.ask("PUT", &path, &[], value.as_bytes()).status, 200);
 }
 
 fn get(client: &mut HttpClient, key: &str) -> String {
-    let answer = client.request("GET", &format!("/v1/storage/key/{key}"), &[], b"").expect("an answer");
+    let answer = client.ask("GET", &format!("/v1/storage/key/{key}"), &[], b"");
     answer.text().to_owned()
 }
 
@@ -145,7 +146,7 @@ fn a_browser_on_another_host_is_led_to_https() {
     options.ips = vec![Ipv4Addr::new(10, 99, 0, 1)];
     let mut cluster = Cluster::create(&options);
     let (secret, directory) = (Secret::random(), cluster.directory().to_owned());
-    fs::write(directory.join("keva.secret"), secret.to_text()).expect("write the secret");
+    write(directory.join("keva.secret"), secret.to_text());
     cluster.node(0).start();
     wait_for("the node", || cluster.is_ready(0).then_some(()));
     let address = cluster.client_address(0);

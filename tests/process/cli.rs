@@ -2,9 +2,9 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use crate::program::{keva, outcome, write};
 use support::cluster::{PATIENCE, wait_for};
 use support::loopback::LoopbackAddress;
 
@@ -21,28 +21,11 @@ keva_port = 28371
 user_port = 28381
 ";
 
-/// The program in `directory`, without the variables of whoever runs the tests.
-fn keva(directory: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_keva"));
-    command.current_dir(directory).stdin(Stdio::null());
-    for variable in ["KEVA_CONFIG_FILE", "KEVA_NODE_IDENTITY", "KEVA_WORKING_DIRECTORY", "KEVA_LOG"] {
-        command.env_remove(variable);
-    }
-    command
-}
-
 /// A scratch directory with a configuration in `cluster.toml`.
 fn scratch() -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a scratch directory");
-    std::fs::write(directory.path().join("cluster.toml"), CONFIG).expect("the file is written");
+    write(directory.path().join("cluster.toml"), CONFIG);
     directory
-}
-
-/// Exit code, standard output and standard error of a program that ends by itself.
-fn outcome(command: &mut Command) -> (i32, String, String) {
-    let output = command.output().expect("the program starts");
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("the program writes text");
-    (output.status.code().expect("no signal ends it"), text(output.stdout), text(output.stderr))
 }
 
 /// Checks that the program refuses to start, with one line that has all of `parts`.
@@ -188,7 +171,7 @@ fn a_node_works_although_standard_error_is_full() {
         "[[node]]\nidentity = 'one'\naddress = '{ip}'\nkeva_port = {keva_port}\nuser_port = {user_port}\n\
          wait_time = '0.1'\n"
     );
-    std::fs::write(directory.path().join("one.toml"), node).expect("the file is written");
+    write(directory.path().join("one.toml"), node);
     let (_reader, writer) = full_pipe();
     let mut command = keva(directory.path());
     // At this level every turn says something.
@@ -292,33 +275,26 @@ fn check_has_its_own_usage() {
     assert_refused(keva(path).args(["check", "--working-directory", "empty"]), &["empty"]);
     assert_refused(keva(path).arg("check").env("KEVA_WORKING_DIRECTORY", "elsewhere"), &["elsewhere"]);
     // Variables for the node that the same shell runs are no reason to refuse.
-    assert_refused(
-        keva(path)
-            .args(["check", "--working-directory", "empty"])
-            .env("KEVA_CONFIG_FILE", "x")
-            .env("KEVA_LOG", "info"),
-        &["empty"],
-    );
+    let variables = [("KEVA_CONFIG_FILE", "x"), ("KEVA_LOG", "info")];
+    assert_refused(keva(path).args(["check", "--working-directory", "empty"]).envs(variables), &["empty"]);
 }
 
 #[test]
 fn wrong_configuration_is_one_line_and_exit_code_2() {
     let directory = scratch();
     let path = directory.path();
-    assert_refused(
-        keva(path).args(["--config-file", "missing.toml"]),
-        &["missing.toml: cannot read", "No such file", "check --config-file"],
-    );
-    assert_refused(keva(path).args(["--config-file", "."]), &["cannot read", "directory"]);
-    std::fs::write(path.join("bad.toml"), CONFIG.replace("28381", "0")).expect("written");
-    assert_refused(
-        keva(path).env("KEVA_CONFIG_FILE", "bad.toml"),
-        &["bad.toml:10: node host2: user_port '0' is out of range; use 1 to 65535"],
-    );
-    std::fs::write(path.join("long.toml"), "#".repeat((1 << 20) + 1)).expect("written");
-    assert_refused(keva(path).args(["--config-file", "long.toml"]), &["longer than 1048576 bytes"]);
-    std::fs::write(path.join("binary.toml"), [0xff, 0xfe]).expect("written");
-    assert_refused(keva(path).args(["--config-file", "binary.toml"]), &["cannot read", "UTF-8"]);
+    write(path.join("bad.toml"), CONFIG.replace("28381", "0"));
+    write(path.join("long.toml"), "#".repeat((1 << 20) + 1));
+    write(path.join("binary.toml"), [0xff, 0xfe]);
+    for (file, parts) in [
+        ("missing.toml", &["missing.toml: cannot read", "No such file", "check --config-file"][..]),
+        (".", &["cannot read", "directory"]),
+        ("bad.toml", &["bad.toml:10: node host2: user_port '0' is out of range; use 1 to 65535"]),
+        ("long.toml", &["longer than 1048576 bytes"]),
+        ("binary.toml", &["cannot read", "UTF-8"]),
+    ] {
+        assert_refused(keva(path).args(["--config-file", file]), parts);
+    }
 }
 
 #[test]
@@ -374,7 +350,7 @@ fn without_a_file_one_node_starts_and_a_file_nearby_is_pointed_out() {
     for part in ["node host1,", "clients on 127.0.0.1:8380", "data in ./keva-data"] {
         assert!(lines[0].contains(part), "{lines:?} lacks {part}");
     }
-    std::fs::write(directory.path().join("keva.toml"), CONFIG).expect("written");
+    write(directory.path().join("keva.toml"), CONFIG);
     let lines = first_lines(&mut keva(directory.path()), 2);
     assert!(lines[1].contains("WARN"), "{lines:?}");
     assert!(lines[1].contains("./keva.toml is not used: give --config-file keva.toml"), "{lines:?}");
@@ -384,7 +360,7 @@ fn without_a_file_one_node_starts_and_a_file_nearby_is_pointed_out() {
 fn a_loopback_address_among_others_is_pointed_out() {
     let directory = scratch();
     let mixed = CONFIG.replacen("localhost", "192.0.2.1", 1);
-    std::fs::write(directory.path().join("mixed.toml"), mixed).expect("written");
+    write(directory.path().join("mixed.toml"), mixed);
     let arguments = ["--config-file", "mixed.toml", "--node-identity", "host2"];
     let lines = first_lines(keva(directory.path()).args(arguments), 2);
     assert!(lines[1].contains("host2 has a loopback address, which other hosts cannot reach"), "{lines:?}");

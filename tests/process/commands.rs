@@ -1,13 +1,13 @@
 //! The client commands as a shell sees them: exit codes, and what they print, byte for byte.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufRead as _, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, ChildStdout, Command, Stdio};
-use std::sync::mpsc;
+use std::process::{Child, Command, Stdio};
 use std::thread;
 
 use serde_json::Value;
 
+use crate::program::write;
 use support::cluster::{Cluster, wait_for};
 use support::node_process::NodeProcess;
 
@@ -125,7 +125,7 @@ fn values(shell: &Shell, directory: &std::path::Path) {
     assert_eq!(shell.run(&["get", "value"]), "as an argument");
     assert_eq!(shell.run(&["get", "--stale", "value", "--timeout", "5s"]), "as an argument");
     let file = directory.join("value");
-    std::fs::write(&file, "from a file\n").expect("written");
+    write(&file, "from a file\n");
     let file = file.to_str().expect("a plain name");
     shell.run(&["put", "value", "--file", file]);
     assert_eq!(shell.run(&["get", "value"]), "from a file\n");
@@ -254,7 +254,7 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
     assert_eq!((columns[0], columns[1], columns[3]), (revision.trim_end(), "1", "odd/line\nodd/\0"));
     assert!(columns[2].parse().is_ok_and(|seconds: u64| (1..=3600).contains(&seconds)), "{columns:?}");
     assert!(shell.run(&["keys", "--long", "odd/ "]).ends_with("\t10\t-\todd/ a  b \n"));
-    let answer = cluster.client(0).request("PUT", "/v1/storage/key/odd/%00", &[], b"x").expect("an answer");
+    let answer = cluster.client(0).ask("PUT", "/v1/storage/key/odd/%00", &[], b"x");
     assert_eq!(answer.status, 200);
     assert!(shell.fail(&["keys", "-0", "odd/"], 1, "left out 1 keys that have the byte 0").ends_with("\0"));
     // A key gives no commands to a terminal.
@@ -286,7 +286,7 @@ fn many_keys(shell: &Shell) {
 fn transactions(shell: &Shell, directory: &std::path::Path) {
     let file = directory.join("transaction");
     let transaction = br#"{"if":[{"key":"t","absent":true}],"then":[{"put":"t","value":"1"},{"get":"t"}]}"#;
-    std::fs::write(&file, transaction).expect("written");
+    write(&file, transaction);
     let file = file.to_str().expect("a plain name");
     let results: Value = serde_json::from_str(&shell.run(&["txn", file])).expect("JSON");
     assert_eq!((&results["succeeded"], &results["results"][1]["value"]), (&true.into(), &"1".into()));

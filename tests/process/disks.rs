@@ -3,10 +3,11 @@
 
 use std::fs::File;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
+use crate::program::start_all;
 use support::cluster::{Cluster, ClusterOptions, report, wait_for};
 use support::disks::{SMALL_FILES, get, kill_all, put, wait_said, write_some};
 use support::http_client::HttpClient;
@@ -20,12 +21,21 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    fn mount(path: &Path, size: &str) -> Option<SmallDisk> {
+    /// Puts the first node on a new disk and starts all nodes. Returns `None` if the test may not mount.
+    fn start(cluster: &mut Cluster, size: &str) -> Option<SmallDisk> {
+        let path = &cluster.directory().join("disk");
         std::fs::create_dir(path).expect("a directory for the disk");
         let mut command = Command::new("mount");
         command.args(["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"]).arg(path);
-        let mounted = command.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-        mounted.then(|| SmallDisk { path: path.to_owned() })
+        if !command.stderr(Stdio::null()).status().is_ok_and(|status| status.success()) {
+            let test = std::thread::current().name().unwrap_or_default().to_owned();
+            report(&format!("\n!!!! SKIPPED {test}: it may not mount a tmpfs !!!!\n"));
+            return None;
+        }
+        let disk = SmallDisk { path: path.to_owned() };
+        cluster.node(0).set_working_directory(&path.join("workdir1"));
+        start_all(cluster);
+        Some(disk)
     }
 
     /// Somebody else's file takes all the space that is left.
@@ -53,12 +63,6 @@ impl Drop for SmallDisk {
         let _ = Command::new("umount").arg("-l").arg(&self.path).status();
     }
 }
-
-fn skip(test: &str) {
-    report(&format!("\n!!!! SKIPPED {test}: it may not mount a tmpfs !!!!\n"));
-}
-
-// ---- a full disk --------------------------------------------------------------------------------------------------
 
 /// Writes new keys until the disk is full. What was acknowledged is in `kept`.
 fn write_until_full(client: &mut HttpClient, name: &str, kept: &mut Vec<Acknowledged>) -> Answer {
@@ -88,7 +92,7 @@ fn assert_full(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     assert_eq!(get(client, "/v1/storage/key/more").status, 204, "surely not applied");
     let gone = kept.pop().expect("something was written");
     let target = format!("/v1/storage/key/{}", gone.key);
-    let deleted = client.request("DELETE", &target, &[], b"").expect("an answer");
+    let deleted = client.ask("DELETE", &target, &[], b"");
     assert_eq!(deleted.status, 200, "{}", deleted.text());
     assert_eq!(get(client, &target).status, 204);
     // No larger than what it replaces.
@@ -108,23 +112,15 @@ fn assert_full(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
 #[test]
 fn a_full_disk_refuses_growth_and_recovers_by_itself() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(SMALL_FILES));
-    let Some(disk) = SmallDisk::mount(&cluster.directory().join("disk"), "48m") else {
-        return skip("a_full_disk_refuses_growth_and_recovers_by_itself");
-    };
-    cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
-    cluster.start_node(0);
+    let Some(disk) = SmallDisk::start(&mut cluster, "48m") else { return };
     let mut client = cluster.client(0);
     let mut kept = Vec::new();
     write_some(&mut client, "first", 10, &mut kept);
     disk.fill();
     let offset = cluster.node(0).log_length();
     write_until_full(&mut client, "fill", &mut kept);
-    wait_said(
-        &mut cluster,
-        0,
-        offset,
-        &["WARN", "no space for more data", "507", "make space", "goes on by itself"],
-    );
+    let parts = ["WARN", "no space for more data", "507", "make space", "goes on by itself"];
+    wait_said(&mut cluster, 0, offset, &parts);
     assert_full(&mut client, &mut kept);
 
     cluster.node(0).kill();
@@ -149,8 +145,7 @@ fn a_full_disk_refuses_growth_and_recovers_by_itself() {
 /// What is deleted makes room by itself.
 fn delete_most(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     for gone in kept.split_off(kept.len() / 4) {
-        let deleted = client.request("DELETE", &format!("/v1/storage/key/{}", gone.key), &[], b"");
-        let deleted = deleted.expect("an answer");
+        let deleted = client.ask("DELETE", &format!("/v1/storage/key/{}", gone.key), &[], b"");
         assert_eq!(deleted.status, 200, "{}", deleted.text());
     }
     wait_for("writes to be taken again", || {
@@ -163,11 +158,7 @@ fn delete_most(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
 #[test]
 fn deletions_make_room_on_a_full_disk() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(SMALL_FILES));
-    let Some(disk) = SmallDisk::mount(&cluster.directory().join("disk"), "48m") else {
-        return skip("deletions_make_room_on_a_full_disk");
-    };
-    cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
-    cluster.start_node(0);
+    let Some(_disk) = SmallDisk::start(&mut cluster, "48m") else { return };
     let mut client = cluster.client(0);
     let mut kept = Vec::new();
     write_until_full(&mut client, "fill", &mut kept);
@@ -180,11 +171,7 @@ fn deletions_make_room_on_a_full_disk() {
 fn the_same_is_written_again_on_a_full_disk() {
     let settings = "[storage]\nsegment_size = '1MiB'\nsnapshot_log_size = '16MiB'\n";
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(settings));
-    let Some(disk) = SmallDisk::mount(&cluster.directory().join("disk"), "64m") else {
-        return skip("the_same_is_written_again_on_a_full_disk");
-    };
-    cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
-    cluster.start_node(0);
+    let Some(disk) = SmallDisk::start(&mut cluster, "64m") else { return };
     let (mut client, value) = (cluster.client(0), "v".repeat(100_000));
     // Two snapshots, the last one just taken.
     for (is_full, writes) in [(false, 345), (true, 200)] {
@@ -204,14 +191,7 @@ fn the_same_is_written_again_on_a_full_disk() {
 #[test]
 fn deletions_make_room_on_a_full_follower() {
     let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
-    let Some(disk) = SmallDisk::mount(&cluster.directory().join("disk"), "70m") else {
-        return skip("deletions_make_room_on_a_full_follower");
-    };
-    cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
-    for node in 0..3 {
-        cluster.node(node).start();
-    }
-    cluster.wait_all_ready();
+    let Some(_disk) = SmallDisk::start(&mut cluster, "70m") else { return };
     let (mut client, mut full, value) = (cluster.client(1), cluster.client(0), "v".repeat(1_000_000));
     let mut written = 0;
     while !get(&mut full, "/readyz?verbose").text().contains("full, also for what the other nodes write") {

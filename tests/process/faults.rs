@@ -1,12 +1,12 @@
 //! Real processes that are killed, asked to stop and paused under load: no acknowledged write is lost, none takes
 //! effect twice, and clients of the other nodes notice nothing but a pause. `scripts/bench.sh` says how long it is.
 
-use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use keva::limits::STANDSTILL_MS;
 
+use crate::program::write;
 use support::cluster::{Cluster, ClusterOptions, wait_for};
 use support::failover::{Farewell, run_round};
 use support::http_client::Request;
@@ -71,14 +71,14 @@ fn a_key_does_not_live_longer_on_a_host_that_sleeps() {
         return result; }\n";
     let mut cluster = Cluster::create(&ClusterOptions::new(1));
     let [source, library, slept] = ["clock.c", "clock.so", "slept"].map(|it| cluster.directory().join(it));
-    fs::write(&source, CLOCK).expect("written");
+    write(&source, CLOCK);
     let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
     assert!(built.is_ok_and(|status| status.success()), "Rust's own linker is cc");
     let variables = [format!("LD_PRELOAD={}", library.display()), format!("SLEPT={}", slept.display())];
     cluster.node(0).set_launcher([String::from("env")].into_iter().chain(variables).collect());
     cluster.start_node(0);
     assert_eq!(cluster.client(0).ask("PUT", "/v1/storage/key/session?ttl=30m", &[], b"x").status, 200);
-    fs::write(&slept, "").expect("written");
+    write(&slept, "");
     wait_for("the key to expire", || {
         let answer = cluster.client(0).send(&Request::new("GET", "/v1/storage/key/session", &[], b""));
         answer.ok().filter(|answer| answer.status == 204)

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use keva::secrets::Secret;
 use keva::secrets::certificate::server_certificate;
 
+use crate::program::{read, write};
 use support::cluster::{Cluster, ClusterOptions, report};
 use support::disks::stop;
 
@@ -56,7 +57,7 @@ fn scratch() -> tempfile::TempDir {
     for (name, text) in
         [("keva.toml", CONFIG), ("keva.secret", &secret), ("own.pem", &certificate), ("own.key", &key)]
     {
-        fs::write(directory.path().join(name), text).expect("there is space");
+        write(directory.path().join(name), text);
     }
     directory
 }
@@ -64,11 +65,11 @@ fn scratch() -> tempfile::TempDir {
 /// Checks that all forms of a file do as the clean one, or say what to do. Revisions may be others.
 fn check_forms(directory: &Path, name: &str, words: &str) {
     let path = directory.join(name);
-    let clean = fs::read_to_string(&path).expect("text");
+    let clean = read(&path);
     let expected = keva(directory, words).expect("the clean file is right");
     let expected = expected.replace(|sign: char| sign.is_ascii_digit(), "");
     for (form, change) in FORMS {
-        fs::write(&path, change(&clean)).expect("there is space");
+        write(&path, change(&clean));
         let result = keva(directory, words).or_else(|message| {
             let command = advised(&message, "with ").unwrap_or_else(|| panic!("{name}, {form}: {message}"));
             let command = format!("{command} < {name} > changed && mv changed {name}");
@@ -78,7 +79,7 @@ fn check_forms(directory: &Path, name: &str, words: &str) {
         let result = result.map(|text| text.replace(|sign: char| sign.is_ascii_digit(), ""));
         assert_eq!(result.as_ref(), Ok(&expected), "{name}, {form}");
     }
-    fs::write(path, clean).expect("there is space");
+    write(path, clean);
 }
 
 /// What a message says behind `word`, up to the end of the line or the next thought.
@@ -93,8 +94,7 @@ fn files_are_read_however_they_were_saved() {
         check_forms(scratch.path(), name, CHECK_CONFIG);
     }
     let pem = scratch.path().join("own.pem");
-    fs::write(&pem, format!("\n{}", fs::read_to_string(&pem).expect("text")).replace('\n', "\n  "))
-        .expect("there is space");
+    write(&pem, format!("\n{}", read(&pem)).replace('\n', "\n  "));
     keva(scratch.path(), CHECK_CONFIG).expect("it may be indented");
     let mut cluster =
         Cluster::create(&ClusterOptions::new(1).settings("secret_file = 'keva.secret'\n[anonymous]\n"));
@@ -106,8 +106,7 @@ fn files_are_read_however_they_were_saved() {
     let access = format!("--access-file root.access --endpoint {endpoint}");
     keva(&directory, &format!("put a ü {access}")).expect("it works");
     check_forms(&directory, "root.access", &format!("get a {access}"));
-    fs::write(directory.join("txn"), "{\"if\":[{\"key\":\"a\",\"value\":\"ü\"}],\n\"then\":[]}\n")
-        .expect("there is space");
+    write(directory.join("txn"), "{\"if\":[{\"key\":\"a\",\"value\":\"ü\"}],\n\"then\":[]}\n");
     check_forms(&directory, "txn", &format!("txn txn {access}"));
     keva(&directory, &format!("backup saved {access}")).expect("it works");
     check_forms(&directory, "saved", &format!("restore saved --merge {access}"));
@@ -122,8 +121,7 @@ fn patterns_in_rights_get_a_hint() {
     let script = "\"$0\" token --config-file keva.toml web web.access --read 'app/*' 2>&1";
     let said = run(Command::new("sh").args(["-c", script, env!("CARGO_BIN_EXE_keva")]), directory);
     assert!(said.as_ref().is_ok_and(|text| text.contains(hint)), "{said:?}");
-    fs::write(directory.join("keva.toml"), format!("{CONFIG}[anonymous]\nread = ['app/*']\n"))
-        .expect("there is space");
+    write(directory.join("keva.toml"), format!("{CONFIG}[anonymous]\nread = ['app/*']\n"));
     let said = keva(directory, CHECK_CONFIG);
     assert!(said.as_ref().is_ok_and(|text| text.contains(hint)), "{said:?}");
 }
@@ -159,7 +157,7 @@ fn advice_for_a_line_works() {
     ] {
         let mut lines: Vec<String> = CONFIG.lines().map(str::to_owned).collect();
         lines.splice(line - 1..line, slip.split('\n').map(str::to_owned));
-        fs::write(&path, lines.join("\n")).expect("there is space");
+        write(&path, lines.join("\n"));
         let message = keva(scratch.path(), CHECK_CONFIG).expect_err(slip);
         let (place, advice) =
             message.trim_end().split_once("write ").unwrap_or_else(|| panic!("{slip}: {message}"));
@@ -169,10 +167,10 @@ fn advice_for_a_line_works() {
         if line == 1 {
             lines.insert(0, "secret_file = 'keva.secret'".to_owned());
         }
-        fs::write(&path, lines.join("\n")).expect("there is space");
+        write(&path, lines.join("\n"));
         assert!(keva(scratch.path(), CHECK_CONFIG).is_ok(), "{message}");
     }
-    fs::write(&path, b"secret_file = 'keva.secret'\n# f\xfcr alle\n").expect("there is space");
+    write(&path, b"secret_file = 'keva.secret'\n# f\xfcr alle\n");
     let message = keva(scratch.path(), CHECK_CONFIG).expect_err("it is no UTF-8");
     assert!(message.contains("keva.toml:2: cannot read this line: it is not UTF-8"), "{message}");
 }
@@ -182,8 +180,7 @@ fn advice_for_a_line_works() {
 fn certificates_and_keys_are_checked_before_the_start() {
     let scratch = scratch();
     let directory = scratch.path();
-    let [certificate, key] =
-        ["own.pem", "own.key"].map(|name| fs::read_to_string(directory.join(name)).expect("text"));
+    let [certificate, key] = ["own.pem", "own.key"].map(|name| read(directory.join(name)));
     let der = |pem: &str| {
         let lines = pem.lines().filter(|line| !line.starts_with('-'));
         BASE64.decode(lines.collect::<String>()).expect("it is base64")
@@ -213,7 +210,7 @@ fn certificates_and_keys_are_checked_before_the_start() {
     }
     for (name, bytes, problem) in rows {
         let good = fs::read(directory.join(name)).expect("it is there");
-        fs::write(directory.join(name), bytes).expect("there is space");
+        write(directory.join(name), bytes);
         let message = keva(directory, CHECK_CONFIG).expect_err(problem);
         assert!(message.contains(name) && message.contains(problem), "{message}lacks {problem}");
         assert_eq!(keva(directory, NODE), Err(message.clone()), "the node says the same");
@@ -223,16 +220,15 @@ fn certificates_and_keys_are_checked_before_the_start() {
             fs::rename(directory.join(format!("{name}.pem")), directory.join(name)).expect("it was made");
             keva(directory, CHECK_CONFIG).expect("the advice works");
         }
-        fs::write(directory.join(name), good).expect("there is space");
+        write(directory.join(name), good);
     }
     // How a file in PKCS #12 begins.
-    fs::write(directory.join("own.pem"), b"\x30\x82\x04\x00\x02\x01\x03").expect("there is space");
+    write(directory.join("own.pem"), b"\x30\x82\x04\x00\x02\x01\x03");
     let message = keva(directory, CHECK_CONFIG).expect_err("it is not PEM");
     assert!(message.contains("run openssl pkcs12"), "{message}");
-    fs::write(directory.join("own.pem"), &certificate).expect("there is space");
+    write(directory.join("own.pem"), &certificate);
     fs::create_dir(directory.join("other")).expect("there is space");
-    fs::write(directory.join("other/keva.id"), "format_version = 2\nidentity = 'host2'\n")
-        .expect("there is space");
+    write(directory.join("other/keva.id"), "format_version = 2\nidentity = 'host2'\n");
     for (words, problem) in [
         ("--log-level loud", "log level \"loud\" is unknown"),
         ("--working-directory .", "has files that are not Keva's"),

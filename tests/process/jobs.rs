@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::commands::Shell;
+use crate::program::write;
 use support::cluster::{Cluster, ClusterOptions, wait_for};
 use support::place::Place;
 
@@ -76,7 +77,7 @@ fn a_command_gets_each_value_once() {
     cluster.node(0).kill();
     cluster.start_node(0);
     (0..3).for_each(|_| put("other", &"x".repeat(60_000)));
-    fs::write(place.directory.join("go"), "").expect("written");
+    write(place.directory.join("go"), "");
     wait_for("the watch is back", || {
         place.ask("GET", "/metrics", "").1.contains("\nkeva_watchers 1\n").then_some(())
     });
@@ -122,7 +123,7 @@ fn edits_are_made_on_what_is_there() {
     let place = Place::new(&cluster, "edits");
     let script = "echo new; (until test -e go; do sleep 0.01; done) 2> /dev/null &";
     place.check(&["edit", "n", "--", "sh", "-c", script], 0, "", "");
-    fs::write(place.directory.join("go"), "").expect("written");
+    write(place.directory.join("go"), "");
     assert_eq!(shell.run(&["get", "n"]), "new\n");
     // Somebody is always faster.
     let overtaken = "\"$0\" put n \"$$\"; echo mine";
@@ -164,7 +165,7 @@ fn a_job_that_failed_is_given_back() {
     let job = place.start(&["once", "job", "--until-success", "--timeout", "4m", "--", "sh", "-c", script]);
     place.wait_file("begun");
     cluster.kill_at_once(&[0, 1, 2]);
-    fs::write(place.directory.join("go"), "").expect("written");
+    write(place.directory.join("go"), "");
     // Longer than a signal would wait.
     thread::sleep(Duration::from_secs(6));
     (0..3).for_each(|node| cluster.node(node).start());

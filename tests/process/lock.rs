@@ -11,6 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rustix::process::Signal;
 
+use crate::program::write;
 use crate::signals::has_handlers;
 use support::cluster::{Cluster, report, wait_for};
 use support::http_client::HttpClient;
@@ -73,7 +74,7 @@ fn the_lock_is_handed_over(place: &Place) {
     place.check(&with(&["--wait", "100ms", "--", "true"]), 124, "", "has the lock \"handed\"");
     let second = place.start(&with(&["--", "echo", "second"]));
     let waits = place.start(&with(&["--", "echo", "third"]));
-    std::fs::write(place.directory.join("go"), "").expect("written");
+    write(place.directory.join("go"), "");
     check_end(first, 3, "", "");
     check_end(second, 0, "second\n", "");
     check_end(waits, 0, "third\n", "");
@@ -93,7 +94,7 @@ fn the_lock_is_handed_over(place: &Place) {
 
 /// The command's own, and others for what was not the command's doing, as with `env` and `timeout`.
 fn exit_codes(place: &Place) {
-    std::fs::write(place.directory.join("plain"), "").expect("written");
+    write(place.directory.join("plain"), "");
     for command in ["lock", "once"] {
         place.check(&[command, "a", "--", "true"], 0, "", "");
         for code in [1, 2, 7, 124, 255] {
@@ -185,7 +186,7 @@ fn ignored_signals_stay_ignored(place: &Place) {
     let child = Running(command.spawn().expect("it starts"));
     place.wait_file("ready");
     child.send(Signal::HUP);
-    std::fs::write(place.directory.join("go"), "").expect("written");
+    write(place.directory.join("go"), "");
     check_end(child, 0, "done\n", "");
 }
 
@@ -206,7 +207,7 @@ fn a_lost_lock_ends_the_command(place: &Place) {
     let child = place.start(&["lock", "short", "--ttl", "10m", "--", "sh", "-c", script]);
     place.wait_file("short");
     assert_eq!(place.ask("DELETE", "/v1/storage/key/short", "").0, 200);
-    std::fs::write(place.directory.join("go"), "").expect("written");
+    write(place.directory.join("go"), "");
     check_end(child, 125, "", "lost the lock \"short\" while the command ran");
 }
 
@@ -234,7 +235,7 @@ fn the_value_fences(place: &Place) {
     assert_eq!(place.ask("PUT", "/v1/storage/key/fence?ttl=30s", value).0, 200);
     let last = revision();
     wait_for("another renewal", || (revision() > last).then_some(()));
-    std::fs::write(place.directory.join("go"), "").expect("written");
+    write(place.directory.join("go"), "");
     check_end(child, 0, "", "");
     assert_eq!(place.ask("POST", "/v1/storage/txn", &transaction).0, 412);
 }
@@ -253,7 +254,7 @@ fn a_job_runs_once(place: &Place) {
     let tries = ["once", "tried", "--until-success", "--", "sh", "-c", "echo x >> tries; test -e go"];
     place.check(&tries, 1, "", "");
     place.check(&tries, 1, "", "");
-    std::fs::write(place.directory.join("go"), "").expect("written");
+    write(place.directory.join("go"), "");
     place.check(&tries, 0, "", "");
     place.check(&tries, 0, "", "");
     assert_eq!(place.file("tries").as_deref(), Some("x\nx\nx\n"));
@@ -269,7 +270,7 @@ fn the_latest_holds(place: &Place) {
         child
     };
     let end = |child: Running, value: &str| {
-        std::fs::write(place.directory.join(format!("{value}-go")), "").expect("written");
+        write(place.directory.join(format!("{value}-go")), "");
         check_end(child, 0, "", "");
     };
     let value = || place.ask("GET", "/v1/storage/key/held", "").1;
@@ -311,7 +312,7 @@ fn answers_may_be_lost(place: &Place) {
     let lock = [&with(&["lock", "relayed", "--ttl", TTL, "--wait", "0s"])[..], &command].concat();
     let lock = place.start(&lock);
     wait_for("two renewals", || (asked.load(Ordering::SeqCst) >= before + 6).then_some(()));
-    std::fs::write(place.directory.join("renewed"), "").expect("written");
+    write(place.directory.join("renewed"), "");
     check_end(lock, 0, "", "");
     assert!(asked.load(Ordering::SeqCst) >= before + 8, "given back");
     assert_eq!(place.ask("GET", "/v1/storage/key/relayed", "").0, 204);
@@ -362,7 +363,7 @@ fn a_loss_names_what_works_on(place: &Place) {
     let mut line = String::new();
     BufReader::new(child.0.stderr.as_mut().expect("it is piped")).read_line(&mut line).expect("text");
     assert!(line.contains("belongs to another user and cannot be ended"), "{line}");
-    std::fs::write(place.directory.join("go"), "").expect("written");
+    write(place.directory.join("go"), "");
     check_end(child, 125, "", "could not end all that the command had started");
 }
 

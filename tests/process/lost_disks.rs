@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
+use crate::program::save_directory;
 use support::cluster::{Cluster, ClusterOptions, report, wait_for};
-use support::disks::{
-    SMALL_FILES, check, copy_directory, file_names, flip_bit, get, put, stop, wait_said, write_some,
-};
+use support::disks::{SMALL_FILES, check, file_names, flip_bit, get, put, stop, wait_said, write_some};
 use support::workload::assert_all_there;
 
 /// The other nodes detect the old copy. The node logs why it starts from scratch, and gets its data and its vote back.
@@ -17,14 +16,11 @@ fn an_old_copy_of_a_disk_is_detected() {
     let victim = cluster.others(leader)[0];
     let mut kept = Vec::new();
     write_some(&mut cluster.client(victim), "old", 20, &mut kept);
-    let directory = cluster.node(victim).working_directory().to_owned();
-    let copy = cluster.directory().join("copy");
-    copy_directory(&directory, &copy);
+    let roll_back = save_directory(&mut cluster, victim);
     write_some(&mut cluster.client(victim), "new", 20, &mut kept);
     stop(&mut cluster, victim);
     let offsets = [0, 1, 2].map(|node| cluster.node(node).log_length());
-    std::fs::remove_dir_all(&directory).expect("it is there");
-    std::fs::rename(&copy, &directory).expect("the copy takes its place");
+    roll_back();
     cluster.start_node(victim);
     // The node that connects first reports it. The other one may meet only the repaired node.
     let others = cluster.others(victim);

@@ -18,6 +18,7 @@ mod lost_disks;
 mod members;
 mod memory;
 mod metrics;
+mod program;
 mod readme;
 mod scripts;
 mod secrets;

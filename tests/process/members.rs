@@ -1,15 +1,14 @@
 //! Hosts come and go, under real processes and load: no client sees an error, and nothing is lost.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::json;
 
+use crate::program::{append_config, change_config, read, save_directory, start_all, write};
 use support::cluster::{Cluster, ClusterOptions, wait_for};
-use support::disks::{
-    copy_directory, empty_directory, file_names, flip_bit, get, put, stop, wait_said, write_some,
-};
+use support::disks::{empty_directory, file_names, flip_bit, get, put, stop, wait_said, write_some};
 use support::http_client::HttpClient;
 use support::loopback::LoopbackAddress;
 use support::node_process::NodeProcess;
@@ -34,13 +33,14 @@ fn wait_members(cluster: &Cluster, by: usize, expected: &[(&str, bool)]) {
     wait_for(&format!("{expected:?}"), || (members(cluster, by) == expected).then_some(()));
 }
 
-/// A file for the first node alone.
-fn file_of_one(cluster: &Cluster) -> PathBuf {
-    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("there is one");
+/// The files of three nodes. The first one runs, with a keva.toml that names no other node.
+fn first_node_alone() -> Cluster {
+    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
+    let text = read(cluster.directory().join("keva.toml"));
     let second = text.match_indices("[[node]]").nth(1).expect("there are three").0;
-    let path = cluster.directory().join("alone.toml");
-    std::fs::write(&path, &text[..second]).expect("write a file");
-    path
+    change_config(&mut cluster, 0, &text[second..], "");
+    cluster.start_node(0);
+    cluster
 }
 
 /// What `keva remove` prints, or its error.
@@ -78,14 +78,9 @@ fn stop_writers(cluster: &Cluster, writers: Vec<Writer>, what: &str) {
 // The same line on every host makes three nodes of one that ran alone. With the second, nothing depends on it yet.
 #[test]
 fn one_node_becomes_three() {
-    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
-    let alone = file_of_one(&cluster);
-    cluster.node(0).set_config_file(&alone);
-    cluster.start_node(0);
+    let mut cluster = first_node_alone();
     stop(&mut cluster, 0);
-    let (directory, copy) =
-        (cluster.node(0).working_directory().to_owned(), cluster.directory().join("copy"));
-    copy_directory(&directory, &copy);
+    let roll_back = save_directory(&mut cluster, 0);
     let contacts = (0..3).map(|node| cluster.peer_address(node).to_string()).collect::<Vec<_>>().join(",");
     for node in 0..3 {
         cluster.node(node).set_launcher(vec!["env".into(), format!("KEVA_JOIN={contacts}")]);
@@ -116,8 +111,7 @@ fn one_node_becomes_three() {
     assert_eq!(get(&mut cluster.client(2), "/v1/storage/key/k").text(), "v");
     // A copy from when it voted alone serves as long as it is alone. It sends nobody away, and keeps what only it has.
     [1, 2].iter().for_each(|node| cluster.node(*node).kill());
-    std::fs::remove_dir_all(&directory).expect("it is there");
-    std::fs::rename(&copy, &directory).expect("the copy takes its place");
+    roll_back();
     let offset = cluster.node(0).log_length();
     cluster.start_node(0);
     write_some(&mut cluster.client(0), "copy", 50, &mut Vec::new());
@@ -126,7 +120,7 @@ fn one_node_becomes_three() {
     [1, 2].iter().for_each(|node| cluster.node(*node).start());
     assert_ends(&mut cluster, 0, offset, 2, "the node voted alone");
     assert_stays_out(&mut cluster, 0);
-    let (code, text) = run(&["recover", "--working-directory", directory.to_str().expect("text")]);
+    let (code, text) = recover(cluster.node(0).working_directory(), &[]);
     assert!(code == Some(0) && text.contains("the members were host1"), "what it has can be had: {text}");
     cluster.wait_leader(&[1, 2]);
     assert_eq!(get(&mut cluster.client(2), "/v1/storage/key/k").text(), "v");
@@ -138,9 +132,9 @@ fn a_node_alone_gets_its_name() {
     let mut cluster = Cluster::start(1);
     assert_eq!(put(&mut cluster.client(0), "k", "v").status, 200);
     stop(&mut cluster, 0);
-    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("there is one");
+    let text = read(cluster.directory().join("keva.toml"));
     let (file, log) = (cluster.directory().join("pi.toml"), cluster.directory().join("pi.log"));
-    std::fs::write(&file, text.replace("host1", "pi2")).expect("write a file");
+    write(&file, text.replace("host1", "pi2"));
     for _ in 0..2 {
         let mut node = NodeProcess::new("pi2", &file, cluster.node(0).working_directory(), &log);
         node.start();
@@ -158,21 +152,15 @@ fn a_node_alone_gets_its_name() {
 // nobody away for that.
 #[test]
 fn a_copy_of_the_first_node_sends_nobody_away() {
-    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
-    let alone = file_of_one(&cluster);
-    cluster.node(0).set_config_file(&alone);
-    cluster.start_node(0);
-    let (directory, copy) =
-        (cluster.node(0).working_directory().to_owned(), cluster.directory().join("copy"));
-    copy_directory(&directory, &copy);
+    let mut cluster = first_node_alone();
+    let roll_back = save_directory(&mut cluster, 0);
     let join = format!("KEVA_JOIN={}", cluster.peer_address(0));
     [1, 2].iter().for_each(|node| cluster.node(*node).set_launcher(vec!["env".into(), join.clone()]));
     [1, 2].iter().for_each(|node| cluster.node(*node).start());
     cluster.wait_all_ready();
     wait_members(&cluster, 2, &[("host1", true), ("host2", true), ("host3", true)]);
     (0..3).for_each(|node| cluster.node(node).kill());
-    std::fs::remove_dir_all(&directory).expect("it is there");
-    std::fs::rename(&copy, &directory).expect("the copy takes its place");
+    roll_back();
     // Each start writes a new list of members.
     for start in 0..3 {
         cluster.start_node(0);
@@ -191,27 +179,19 @@ fn a_copy_of_the_first_node_sends_nobody_away() {
 #[test]
 fn the_only_voter_is_set_back() {
     let mut cluster = Cluster::create(&ClusterOptions::new(2).wait_time("0.5"));
-    let file = cluster.directory().join("keva.toml");
-    let text = std::fs::read_to_string(&file).expect("there is one");
-    std::fs::write(&file, text + "votes = false\n").expect("write a file");
-    (0..2).for_each(|node| cluster.node(node).start());
-    cluster.wait_all_ready();
-    let (directory, copy) =
-        (cluster.node(0).working_directory().to_owned(), cluster.directory().join("copy"));
-    copy_directory(&directory, &copy);
+    append_config(&cluster, "votes = false\n");
+    start_all(&mut cluster);
+    let roll_back = save_directory(&mut cluster, 0);
     let mut kept = Vec::new();
     write_some(&mut cluster.client(0), "kept", 20, &mut kept);
     assert_all_there(&mut cluster.client(1), &kept);
     cluster.node(0).kill();
-    std::fs::remove_dir_all(&directory).expect("it is there");
-    std::fs::rename(&copy, &directory).expect("the copy takes its place");
+    roll_back();
     let offset = cluster.node(1).log_length();
     cluster.start_node(0);
     assert_ends(&mut cluster, 1, offset, 2, "This node keeps what it has");
-    let directory = cluster.node(1).working_directory().to_str().expect("text").to_owned();
     cluster.node(0).kill();
-    let (code, text) = run(&["recover", "--yes", "--working-directory", &directory]);
-    assert_eq!(code, Some(0), "{text}");
+    assert_recovers(&mut cluster, 1);
     cluster.start_node(1);
     assert_all_there(&mut cluster.client(1), &kept);
 }
@@ -220,15 +200,12 @@ fn the_only_voter_is_set_back() {
 #[test]
 fn every_cluster_has_a_number_of_its_own() {
     let mut cluster = Cluster::start(1);
-    let mut number = |is_new: bool| {
-        if is_new {
-            cluster.node(0).kill();
-            empty_directory(cluster.node(0).working_directory());
-            cluster.start_node(0);
-        }
-        page(&cluster, 0)["cluster"].as_str().expect("it has one").to_owned()
-    };
-    assert_ne!(number(false), number(true));
+    let id = |cluster: &Cluster| page(cluster, 0)["cluster"].as_str().expect("an ID").to_owned();
+    let first = id(&cluster);
+    cluster.node(0).kill();
+    empty_directory(cluster.node(0).working_directory());
+    cluster.start_node(0);
+    assert_ne!(first, id(&cluster));
 }
 
 // One new address, then two that change places, and then all of them at once.
@@ -247,7 +224,7 @@ fn hosts_get_new_addresses() {
         };
         let hosts = if is_told_all { 0..3 } else { host..host + 1 };
         let file = path.join(format!("{name}.toml"));
-        std::fs::write(&file, hosts.map(table).collect::<String>()).expect("there is space");
+        write(&file, hosts.map(table).collect::<String>());
         let mut node = NodeProcess::new(&name, &file, &path.join(&name), &path.join(format!("{name}.log")));
         if !is_told_all {
             let join = format!("KEVA_JOIN={}", places.map(ip).join(","));
@@ -300,11 +277,8 @@ fn a_host_is_replaced() {
 #[test]
 fn a_copy_without_a_vote() {
     let mut cluster = Cluster::create(&ClusterOptions::new(4).wait_time("0.5"));
-    let file = cluster.directory().join("keva.toml");
-    let text = std::fs::read_to_string(&file).expect("there is one");
-    std::fs::write(&file, text + "votes = false\n").expect("write a file");
-    (0..4).for_each(|node| cluster.node(node).start());
-    cluster.wait_all_ready();
+    append_config(&cluster, "votes = false\n");
+    start_all(&mut cluster);
     let all = [("host1", true), ("host2", true), ("host3", true), ("host4", false)];
     wait_members(&cluster, 3, &all);
     cluster.node(2).kill();
@@ -415,8 +389,7 @@ fn two_survivors_are_recovered() {
     write_some(&mut cluster.client(0), "before", 5, &mut Vec::new());
     (0..5).for_each(|node| cluster.node(node).kill());
     for node in [0, 1] {
-        let (code, text) = recover(cluster.node(node).working_directory(), &["--yes"]);
-        assert_eq!(code, Some(0), "{text}");
+        assert_recovers(&mut cluster, node);
         cluster.start_node(node);
     }
     for (node, other) in [(0, "host2"), (1, "host1")] {
@@ -441,8 +414,7 @@ fn a_given_up_majority() {
         let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
         assert_eq!(put(&mut cluster.client(0), "k", "before").status, 200);
         (0..3).for_each(|node| cluster.node(node).kill());
-        let (code, text) = recover(cluster.node(2).working_directory(), &["--yes"]);
-        assert_eq!(code, Some(0), "{text}");
+        assert_recovers(&mut cluster, 2);
         cluster.start_node(2);
         assert_eq!(put(&mut cluster.client(2), "k", "after").status, 200);
         [0, 1].iter().for_each(|node| cluster.node(*node).start());
@@ -483,16 +455,11 @@ fn a_recovered_copy_stops_nobody() {
     cluster.node(2).kill();
     let (code, text) = recover(cluster.node(2).working_directory(), &["--yes"]);
     assert!(code == Some(2) && text.contains("something answers"), "{text}");
-    let elsewhere = cluster.directory().join("elsewhere.toml");
-    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("there is one");
-    let port = cluster.peer_address(2).port();
-    std::fs::write(&elsewhere, text.replace(&format!("'{port}'"), &format!("'{}'", port + 100)))
-        .expect("write a file");
     // Where the copy is looked at, the others do not answer.
     [0, 1].iter().for_each(|node| cluster.node(*node).kill());
-    let (code, text) = recover(cluster.node(2).working_directory(), &["--yes"]);
-    assert_eq!(code, Some(0), "{text}");
-    cluster.node(2).set_config_file(&elsewhere);
+    assert_recovers(&mut cluster, 2);
+    let port = cluster.peer_address(2).port();
+    change_config(&mut cluster, 2, &format!("'{port}'"), &format!("'{}'", port + 100));
     (0..3).for_each(|node| cluster.node(node).start());
     cluster.wait_leader(&[0, 1]);
     [0, 1].iter().for_each(|node| wait_problem(&cluster, *node, "that of host3"));
@@ -505,12 +472,8 @@ fn join_again(cluster: &mut Cluster, nodes: &[usize]) {
     for node in nodes {
         let directory = cluster.node(*node).working_directory().to_owned();
         let saved = cluster.directory().join("saved");
-        let (code, text) = run(&[
-            "backup",
-            "--working-directory",
-            directory.to_str().expect("text"),
-            saved.to_str().expect("text"),
-        ]);
+        let [from, to] = [&directory, &saved].map(|path| path.to_str().expect("text"));
+        let (code, text) = run(&["backup", "--working-directory", from, to]);
         assert_eq!(code, Some(0), "{text}");
         empty_directory(&directory);
     }
@@ -531,8 +494,10 @@ fn strict_status(cluster: &Cluster, by: usize) -> (Option<i32>, String) {
 
 /// What `keva recover` prints, or its error.
 fn recover(directory: &Path, more: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(NodeProcess::program());
-    let output = command.arg("recover").arg("--working-directory").arg(directory).args(more).output();
-    let output = output.expect("the program starts");
-    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
+    run(&[&["recover", "--working-directory", directory.to_str().expect("text")], more].concat())
+}
+
+fn assert_recovers(cluster: &mut Cluster, node: usize) {
+    let (code, text) = recover(cluster.node(node).working_directory(), &["--yes"]);
+    assert_eq!(code, Some(0), "{text}");
 }

@@ -1,5 +1,6 @@
 //! A node gives back the memory of what was deleted, and refuses writes before it has too little.
 
+use crate::program::{change_config, read};
 use support::cluster::{Cluster, wait_for};
 use support::round::Round;
 
@@ -7,8 +8,7 @@ static VALUE: [u8; 100_000] = [7; 100_000];
 
 /// A line of `/proc/PID/status`, in MiB.
 fn mebibytes(cluster: &mut Cluster, position: usize, name: &str) -> u64 {
-    let status =
-        std::fs::read_to_string(format!("/proc/{}/status", cluster.node(position).pid())).expect("it runs");
+    let status = read(format!("/proc/{}/status", cluster.node(position).pid()));
     let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("Linux says it");
     line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") / 1024
 }
@@ -33,12 +33,8 @@ fn no_voter_goes_past_its_limit() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let small = cluster.others(leader)[0];
-    let file = cluster.directory().join("small.toml");
-    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("there is one");
-    std::fs::write(&file, text.replace("[limits]\n", "[limits]\nmemory_max = '64MiB'\n"))
-        .expect("there is space");
     cluster.node(small).kill();
-    cluster.node(small).set_config_file(&file);
+    change_config(&mut cluster, small, "[limits]\n", "[limits]\nmemory_max = '64MiB'\n");
     cluster.start_node(small);
 
     let mut round = Round::new(&cluster);

@@ -13,7 +13,7 @@ use support::metrics::Metrics;
 const PAGE_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) fn metrics(client: &mut HttpClient) -> Metrics {
-    let answer = client.request("GET", "/metrics", &[], b"").expect("the node answers");
+    let answer = client.ask("GET", "/metrics", &[], b"");
     assert_eq!(answer.status, 200);
     assert_eq!(answer.header("Content-Type"), Some("text/plain; version=0.0.4; charset=utf-8"));
     assert!(answer.body.len() < PAGE_BYTES_MAX, "{} bytes", answer.body.len());
@@ -37,13 +37,13 @@ fn numbers_follow_what_happens() {
     let start = Instant::now();
     for number in 0..20 {
         let key = format!("/v1/storage/key/k{number}");
-        assert_eq!(client.request("PUT", &key, &[], &[b'v'; 1_000]).expect("an answer").status, 200);
+        assert_eq!(client.ask("PUT", &key, &[], &[b'v'; 1_000]).status, 200);
     }
     for _ in 0..3 {
-        assert_eq!(client.request("GET", "/v1/storage/key/a", &[], b"").expect("an answer").status, 204);
+        assert_eq!(client.ask("GET", "/v1/storage/key/a", &[], b"").status, 204);
     }
     for target in ["/nothing", "/v1/storage/key/a?missing=404"] {
-        assert_eq!(client.request("GET", target, &[], b"").expect("an answer").status, 404);
+        assert_eq!(client.ask("GET", target, &[], b"").status, 404);
     }
     // The first links are made anew once the cluster has a name, and what was on them is sent again with a heartbeat.
     for follower in cluster.others(leader) {
@@ -135,9 +135,9 @@ fn every_node_answers_for_itself() {
         (page.value("keva_has_leader") == 0.0).then_some(page)
     });
     assert_eq!(page.value(&format!("keva_peer_connected{}", peer(leader))), 0.0);
-    let head = client.request("HEAD", "/metrics", &[], b"").expect("the node answers");
+    let head = client.ask("HEAD", "/metrics", &[], b"");
     assert_eq!((head.status, head.body.len()), (200, 0));
-    assert_eq!(client.request("PUT", "/metrics", &[], b"x").expect("the node answers").status, 405);
+    assert_eq!(client.ask("PUT", "/metrics", &[], b"x").status, 405);
 }
 
 /// What the system knows is there, too, and who follows keys.

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use crate::program::{read, write};
 use support::loopback::LoopbackAddress;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -77,7 +78,7 @@ fn packages_are_for_the_machine_that_they_name() {
 fn cluster_leaves_other_directories_alone() {
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let file = scratch.path().join("precious");
-    std::fs::write(&file, "mine").expect("written");
+    write(&file, "mine");
     assert_fails(cluster(scratch.path()).arg("up"), 1, "is not empty and has no cluster");
     assert_fails(cluster(scratch.path()).arg("down"), 1, "no cluster in");
     assert!(file.exists());
@@ -96,7 +97,7 @@ fn cdpath_leads_no_script_astray() {
     let expected = scratch.path().canonicalize().expect("it is there").join("mine");
     assert_fails(&mut command, 1, &format!("no cluster in {};", expected.display()));
     for name in ["scripts/bench.sh", "scripts/chaos.sh", "scripts/check.sh", ".ci/run"] {
-        let text = std::fs::read_to_string(format!("{ROOT}/{name}")).expect("it can be read");
+        let text = read(format!("{ROOT}/{name}"));
         assert!(text.contains("\nunset CDPATH\n"), "{name} goes to the root of the repository");
     }
 }
@@ -135,9 +136,9 @@ fn cluster_never_signals_a_process_that_is_not_its_own() {
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let directory = scratch.path().join("cluster");
     std::fs::create_dir_all(directory.join("host1")).expect("made");
-    std::fs::write(directory.join("cluster"), "1 127.0.0.1 28370 1\n").expect("written");
+    write(directory.join("cluster"), "1 127.0.0.1 28370 1\n");
     let mut bystander = Command::new("sleep").arg("600").spawn().expect("sleep starts");
-    std::fs::write(directory.join("host1/pid"), format!("{}\n", bystander.id())).expect("written");
+    write(directory.join("host1/pid"), format!("{}\n", bystander.id()));
     for command in ["kill", "pause"] {
         assert_fails(cluster(&directory).args([command, "1"]), 1, "host1 is not running");
     }

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use keva::limits::CLIENT_IDLE_MS_MIN;
 
+use crate::metrics::metrics;
+use crate::program::{append_config, change_config, read, start_all, write};
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, PATIENCE, report, wait_for};
 use support::disks::{stop, wait_said};
 use support::node_process::NodeProcess;
@@ -30,11 +32,17 @@ pub(crate) fn create(options: &ClusterOptions) -> Cluster {
 
 fn cluster(options: &ClusterOptions) -> Cluster {
     let mut cluster = create(options);
-    for node in 0..cluster.len() {
-        cluster.node(node).start();
-    }
-    cluster.wait_all_ready();
+    start_all(&mut cluster);
     cluster
+}
+
+/// Starts one node that asks for tokens, and creates `root.access`. Returns the token of that file as well.
+fn guarded_node(settings: &str) -> (Cluster, String) {
+    let cluster = cluster(&ClusterOptions::new(1).settings(&format!("{SETTINGS}{settings}")));
+    assert!(keva(&cluster, &["token", "--config-file", "keva.toml", "root", "root.access"]).status.success());
+    let access = read(cluster.directory().join("root.access"));
+    let token = access.split_once("Bearer ").and_then(|(_, rest)| rest.split('"').next()).expect("a token");
+    (cluster, token.to_owned())
 }
 
 // The secret is replaced by restarts, one node after the other, and nobody who writes notices.
@@ -42,7 +50,7 @@ fn cluster(options: &ClusterOptions) -> Cluster {
 fn a_secret_is_replaced_under_load() {
     let mut cluster = cluster(&ClusterOptions::new(3).settings(SETTINGS));
     let file = cluster.directory().join("keva.secret");
-    let secret = || std::fs::read_to_string(&file).expect("it is there");
+    let secret = || read(&file);
     let old = secret();
     for step in ["both", "new"] {
         if step == "both" {
@@ -50,7 +58,7 @@ fn a_secret_is_replaced_under_load() {
             assert_eq!(secret().lines().nth(1), old.lines().next());
         } else {
             let new = secret().lines().next().expect("two lines").to_owned();
-            std::fs::write(&file, new).expect("there is space");
+            write(&file, new);
         }
         for node in 0..3 {
             let others = cluster.others(node);
@@ -86,9 +94,7 @@ fn clients_outlive_a_secret() {
     assert!(keva(&cluster, &words).status.success());
     assert!(keva(&cluster, &["ca", "--secret-file", "keva.secret"]).stdout.starts_with(b"-----BEGIN"));
     let table = make(&cluster, &["web", "web.access", "--write", "a"]);
-    let configuration = cluster.directory().join("keva.toml");
-    let text = std::fs::read(&configuration).expect("it is there");
-    std::fs::write(&configuration, [text, table].concat()).expect("there is space");
+    append_config(&cluster, &String::from_utf8_lossy(&table));
     let put = |cluster: &Cluster, file: &str| {
         keva(cluster, &["put", "a", "1", "--endpoint", &endpoint, "--access-file", file]).status.success()
     };
@@ -112,12 +118,11 @@ fn clients_outlive_a_secret() {
     );
     assert!(put(&cluster, "root.access") && put(&cluster, "web.access"));
     let file = cluster.directory().join("keva.secret");
-    let new =
-        std::fs::read_to_string(&file).expect("it is there").lines().next().expect("two lines").to_owned();
-    std::fs::write(&file, new).expect("there is space");
+    let new = read(&file).lines().next().expect("two lines").to_owned();
+    write(&file, new);
     restart(&mut cluster);
     make(&cluster, &["root", "root.access"]);
-    let access = std::fs::read_to_string(cluster.directory().join("root.access")).expect("it was just made");
+    let access = read(cluster.directory().join("root.access"));
     assert_eq!(access.matches("sha256//").count(), 1, "nobody trusts the old secret: {access}");
 }
 
@@ -126,18 +131,15 @@ fn clients_outlive_a_secret() {
 fn another_secret_is_named() {
     let mut cluster = cluster(&ClusterOptions::new(3).settings(SETTINGS));
     assert!(keva(&cluster, &["secret", "other.secret"]).status.success());
-    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("the configuration");
-    let own_file = cluster.directory().join("own.toml");
     for (settings, word) in [("secret_file = 'other.secret'\n", "has secret"), ("", "has no secret")] {
-        std::fs::write(&own_file, text.replace(SETTINGS, settings)).expect("there is space");
         stop(&mut cluster, 2);
-        cluster.node(2).set_config_file(&own_file);
+        change_config(&mut cluster, 2, SETTINGS, settings);
         let [offset, own_offset] = [0, 2].map(|node| cluster.node(node).log_length());
         cluster.node(2).start();
         wait_said(&mut cluster, 0, offset, &["WARN", word, "copy secret_file from one node"]);
         wait_said(&mut cluster, 2, own_offset, &["WARN", "has secret", "copy secret_file from one node"]);
         wait_for("the reason in the status", || {
-            let status = cluster.client(0).request("GET", "/v1/cluster", &[], b"").expect("an answer").text();
+            let status = cluster.client(0).ask("GET", "/v1/cluster", &[], b"").text();
             (status.contains("host3 is not connected: ") && status.contains("host3 has ")).then_some(())
         });
     }
@@ -199,23 +201,15 @@ fn strangers_in_masses_do_not_disturb() {
     assert_eq!(self::term(&cluster, leader), term, "the leader was deposed");
 }
 
-fn term(cluster: &Cluster, node: usize) -> String {
-    let answer = cluster.client(node).request("GET", "/v1/cluster", &[], b"").expect("an answer");
-    let text = answer.text();
-    let (_, rest) = text.split_once("\"term\":").expect("a term");
-    rest.split(',').next().expect("a number").to_owned()
+fn term(cluster: &Cluster, node: usize) -> u64 {
+    metrics(&mut cluster.client(node)).value("keva_term") as u64
 }
 
 // Neither the secret nor a token is anywhere but in its own file.
 #[test]
 fn secrets_are_in_their_files_only() {
-    let options = ClusterOptions::new(1).settings(&format!("{SETTINGS}[anonymous]\nread = ['public/']\n"));
-    let cluster = cluster(&options);
-    let words = ["token", "--config-file", "keva.toml", "root", "root.access"];
-    assert!(keva(&cluster, &words).status.success());
-    let read = |name: &str| std::fs::read_to_string(cluster.directory().join(name)).expect("it is there");
-    let (secret, access) = (read("keva.secret"), read("root.access"));
-    let token = access.split_once("Bearer ").and_then(|(_, rest)| rest.split('"').next()).expect("a token");
+    let (cluster, token) = guarded_node("[anonymous]\nread = ['public/']\n");
+    let secret = read(cluster.directory().join("keva.secret"));
     let endpoint = cluster.client_address(0).to_string();
     let client = |words: &[&str]| {
         let words = [words, &["--endpoint", &endpoint, "--access-file", "root.access"]].concat();
@@ -239,7 +233,7 @@ fn secrets_are_in_their_files_only() {
         let has = |text: &str| bytes.windows(text.len()).any(|window| window == text.as_bytes());
         let name = path.file_name().expect("a file has a name").to_string_lossy().into_owned();
         assert_eq!(has(&secret[..64]), name == "keva.secret", "{name}");
-        assert_eq!(has(token), name == "root.access", "{name}");
+        assert_eq!(has(&token), name == "root.access", "{name}");
         if ["keva.secret", "root.access"].contains(&name.as_str()) {
             let mode = std::fs::metadata(&path).expect("it is there").permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{name}");
@@ -253,11 +247,8 @@ fn secrets_are_in_their_files_only() {
 #[test]
 fn strangers_make_room() {
     // Nobody goes by itself.
-    let limits = "[limits]\nclient_connections = 8\nhead_timeout = '1h'\n";
-    let settings = format!("{SETTINGS}{limits}[anonymous]\n");
-    let cluster = cluster(&ClusterOptions::new(1).settings(&settings));
-    let words = ["token", "--config-file", "keva.toml", "root", "root.access"];
-    assert!(keva(&cluster, &words).status.success());
+    let (cluster, token) =
+        guarded_node("[limits]\nclient_connections = 8\nhead_timeout = '1h'\n[anonymous]\n");
     let endpoint = cluster.client_address(0).to_string();
     let mut strangers = Vec::new();
     for _ in 0..5 {
@@ -270,10 +261,8 @@ fn strangers_make_room() {
         assert!(keva(&cluster, &words).status.success());
     }
     drop(strangers);
-    // Idle clients make room before those who have come a moment ago, and have not said anything yet.
-    let access = std::fs::read_to_string(cluster.directory().join("root.access")).expect("it is there");
-    let header =
-        access.lines().find_map(|line| line.strip_prefix("header = ")).expect("a token").trim_matches('"');
+    // Idle clients are closed before new ones that have not sent anything yet.
+    let header = format!("Authorization: Bearer {token}");
     let ask = |stream: &mut TcpStream| {
         let mut answer = [0; 4096];
         stream.write_all(format!("GET / HTTP/1.1\r\nHost: h\r\n{header}\r\n\r\n").as_bytes()).is_ok()
@@ -321,11 +310,7 @@ fn browse(cluster: &Cluster, who: &str, home: &str, trusts: bool) -> String {
 #[test]
 #[ignore = "needs a browser: apt-get install chromium libnss3-tools"]
 fn a_browser_is_let_in_with_a_token() {
-    let settings = format!("{SETTINGS}[anonymous]\n");
-    let cluster = cluster(&ClusterOptions::new(1).settings(&settings));
-    assert!(keva(&cluster, &["token", "--config-file", "keva.toml", "root", "root.access"]).status.success());
-    let access = std::fs::read_to_string(cluster.directory().join("root.access")).expect("it is there");
-    let token = access.split_once("Bearer ").and_then(|(_, rest)| rest.split_once('"')).expect("a header").0;
+    let (cluster, token) = guarded_node("[anonymous]\n");
     let endpoint = cluster.client_address(0).to_string();
     let put = ["put", "page", "hello", "--access-file", "root.access", "--endpoint", &endpoint];
     assert!(keva(&cluster, &put).status.success());

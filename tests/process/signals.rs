@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::program::write;
 use support::cluster::{Cluster, ClusterOptions, report, wait_for};
 use support::disks::wait_said;
 use support::place::{Place, Running, check_end, runs};
@@ -137,8 +138,7 @@ fn as_process_1_of_a_container() {
 fn a_script_at_a_terminal_ends_as_a_whole() {
     let cluster = Cluster::start(1);
     let place = Place::new(&cluster, "terminal");
-    std::fs::write(place.directory.join("job.sh"), "sh -c 'echo $$ > inner; sleep 60'; true")
-        .expect("written");
+    write(place.directory.join("job.sh"), "sh -c 'echo $$ > inner; sleep 60'; true");
     for (number, signal) in [Signal::TERM, Signal::HUP].into_iter().enumerate() {
         // In the background, as a job that outlives the command line.
         let script = "\"$KEVA\" lock seat --ttl 10m -- sh job.sh & echo $! > outer; wait $!; echo $? > code";
@@ -155,8 +155,7 @@ fn a_script_at_a_terminal_ends_as_a_whole() {
         }
     }
     // Ctrl-C reaches a job in the foreground, but not what a script has put into its background.
-    std::fs::write(place.directory.join("job.sh"), "sh -c 'echo $$ > inner; sleep 60' & wait")
-        .expect("written");
+    write(place.directory.join("job.sh"), "sh -c 'echo $$ > inner; sleep 60' & wait");
     let mut terminal = at_a_terminal(&place, "\"$KEVA\" lock seat --ttl 10m -- sh job.sh; echo $? > code");
     let inner = place.wait_file("inner");
     terminal.0.stdin.as_mut().expect("it is piped").write_all(b"\x03").expect("it reads");
@@ -203,7 +202,7 @@ fn a_lock_does_not_last_longer_on_a_host_that_sleeps() {
         time->tv_sec = 1000000; time->tv_nsec = 0; return 0; }\n";
     let mut cluster = Cluster::start(1);
     let place = Place::new(&cluster, "sleep");
-    std::fs::write(place.directory.join("clock.c"), CLOCK).expect("written");
+    write(place.directory.join("clock.c"), CLOCK);
     let built = Command::new("cc")
         .args(["-shared", "-fPIC", "-o", "clock.so", "clock.c"])
         .current_dir(&place.directory)

@@ -4,6 +4,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use crate::program::{change_config, start_all};
 use support::cluster::{Cluster, ClusterOptions, PATIENCE};
 use support::disks::{get, stop, wait_said};
 
@@ -17,29 +18,17 @@ fn two_that_began_alone_are_told_apart() {
     let offset = theirs.node(0).log_length();
     theirs.start_node(0);
     wait_said(&mut theirs, 0, offset, &["WARN", "different clusters", "needs an empty directory"]);
-    let status = get(&mut theirs.client(0), "/v1/cluster");
-    assert!(
-        status.text().contains("is not connected: refused by the other side: the working"),
-        "{}",
-        status.text()
-    );
+    let status = get(&mut theirs.client(0), "/v1/cluster").text();
+    assert!(status.contains("is not connected: refused by the other side: the working"), "{status}");
 }
 
 // What a node's own file says of it counts, also when the others have it elsewhere.
 #[test]
 fn different_ports_in_two_files_do_no_harm() {
     let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.3"));
-    let file = cluster.directory().join("keva.toml");
-    let (right, wrong) = (cluster.peer_address(2).port(), cluster.peer_address(2).port() + 100);
-    let text = std::fs::read_to_string(&file).expect("the configuration");
-    let own_file = cluster.directory().join("own.toml");
-    std::fs::write(&own_file, text.replace(&format!("'{right}'"), &format!("'{wrong}'")))
-        .expect("a new file");
-    cluster.node(2).set_config_file(&own_file);
-    for node in 0..3 {
-        cluster.node(node).start();
-    }
-    cluster.wait_all_ready();
+    let port = cluster.peer_address(2).port();
+    change_config(&mut cluster, 2, &format!("'{port}'"), &format!("'{}'", port + 100));
+    start_all(&mut cluster);
 }
 
 // A browser or curl at the port for nodes reads where to go, and lines about nodes have names in them.

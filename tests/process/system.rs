@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
+use crate::program::write;
 use crate::secrets::{SETTINGS, create};
 use support::cluster::{Cluster, ClusterOptions, report, wait_for};
 use support::failover::wait_acknowledged;
@@ -168,7 +169,7 @@ fn the_wildcard_of_ipv6_takes_ipv4() {
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let config = "trusted_network = true\n[[node]]\nidentity = 'host1'\naddress = '::1'\nbind_address = '::'\n\
                   keva_port = 8370\nuser_port = 8380\n";
-    std::fs::write(scratch.path().join("keva.toml"), config).expect("there is space");
+    write(scratch.path().join("keva.toml"), config);
     let script = format!(
         "{set}; cd {}; {} --config-file keva.toml --node-identity host1 2> log & node=$!
          curl -sS --retry 60 --retry-delay 1 --retry-connrefused -o /dev/null 'http://[::1]:8380/livez' &&
@@ -267,9 +268,7 @@ fn lose_packets(cluster: &mut Cluster) {
     for node in 0..3 {
         add_rule(node, "ip saddr 10.99.0.1-10.99.0.3 numgen random mod 100 < 10 counter drop");
     }
-    let writers: Vec<Writer> =
-        (0..3).map(|node| Writer::start(cluster.client_address(node), format!("loss/{node}"))).collect();
-    wait_acknowledged(&writers, &[0; 3]);
+    let writers = start_writers(cluster, "loss");
     let rules = Command::new("ip").args(["netns", "exec", "n1", "nft", "list", "ruleset"]).output();
     let rules = String::from_utf8_lossy(&rules.expect("nft runs").stdout).into_owned();
     assert!(!rules.contains("packets 0 "), "no packet was lost: {rules}");
@@ -285,10 +284,7 @@ fn cut_one_way(cluster: &mut Cluster, leader_is_deaf: bool) {
     let leader = cluster.leader();
     let others = cluster.others(leader);
     write_once(&mut cluster.client(leader), "one-way", "old").expect("the cluster is whole");
-    let writers: Vec<Writer> = (0..3)
-        .map(|node| Writer::start(cluster.client_address(node), format!("one-way-{leader_is_deaf}/{node}")))
-        .collect();
-    wait_acknowledged(&writers, &[0; 3]);
+    let writers = start_writers(cluster, &format!("one-way-{leader_is_deaf}"));
     for other in &others {
         if leader_is_deaf {
             add_rule(leader, &format!("ip saddr {} drop", ip(*other)));
@@ -307,19 +303,24 @@ fn cut_one_way(cluster: &mut Cluster, leader_is_deaf: bool) {
     });
     let mut cut_off = cluster.client(leader);
     for _ in 0..5 {
-        let answer = cut_off
-            .request("GET", "/v1/storage/key/one-way?timeout=100ms", &[], b"")
-            .expect("clients reach it");
+        let answer = cut_off.ask("GET", "/v1/storage/key/one-way?timeout=100ms", &[], b"");
         assert!(matches!(answer.status, 503 | 504), "a read without a majority: {answer:?}");
     }
     remove_rules();
     cluster.wait_all_ready();
-    let answer = cut_off.request("GET", "/v1/storage/key/one-way", &[], b"").expect("an answer");
+    let answer = cut_off.ask("GET", "/v1/storage/key/one-way", &[], b"");
     assert_eq!(answer.text(), new);
     check_all(cluster, writers);
 }
 
-fn check_all(cluster: &Cluster, writers: Vec<Writer>) {
+/// Starts a writer at each node, and waits until each has some acknowledged writes.
+fn start_writers(cluster: &Cluster, name: &str) -> [Writer; 3] {
+    let writers = [0, 1, 2].map(|node| Writer::start(cluster.client_address(node), format!("{name}/{node}")));
+    wait_acknowledged(&writers, &[0; 3]);
+    writers
+}
+
+fn check_all(cluster: &Cluster, writers: [Writer; 3]) {
     for (node, writer) in writers.into_iter().enumerate() {
         let seen = writer.stop();
         let mut client = cluster.client((node + 1) % 3);

@@ -1,6 +1,5 @@
 //! HTTPS on the port for clients, as curl and the client commands use it, and what strangers can do with it.
 
-use std::fs;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -12,12 +11,14 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use keva::secrets::Secret;
 use keva::secrets::certificate::{authority_pem, server_certificate};
 
+use crate::program::{read, write};
 use support::cluster::{Cluster, ClusterOptions, PATIENCE};
 use support::node_process::NodeProcess;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\n";
 /// What every node with this secret has.
 const PIN: &str = "sha256//mTrmvLOw88ecjdk0RMJCkXLt9oVtN32QtD/TyG0vD8o=";
+const OWN_CERTIFICATE: &str = "certificate_file = 'own.pem'\nkey_file = 'own.key'\n";
 const VALUE_BYTES: usize = 1 << 20;
 
 /// A node with a secret, with these lines in the tables `[limits]` and `[access]`, and these files beside its own.
@@ -27,13 +28,13 @@ fn start(limits: &str, access: &str, files: &[(&str, &str)]) -> Cluster {
     let mut cluster = Cluster::create(&ClusterOptions::new(1).settings(&settings));
     let directory = cluster.directory().to_owned();
     for (name, text) in [("keva.secret", SECRET)].iter().chain(files) {
-        fs::write(directory.join(name), text).expect("write a file");
+        write(directory.join(name), text);
     }
     let file = directory.join("keva.toml");
-    let text = fs::read_to_string(&file).expect("it was just written");
-    fs::write(&file, text.replace("[access]", &format!("[access]\n{access}"))).expect("write the settings");
+    let text = read(&file);
+    write(&file, text.replace("[access]", &format!("[access]\n{access}")));
     let authority = Command::new(NodeProcess::program()).arg("ca").arg("--config-file").arg(&file).output();
-    fs::write(directory.join("ca.pem"), authority.expect("it runs").stdout).expect("write the authority");
+    write(directory.join("ca.pem"), authority.expect("it runs").stdout);
     cluster.start_node(0);
     cluster
 }
@@ -63,7 +64,7 @@ fn both_protocols_on_one_port() {
     let cluster = start("", "", &[]);
     let (http, https) = (url(&cluster, "http", "key/a"), url(&cluster, "https", "key/a"));
     let value: Vec<u8> = (0..VALUE_BYTES).map(|position| ((position * position) >> 7) as u8).collect();
-    fs::write(cluster.directory().join("value"), &value).expect("write the value");
+    write(cluster.directory().join("value"), &value);
     assert_eq!(run(curl(&cluster, &["--fail", "-T", "value", &https])).1, 0);
     for words in [vec![&http[..]], vec![&https], vec!["-k", "--pinnedpubkey", PIN, &https]] {
         assert!(run(curl(&cluster, &words)) == (value.clone(), 0), "{words:?}");
@@ -74,16 +75,8 @@ fn both_protocols_on_one_port() {
     let other = PIN.replace("mTrm", "AAAA");
     assert_eq!(run(curl(&cluster, &["-k", "--pinnedpubkey", &other, &https])).1, 90);
     for version in ["1.2", "1.3"] {
-        let words = [
-            &format!("--tlsv{version}"),
-            "--tls-max",
-            version,
-            "-o",
-            "/dev/null",
-            "-w",
-            "%{http_code}",
-            &https,
-        ];
+        let minimum = format!("--tlsv{version}");
+        let words = [&minimum, "--tls-max", version, "-o", "/dev/null", "-w", "%{http_code}", &https];
         assert_eq!(run(curl(&cluster, &words)), (b"200".to_vec(), 0), "TLS {version}");
     }
 }
@@ -100,7 +93,7 @@ fn one_connection_serves_many_requests() {
     let mut events = BufReader::new(watching.stdout.take().expect("it is piped")).lines();
     assert!(events.next().is_some_and(|line| line.expect("text").starts_with(':')), "it has begun");
     for value in ["one", "two"] {
-        cluster.client(0).request("PUT", "/v1/storage/key/w", &[], value.as_bytes()).expect("an answer");
+        cluster.client(0).ask("PUT", "/v1/storage/key/w", &[], value.as_bytes());
         assert!(events.any(|line| line.expect("text").contains(value)), "{value}");
     }
     watching.kill().and_then(|()| watching.wait()).expect("it ends");
@@ -109,17 +102,11 @@ fn one_connection_serves_many_requests() {
 #[test]
 fn client_commands_check_whom_they_ask() {
     let cluster = start("", "", &[]);
-    cluster.client(0).request("PUT", "/v1/storage/key/a", &[], b"hello").expect("an answer");
+    cluster.client(0).ask("PUT", "/v1/storage/key/a", &[], b"hello");
+    let endpoint = format!("https://{}", cluster.client_address(0));
     let get = |authorities: &Path| {
         let mut command = Command::new(NodeProcess::program());
-        command.args([
-            "get",
-            "a",
-            "--timeout",
-            "5s",
-            "--endpoint",
-            &format!("https://{}", cluster.client_address(0)),
-        ]);
+        command.args(["get", "a", "--timeout", "5s", "--endpoint", &endpoint]);
         command.env("SSL_CERT_FILE", authorities).output().expect("it runs")
     };
     let output = get(&cluster.directory().join("ca.pem"));
@@ -140,11 +127,11 @@ fn a_token_goes_only_to_the_node() {
     };
     assert!(keva(&["token", "--config-file", "keva.toml", "root", "root.access"]).status.success());
     // With a certificate of the operator's own there is no key in the file.
-    let access = fs::read_to_string(cluster.directory().join("root.access")).expect("it was just made");
+    let access = read(cluster.directory().join("root.access"));
     let lines = access.lines().filter(|line| !line.starts_with("pinnedpubkey"));
     let unpinned = lines.map(|line| format!("{line}\n")).collect::<String>();
     assert_ne!(unpinned, access);
-    fs::write(cluster.directory().join("unpinned.access"), unpinned).expect("there is space");
+    write(cluster.directory().join("unpinned.access"), unpinned);
     for file in ["root.access", "unpinned.access"] {
         let other = TcpListener::bind("127.0.0.1:0").expect("a port");
         let endpoint = other.local_addr().expect("it has one").to_string();
@@ -188,12 +175,8 @@ fn strangers_are_cut_off() {
 fn own_certificates_are_served() {
     let secret = Secret::random();
     let (certificate, key) = server_certificate(&secret, vec!["own.example".into()]);
-    let cluster = start(
-        "",
-        "certificate_file = 'own.pem'\nkey_file = 'own.key'\n",
-        &[("own.pem", &certificate), ("own.key", &key)],
-    );
-    fs::write(cluster.directory().join("ca.pem"), authority_pem(&secret)).expect("write the authority");
+    let cluster = start("", OWN_CERTIFICATE, &[("own.pem", &certificate), ("own.key", &key)]);
+    write(cluster.directory().join("ca.pem"), authority_pem(&secret));
     let address = cluster.client_address(0);
     let (to, url) = (format!("::{address}"), "https://own.example/livez");
     assert_eq!(run(curl(&cluster, &["--fail", "-o", "/dev/null", "--connect-to", &to, url])).1, 0);
@@ -210,11 +193,8 @@ fn a_node_says_that_its_certificate_has_expired() {
     let mut certificate = rcgen::CertificateParams::default();
     certificate.not_after = rcgen::date_time_ymd(2000, 1, 1);
     let certificate = pem("CERTIFICATE", certificate.self_signed(&key).expect("the key can sign").der());
-    let mut cluster = start(
-        "",
-        "certificate_file = 'own.pem'\nkey_file = 'own.key'\n",
-        &[("own.pem", &certificate), ("own.key", &pem("PRIVATE KEY", &key.serialize_der()))],
-    );
+    let key = pem("PRIVATE KEY", &key.serialize_der());
+    let mut cluster = start("", OWN_CERTIFICATE, &[("own.pem", &certificate), ("own.key", &key)]);
     let log = cluster.node(0).log_since(0);
     assert!(log.contains("own.pem has expired"), "{log}");
     for (path, part) in [

@@ -1,7 +1,7 @@
 //! Streams of changes and waiting requests, over real sockets of real nodes.
 
 use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 
 use support::cluster::{Cluster, ClusterOptions, PATIENCE, wait_for};
 use support::http_client::{HttpClient, Request};
@@ -66,7 +66,7 @@ impl Watcher {
 }
 
 fn put(client: &mut HttpClient, key: &str, value: &[u8]) -> u64 {
-    let answer = client.request("PUT", &format!("/v1/storage/key/{key}"), &[], value).expect("an answer");
+    let answer = client.ask("PUT", &format!("/v1/storage/key/{key}"), &[], value);
     assert_eq!(answer.status, 200);
     answer.etag().expect("a revision")
 }
@@ -192,12 +192,12 @@ fn an_isolated_node_sends_its_followers_away() {
     // An EventSource never comes back after an error.
     let mut client = cluster.client(isolated);
     let target = "/v1/storage/key/k?watch&timeout=100ms";
-    assert_eq!(client.request("GET", target, &[], b"").expect("an answer").status, 503);
+    assert_eq!(client.ask("GET", target, &[], b"").status, 503);
     let browser = [("Accept", "text/event-stream")];
-    let answer = client.request("GET", target, &browser, b"").expect("an answer");
+    let answer = client.ask("GET", target, &browser, b"");
     assert_eq!((answer.status, answer.text().as_str()), (200, "retry: 1000\n\n"));
     assert!(answer.header("Content-Type").is_some_and(|name| name.starts_with("text/event-stream")));
     // Who is content with old answers is left alone.
     let stale = "/v1/storage/key/k?consistency=stale&wait=50ms";
-    assert_eq!(client.request("GET", stale, &known, b"").expect("an answer").status, 304);
+    assert_eq!(client.ask("GET", stale, &known, b"").status, 304);
 }

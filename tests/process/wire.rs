@@ -4,6 +4,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
+use crate::program::read;
 use support::cluster::{Cluster, ClusterOptions, PATIENCE};
 use support::failover::make_leader;
 use support::http_message::{Answer, AnswerParser};
@@ -159,7 +160,7 @@ fn client_that_does_not_read_holds_up_nobody() {
 #[test]
 fn names_of_a_node() {
     let cluster = Cluster::start(1);
-    let own = std::fs::read_to_string("/proc/sys/kernel/hostname").expect("this host has a name");
+    let own = read("/proc/sys/kernel/hostname");
     for (host, status) in [("localhost", 204), ("h", 204), (own.trim(), 421), ("host1", 421)] {
         let mut wire = Wire::connect(&cluster);
         wire.send(format!("GET /v1/storage/key/k HTTP/1.1\r\nHost: {host}\r\n\r\n"));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keva::kv::command::{Command, Condition, Operation, Transaction};
+use keva::kv::command::{Command, Operation, Transaction};
 use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT_MS};
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
@@ -11,17 +11,7 @@ use keva::util::time::Millis;
 use keva::watch::{Format, Kind, Outlets, Subscription, WaitOutcome};
 
 use crate::reader::Reader;
-use crate::world::{Pipe, World};
-
-fn put(key: &str, value: &[u8]) -> Command {
-    Command::Put {
-        key: key.into(),
-        value: value.into(),
-        content_type: None,
-        condition: Condition::default(),
-        ttl_ms: None,
-    }
-}
+use crate::world::{Pipe, World, put};
 
 fn put_all(keys: &[&str]) -> Command {
     let operation = |key: &&str| Operation::Put {

@@ -7,17 +7,7 @@ use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::Millis;
 use keva::watch::{Kind, Subscription, WaitFor, WaitOutcome};
 
-use crate::world::World;
-
-fn put(key: &str) -> Command {
-    Command::Put {
-        key: key.into(),
-        value: b"x".to_vec(),
-        content_type: None,
-        condition: Condition::default(),
-        ttl_ms: None,
-    }
-}
+use crate::world::{World, put};
 
 fn delete(key: &str) -> Command {
     Command::Delete { key: key.into(), condition: Condition::default() }
@@ -48,18 +38,18 @@ impl World {
 #[test]
 fn a_change_ends_those_who_wait_for_it() {
     let mut world = World::new(100_000);
-    world.apply(put("a"));
+    world.apply(put("a", b"x"));
     let change = world.wait(KeyRange::key("a"), WaitFor::Change, Some(1), 99_000);
     let peer_health = world.wait(KeyRange::key("b"), WaitFor::PeerHealth, Some(1), 99_000);
     let absence = world.wait(KeyRange::key("a"), WaitFor::Absence, Some(1), 99_000);
     let range = world.wait(KeyRange::prefix("b"), WaitFor::Change, Some(1), 99_000);
     assert_eq!(world.ended(), []);
-    world.apply(put("c"));
+    world.apply(put("c", b"x"));
     world.apply(delete("b"));
     assert_eq!(world.ended(), [], "the deletion of an absent key is no change");
-    world.apply(put("b"));
+    world.apply(put("b", b"x"));
     assert_eq!(world.ended(), [(range, 4), (peer_health, 4)]);
-    world.apply(put("a"));
+    world.apply(put("a", b"x"));
     assert_eq!(world.ended(), [(change, 5)]);
     world.apply(delete("a"));
     assert_eq!(world.ended(), [(absence, 6)]);
@@ -72,9 +62,7 @@ fn a_long_value_is_not_given_to_all_in_one_turn() {
     let mut world = World::new(10_000_000);
     let all: Vec<Ticket> =
         (0..10).map(|_| world.wait(KeyRange::key("a"), WaitFor::PeerHealth, Some(0), 99_000)).collect();
-    let value = vec![b'x'; WATCH_BYTES_PER_TURN_MAX / 2];
-    let (key, condition) = ("a".into(), Condition::default());
-    world.apply(Command::Put { key, value, content_type: None, condition, ttl_ms: None });
+    world.apply(put("a", &vec![b'x'; WATCH_BYTES_PER_TURN_MAX / 2]));
     let mut ended = Vec::new();
     while ended.len() < all.len() {
         assert!(ended.is_empty() || world.hub.has_work(&world.history));
@@ -90,7 +78,7 @@ fn a_long_value_is_not_given_to_all_in_one_turn() {
 fn many_waits_end_in_several_turns() {
     let mut world = World::new(100_000);
     (0..300).for_each(|_| _ = world.wait(KeyRange::key("a"), WaitFor::PeerHealth, Some(0), 99_000));
-    world.apply(put("a"));
+    world.apply(put("a", b"x"));
     assert_eq!([world.ended().len(), world.ended().len()], [256, 44]);
 }
 
@@ -99,21 +87,21 @@ fn many_waits_end_in_several_turns() {
 fn changes_since_a_revision_count() {
     let mut world = World::new(100_000);
     for key in ["a/1", "b", "a/2", "b"] {
-        world.apply(put(key));
+        world.apply(put(key, b"x"));
     }
     let old = world.wait(KeyRange::prefix("a/"), WaitFor::Change, Some(2), 99_000);
     let newest = world.wait(KeyRange::prefix("a/"), WaitFor::Change, Some(3), 99_000);
     assert_eq!(world.ended(), [(old, 3)]);
-    world.apply(put("a/1"));
+    world.apply(put("a/1", b"x"));
     assert_eq!(world.ended(), [(newest, 5)]);
 }
 
 #[test]
 fn a_wait_has_an_end() {
     let mut world = World::new(100_000);
-    world.apply(put("a"));
+    world.apply(put("a", b"x"));
     let id = world.wait(KeyRange::key("a"), WaitFor::Change, None, 5_000);
-    world.apply(put("b"));
+    world.apply(put("b", b"x"));
     world.pump();
     assert_eq!((world.hub.next_deadline(), world.hub.has_work(&world.history)), (Some(Millis(5_000)), false));
     world.now = Millis(4_999);
@@ -133,8 +121,8 @@ fn a_wait_has_an_end() {
 #[test]
 fn a_short_wait_sees_what_has_happened() {
     let mut world = World::new(100_000);
-    world.apply(put("a"));
-    world.apply(put("b"));
+    world.apply(put("a", b"x"));
+    world.apply(put("b", b"x"));
     let at_once = world.now.0;
     let id = world.wait(KeyRange::prefix(""), WaitFor::Change, Some(1), at_once);
     assert_eq!(world.ended(), [(id, 2)]);
@@ -160,13 +148,13 @@ fn a_node_that_is_cut_off_ends_waits() {
 #[test]
 fn a_gap_ends_the_wait() {
     let mut world = World::new(1);
-    world.apply(put("a"));
+    world.apply(put("a", b"x"));
     let id = world.wait(KeyRange::prefix(""), WaitFor::Change, Some(0), 50_000);
     assert_eq!(std::mem::take(&mut world.fired), [(id, WaitOutcome::Unknown)], "the history is too short");
     let mut world = World::new(100_000);
-    world.apply(put("a"));
+    world.apply(put("a", b"x"));
     let id = world.wait(KeyRange::key("a"), WaitFor::Change, None, 50_000);
-    world.install(vec![put("b")]);
+    world.install(vec![put("b", b"x")]);
     world.pump();
     assert_eq!(world.fired, [(id, WaitOutcome::Unknown)], "a snapshot came");
     assert!(world.hub.count() == 0);
@@ -177,7 +165,7 @@ fn a_gap_ends_the_wait() {
 #[test]
 fn who_waits_anew_is_not_remembered_twice() {
     let mut world = World::new(100_000);
-    world.apply(put("a"));
+    world.apply(put("a", b"x"));
     let id = world.wait(KeyRange::key("a"), WaitFor::Change, None, 5_000);
     world.now = Millis(5_000);
     let World { hub, history, store, pipes, now, .. } = &mut world;

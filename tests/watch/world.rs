@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keva::kv::command::Command;
+use keva::kv::command::{Command, Condition};
 use keva::kv::history::History;
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
@@ -235,5 +235,15 @@ impl World {
             self.hub.drained(id);
         }
         reader.read(&bytes, &self.truth);
+    }
+}
+
+pub(crate) fn put(key: &str, value: &[u8]) -> Command {
+    Command::Put {
+        key: key.into(),
+        value: value.into(),
+        content_type: None,
+        condition: Condition::default(),
+        ttl_ms: None,
     }
 }

@@ -1,0 +1,64 @@
+//! Runs the program to its end, and prepares the files and nodes that it works with.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use support::cluster::Cluster;
+use support::node_process::NodeProcess;
+
+/// The program in `directory`, without the `KEVA_` variables of the user who runs the tests.
+pub(crate) fn keva(directory: &Path) -> Command {
+    let mut command = Command::new(NodeProcess::program());
+    command.current_dir(directory).stdin(Stdio::null());
+    for (variable, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KEVA_")) {
+        command.env_remove(variable);
+    }
+    command
+}
+
+/// The exit code, standard output and standard error of a program that ends by itself.
+pub(crate) fn outcome(command: &mut Command) -> (i32, String, String) {
+    let output = command.output().expect("the program starts");
+    let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("the program writes text");
+    (output.status.code().expect("no signal ends it"), text(output.stdout), text(output.stderr))
+}
+
+#[track_caller]
+pub(crate) fn write(path: impl AsRef<Path>, contents: impl AsRef<[u8]>) {
+    std::fs::write(path, contents).expect("the file can be written");
+}
+
+#[track_caller]
+pub(crate) fn read(path: impl AsRef<Path>) -> String {
+    std::fs::read_to_string(path).expect("the file has text")
+}
+
+/// Adds `lines` to the end of the cluster's keva.toml, which is in the table of the last node.
+pub(crate) fn append_config(cluster: &Cluster, lines: &str) {
+    let file = cluster.directory().join("keva.toml");
+    write(&file, read(&file) + lines);
+}
+
+/// Gives one node a copy of the cluster's keva.toml in which `from` is replaced by `to`.
+pub(crate) fn change_config(cluster: &mut Cluster, node: usize, from: &str, to: &str) {
+    let file = cluster.directory().join(format!("changed{node}.toml"));
+    write(&file, read(cluster.directory().join("keva.toml")).replace(from, to));
+    cluster.node(node).set_config_file(&file);
+}
+
+/// Starts all nodes and waits until they are ready.
+pub(crate) fn start_all(cluster: &mut Cluster) {
+    (0..cluster.len()).for_each(|node| cluster.node(node).start());
+    cluster.wait_all_ready();
+}
+
+/// Copies a node's working directory. The returned function puts the copy in the place of the directory.
+pub(crate) fn save_directory(cluster: &mut Cluster, node: usize) -> impl FnOnce() + use<> {
+    let directory = cluster.node(node).working_directory().to_owned();
+    let copy = cluster.directory().join("copy");
+    support::disks::copy_directory(&directory, &copy);
+    move || {
+        std::fs::remove_dir_all(&directory).expect("the directory exists");
+        std::fs::rename(&copy, &directory).expect("the copy exists");
+    }
+}
