@@ -1,4 +1,4 @@
-//! Configuration files: what loads, what every broken rule says, and that the sample file tells the truth.
+//! Configuration files: what is accepted, the message for each broken rule, and the accuracy of the sample file.
 
 mod sample;
 mod units;
@@ -13,7 +13,7 @@ use keva::secrets::Keyring;
 
 /// The configuration file of the original Keva's manual.
 const ORIGINAL: &str = include_str!("../support/original.toml");
-/// Two good nodes, to be spoiled by replacing a part.
+/// Two valid nodes. Tests break the file by replacing a part.
 const GOOD: &str = "\
 cluster = 'test'
 [[node]]
@@ -57,16 +57,16 @@ fn original_file_loads_verbatim() {
     assert!(config.nodes.iter().all(|node| node.bind_addresses == [IpAddr::V4(Ipv4Addr::LOCALHOST)]));
 }
 
-/// The most likely slip in TOML.
+/// The most likely mistake in TOML.
 #[test]
 fn a_node_table_in_single_brackets_is_explained() {
     let error = parse("\n[node]\nidentity = 'host1'\n").expect_err("it is no list of nodes");
     assert!(error.contains("keva.toml:2:") && error.contains("[[node]], with two brackets"), "{error}");
 }
 
-/// A file that was written in a hurry: what the line should be, where that can be told.
+/// For a common mistake, the message shows the correct line where it can.
 #[test]
-fn frequent_slips_are_explained() {
+fn common_mistakes_are_explained() {
     let address = "address = '10.0.0.1'";
     let cases: &[(&str, &str, &str)] = &[
         (address, "address = 10.0.0.1", ":4: write address = '10.0.0.1'"),
@@ -290,7 +290,7 @@ fn node_list_is_neither_empty_nor_too_long() {
     let message = started(&["cluster = 'x'"], &[]).expect_err("no nodes");
     assert!(message.contains("keva.toml: no nodes; add a [[node]] table"), "{message}");
     let copies = GOOD.replace("wait_time = 3", "votes = false");
-    let message = started(&[&copies], &[]).expect_err("nobody votes");
+    let message = started(&[&copies], &[]).expect_err("no voter");
     assert!(message.contains("keva.toml: no node votes"), "{message}");
     let nodes = |count: usize| -> String {
         (0..count)
@@ -389,7 +389,7 @@ fn settings_are_read() {
     assert_eq!(config.cluster.as_deref(), Some("test"));
 }
 
-// A node that others can reach does not start in the open, and says what to type.
+// A node that other hosts can reach does not start unprotected, and says what to do.
 #[test]
 fn open_nodes_need_a_secret() {
     let settings = |change: &dyn Fn(String) -> String| started(&[&change(GOOD.to_owned())], &[]);
@@ -425,7 +425,7 @@ fn open_nodes_need_a_secret() {
     assert!(guards(&open));
 }
 
-/// What host1 is started with: a file, if there is one, with keva.secret beside it, and what to join.
+/// The settings of host1: from a file, if there is one, with keva.secret beside it, and with these hosts to join.
 fn started(file: &[&str], join: &[&str]) -> Result<Settings, String> {
     let scratch = tempfile::tempdir().expect("there is space");
     let (path, secret) = (scratch.path().join("keva.toml"), scratch.path().join("keva.secret"));
@@ -442,9 +442,9 @@ fn started(file: &[&str], join: &[&str]) -> Result<Settings, String> {
     Settings::from_arguments(&arguments, None)
 }
 
-/// A node that was to join, and found that there was no cluster yet, begins alone under the same name.
+/// A node that tried to join, and found no cluster yet, keeps its name when it starts alone.
 #[test]
-fn a_node_alone_is_called_as_its_directory() {
+fn a_single_node_takes_the_name_in_its_directory() {
     let Arguments { node: alone, .. } = Arguments::read(["keva".into()]).expect("nothing is asked for");
     let name = |owner: Option<&str>| {
         Settings::from_arguments(&alone, owner.map(Into::into)).map(|it| it.node.identity)
@@ -452,7 +452,7 @@ fn a_node_alone_is_called_as_its_directory() {
     assert_eq!([name(None), name(Some("pi1"))], [Ok("host1".into()), Ok("pi1".into())]);
 }
 
-/// An open node is nobody's wish who gives it a secret, wherever.
+/// An operator who gives a node a secret, in the file or by a flag, does not want it unprotected.
 #[test]
 fn a_trusted_network_has_no_secret() {
     let scratch = tempfile::tempdir().expect("there is space");
@@ -460,7 +460,7 @@ fn a_trusted_network_has_no_secret() {
     Keyring::write_new(&secret, false).expect("there is space");
     std::fs::write(&path, ["trusted_network = true\n", GOOD].concat()).expect("there is space");
     assert!(Config::from_files(Some(&path), None).is_ok());
-    // The one on the command line takes the place of the file's, which need not be there.
+    // The flag overrides the secret file in keva.toml, which need not exist.
     let other = scratch.path().join("other.toml");
     std::fs::write(&other, ["secret_file = 'missing.secret'\n", GOOD].concat()).expect("there is space");
     let config = Config::from_files(Some(&other), Some(&secret)).expect("it has a secret");
@@ -482,7 +482,11 @@ fn a_node_that_joins() {
         let Settings { node, config, .. } = started(file, &hosts).expect("all is there");
         assert_eq!((node.identity.as_str(), node.address.as_str()), ("host1", address));
         assert_eq!((node.keva_port, node.user_port), ports);
-        assert_eq!((config.contacts, config.nodes), (contacts.to_vec(), vec![node]), "nobody else counts");
+        assert_eq!(
+            (config.contacts, config.nodes),
+            (contacts.to_vec(), vec![node]),
+            "the other tables are ignored"
+        );
     }
     let of_others = GOOD.replace("'host1'", "'host7'");
     let slip = started(&["trusted_network = true\n", &of_others], &hosts).expect("it may be meant").hints;

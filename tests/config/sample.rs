@@ -1,4 +1,4 @@
-//! The sample file keva.toml: a manual that tells the truth.
+//! The sample file keva.toml is a manual, and must match the code.
 
 use keva::config::{Config, LimitSettings, StorageSettings};
 

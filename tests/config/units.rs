@@ -1,4 +1,4 @@
-//! How long and how much: what people write, and what that is in milliseconds and bytes.
+//! Durations and sizes: what users write, and its value in milliseconds and bytes.
 
 use keva::config::units::{UnitError, parse_bytes, parse_duration_ms, show_bytes, show_duration_ms};
 

@@ -43,12 +43,12 @@ pub(crate) fn pick<'a, T>(rng: &mut Rng, list: &'a [T]) -> &'a T {
     &list[below(rng, list.len())]
 }
 
-/// A number that is often an odd one.
+/// A number that is often a boundary value.
 pub(crate) fn number(rng: &mut Rng) -> u64 {
     if one_in(rng, 3) { rng.next_u64() >> rng.range(0, 64) } else { *pick(rng, &NUMBERS) }
 }
 
-/// Bytes without any meaning.
+/// Random bytes.
 pub(crate) fn noise(rng: &mut Rng, most: usize) -> Vec<u8> {
     (0..below(rng, most + 1)).map(|_| rng.next_u64() as u8).collect()
 }

@@ -1,4 +1,4 @@
-//! keva.toml as somebody may have written it.
+//! Mutated versions of keva.toml.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -49,7 +49,7 @@ const WORDS: [&[u8]; 26] = [
     b"\xef\xbb\xbf",
     "\u{e4}\u{1f980}".as_bytes(),
 ];
-/// What a file may cost per byte: parsed values with their places, and one message.
+/// How much parsing may allocate per byte: values with their positions, and one message.
 const COST_PER_BYTE: usize = 400;
 
 /// The configuration as a file, everything written out.

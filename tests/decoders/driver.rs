@@ -46,9 +46,8 @@ pub(crate) fn drive(target: &'static str, percent: u64, mut run: impl FnMut(&mut
     }
 }
 
-/// Runs `action` on an input of `input_bytes` and checks that it allocates at most `per_byte` times that, and
-/// `constant` bytes. All allocations of this thread count, also those given back meanwhile: work is bounded as well as
-/// memory.
+/// Runs `action` on an input of `input_bytes` and checks that it allocates at most `per_byte` times that, plus `constant`
+/// bytes. All allocations of this thread count, even freed ones, so this bounds work as well as memory.
 pub(crate) fn bounded<T>(
     input_bytes: usize,
     per_byte: usize,

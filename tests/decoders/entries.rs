@@ -21,7 +21,7 @@ pub(crate) fn valid(rng: &mut Rng) -> Vec<u8> {
     bytes
 }
 
-/// Makes the checksums right again, as far as the lengths lead, so that what is behind them is reached.
+/// Repairs the checksums, as far as the lengths allow, so that the checks after them are reached.
 pub(crate) fn reseal(bytes: &mut [u8]) {
     let mut start = 0;
     while let Some(len) = u32_at(bytes, start + 4) {
@@ -35,7 +35,7 @@ pub(crate) fn reseal(bytes: &mut [u8]) {
     }
 }
 
-/// What holds for every sequence of entries, whoever made it.
+/// Checks the invariants of any sequence of entries.
 pub(crate) fn check(entries: &Entries) {
     let mut again = Vec::new();
     let (mut count, mut last) = (0, EntryId::default());
@@ -64,7 +64,7 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
     if !one_in(rng, 4) {
         reseal(&mut bytes);
     }
-    // The one copy is the argument.
+    // The only allocation is the clone of the argument.
     let decoded = bounded(bytes.len(), 1, 0, || Entries::decode(bytes.clone()));
     match decoded {
         Ok(entries) => {

@@ -1,11 +1,11 @@
-//! What Keva has ever written and sent is read for ever: `formats/` keeps samples of it, one file for each
-//! [`LEVEL`](keva::raft::members::LEVEL) and for whatever was added since. Fields may be added, which older versions leave
-//! out, and nothing else may change.
+//! Everything that Keva has ever stored or sent must stay readable. `formats/` keeps samples: one file for each
+//! [`LEVEL`](keva::raft::members::LEVEL), and one for each addition since. Fields may be added, which older versions
+//! ignore. Nothing else may change.
 //!
-//! `links/` has what nodes of the first release said to one another: for each link the answer to the greeting, the greeting and
-//! all messages. And what is written and sent now can be read by nodes of that release.
+//! `links/` has recorded links between nodes of the first release: the response to the greeting, the greeting, and all
+//! messages. Nodes of that release must also be able to read what is stored and sent now.
 //!
-//! After an addition: `cargo test --test decoders -- --ignored keep` writes samples of what is there now, to be committed.
+//! After an addition, run `cargo test --test decoders -- --ignored keep` and commit the new samples.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -65,7 +65,7 @@ fn files(directory: &Path) -> Vec<Vec<u8>> {
     files
 }
 
-/// What is there now.
+/// Samples of the current formats.
 fn samples() -> Samples {
     let rng = &mut Rng::new(7);
     let secret = Secret::random();
@@ -99,7 +99,7 @@ fn samples() -> Samples {
     }
 }
 
-/// Whether `new` says everything that `old` did.
+/// Whether `new` contains everything in `old`.
 fn has_grown(old: &Value, new: &Value) -> bool {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {
@@ -124,7 +124,7 @@ fn with_news(bytes: &[u8]) -> Vec<u8> {
         match value {
             Value::Object(fields) => {
                 fields.values_mut().for_each(add);
-                // The name of a kind is no field.
+                // The name of an enum variant is not a field.
                 if fields.keys().all(|name| name.starts_with(|first: char| first.is_lowercase())) {
                     fields.insert("later".into(), vec![1, 2].into());
                 }

@@ -20,7 +20,7 @@ use support::lone_node::Lone;
 use support::members::member;
 use support::memory_storage::MemoryStorage;
 
-/// Bytes of serde's own that a header may cost: texts of errors, above all.
+/// What serde may allocate for a header, mostly for error texts.
 const HEADER_COST_BYTES: usize = 8 << 10;
 
 /// Kinds of messages.
@@ -95,7 +95,7 @@ pub(crate) fn frame(rng: &mut Rng, kind: u64) -> Vec<u8> {
     bytes
 }
 
-/// Makes lengths and checksums of a single frame right again, those of the entries or payloads in it included.
+/// Repairs the lengths and checksums of a single frame, including those of its entries or payloads.
 pub(crate) fn reseal(bytes: &mut [u8]) {
     if bytes.len() < FRAME_PREFIX_BYTES {
         return;
@@ -136,11 +136,11 @@ fn decode(pieces: &[&[u8]]) -> (Vec<Envelope>, Result<bool, FrameError>) {
     (envelopes, Ok(!buffer.is_empty()))
 }
 
-/// A follower and a leader take the message and go on: whatever a peer says first, it stops nobody.
+/// A follower and a leader handle the message and keep running: no first message of a peer can stop a node.
 fn step_fresh_nodes(envelope: &Envelope) {
     let envelope = Envelope { from: NodeId(2), to: NodeId(1), ..envelope.clone() };
     for leads in [false, true] {
-        // Only one node leads a term, so a message from a leader of this one's term would prove that all is lost.
+        // A term has only one leader. A message from a second one would prove that safety is already lost.
         if leads
             && matches!(
                 envelope.message,
@@ -154,7 +154,7 @@ fn step_fresh_nodes(envelope: &Envelope) {
             node.lead();
         }
         match node.raft.step(Millis(0), envelope.clone()) {
-            // A peer knows that the disk went back in time.
+            // A peer reports that the disk was rolled back.
             Err(StorageError::StartOver(_)) => continue,
             result => result.expect("memory does not fail"),
         }

@@ -48,7 +48,7 @@ pub(crate) fn corpus() -> Vec<Vec<u8>> {
     .collect()
 }
 
-/// Makes length and checksum right again.
+/// Repairs the length and the checksum.
 pub(crate) fn reseal(bytes: &mut [u8]) {
     if bytes.len() < PREFIX_BYTES {
         return;
@@ -78,7 +78,7 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
             true
         }
         Ok(None) => {
-            assert!(bytes.len() < PREFIX_BYTES + GREETING_BYTES_MAX, "it waits for ever");
+            assert!(bytes.len() < PREFIX_BYTES + GREETING_BYTES_MAX, "it would wait forever");
             false
         }
         Err(error) => {

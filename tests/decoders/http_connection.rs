@@ -122,7 +122,7 @@ fn check_action(action: &Action) {
     }
 }
 
-/// Everything that the connection wants done: calls answered, output taken.
+/// Responds to all calls of the connection and takes its output.
 fn run(client: &mut Client) {
     loop {
         while let Some(Call { id, action }) = client.connection.next_call(client.now) {
@@ -138,7 +138,7 @@ fn run(client: &mut Client) {
     }
 }
 
-/// A node that knows the token `t`, and lets others in as well.
+/// A node that knows the token `t`, and also allows anonymous clients.
 fn context() -> Rc<ClientContext> {
     let tokens = [(TokenHash::of(b"t"), "t".to_owned(), Rights::all())];
     let access = Access::guarded(tokens, Some(Rights::all()), None);
@@ -165,7 +165,7 @@ fn converse(pieces: &[&[u8]], ends: bool, has_head: bool) -> Outcome {
     let is_closing = client.is_closing();
     // An answer to HEAD has no body, and only the connection knows which one that is.
     let mut answers = if has_head { Vec::new() } else { parse(&client.sent, |_| false) };
-    // Whether leave to send a body is given depends on whether the body is there already.
+    // Whether `100 Continue` is sent depends on whether the body has arrived already.
     answers.retain(|answer| answer.status != 100);
     let closes = |answer: &Answer| answer.header("connection") == Some("close");
     let last = answers.len().saturating_sub(1);

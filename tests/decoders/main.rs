@@ -1,5 +1,5 @@
-//! Everything that reads bytes from outside, driven with millions of mutated and random inputs: no panic, bounded
-//! memory, nothing accepted that breaks a rule, nothing changed on the way through.
+//! Fuzzing of everything that reads external bytes. A decoder must not panic, allocate without bound, accept invalid input,
+//! or change valid input.
 //!
 //! A run follows from its seed. `cargo test` runs a few seconds of it; `scripts/fuzz.sh` runs as much as it is told, in
 //! an optimized build. Environment:

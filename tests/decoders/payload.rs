@@ -1,4 +1,4 @@
-//! Commands as they stand in the log.
+//! Commands as they are stored in the log.
 
 use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
 use keva::kv::payload::{Payload, is_same_write, stamp};
@@ -11,7 +11,7 @@ use keva::util::time::LogicalTime;
 use crate::bytes::{below, input, noise, number, one_in, pick};
 use crate::driver::{bounded, drive};
 
-/// What a length that is not backed by bytes may cost: `serde` reserves at most this much for it.
+/// `serde` reserves at most this much for a length whose bytes are missing.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
 
 fn matcher(rng: &mut Rng) -> Option<Matcher> {

@@ -1,4 +1,4 @@
-//! What strangers can send to a node whose links are sealed, and what may stand in the files with secrets.
+//! What strangers can send on an encrypted link, and the contents of secret files and access files.
 
 use keva::net::buffer::Buffer;
 use keva::peer::seal::{Channel, Seal};
@@ -70,7 +70,7 @@ fn one(rng: &mut Rng, secrets: &Keyring, openings: &[Vec<u8>]) -> bool {
     }
 }
 
-// Any bytes, in any pieces: nothing is heard that was not said.
+// For any bytes in any pieces, the receiver gets nothing that the sender did not send.
 #[test]
 fn seal() {
     let secrets = Keyring::parse(&Secret::random().to_text()).expect("one secret");

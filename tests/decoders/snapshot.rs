@@ -12,10 +12,10 @@ use crate::bytes::{below, input, one_in};
 use crate::driver::{bounded, drive};
 use crate::payload::command;
 
-/// What a length within an outcome that is not backed by bytes may cost, once in an input.
+/// What an outcome may reserve for a length whose bytes are missing, once per input.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
 const HEADER_BYTES: usize = 56;
-/// Where its version is.
+/// The position of the version in the header.
 const VERSION: std::ops::Range<usize> = 8..12;
 
 /// A valid snapshot.
@@ -62,7 +62,7 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
     ];
     let mut bytes = input(rng, corpus, words);
     if one_in(rng, 2) && bytes.len() >= HEADER_BYTES {
-        // The beginning of a sound one with the right length, so that the rest is reached.
+        // A valid header with the right length, so that the rest is reached.
         let length = (bytes.len() as u64).to_le_bytes();
         let sound = &corpus[below(rng, corpus.len())];
         bytes[..HEADER_BYTES].copy_from_slice(&sound[..HEADER_BYTES]);
@@ -72,7 +72,7 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
     match bounded(bytes.len(), 24, RESERVED_BYTES_MAX + 4096, || Store::restore(&bytes)) {
         Ok(mut store) => {
             let written = snapshot(&mut store);
-            // The first version is read, too. It differs in its number alone.
+            // The first version is accepted, too. It differs only in its number.
             bytes[VERSION].copy_from_slice(&written[VERSION]);
             assert_eq!(written, bytes);
             true

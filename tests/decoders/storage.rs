@@ -1,4 +1,4 @@
-//! Working directories that somebody or something has changed.
+//! Working directories that were damaged or forged.
 
 use keva::limits::COUNTER_MAX;
 use keva::raft::raft::Raft;
@@ -29,7 +29,7 @@ struct Sample {
     votes: Vec<(Term, Option<NodeId>)>,
 }
 
-/// A life with several segments, a removed end, a vote and a restart.
+/// The states of a disk that gets several segments, a truncation, a vote and a restart.
 fn sample(clean: bool) -> Vec<Sample> {
     let disk = SimDisk::default();
     let mut storage = must_open_alone(&disk, 1);
@@ -72,7 +72,7 @@ fn any_file(rng: &mut Rng, sample: &Sample) -> Vec<u8> {
     sample.disk.bytes(&names[below(rng, names.len())])
 }
 
-/// What somebody or something does to a disk, without knowing how checksums are made.
+/// Damages a disk without repairing its checksums.
 fn damage(rng: &mut Rng, others: &[Sample], disk: &SimDisk) {
     let names = disk.names();
     let name = pick(rng, &names);
@@ -112,7 +112,7 @@ fn damage(rng: &mut Rng, others: &[Sample], disk: &SimDisk) {
     disk.put(name, &bytes);
 }
 
-/// Makes the checksums of a segment right again, as far as its lengths lead.
+/// Repairs the checksums of a segment, as far as its lengths allow.
 fn reseal_segment(bytes: &mut [u8]) {
     if bytes.len() < SEGMENT_HEADER_BYTES {
         return;
@@ -140,7 +140,7 @@ fn reseal_segment(bytes: &mut [u8]) {
     }
 }
 
-/// Writes odd numbers into fields, and makes every checksum right again.
+/// Writes boundary values into fields, and repairs every checksum.
 fn forge(rng: &mut Rng, disk: &SimDisk) {
     for name in disk.names() {
         let mut bytes = disk.bytes(&name);
@@ -154,7 +154,7 @@ fn forge(rng: &mut Rng, disk: &SimDisk) {
             let field = *pick(rng, fields);
             if field + 8 <= bytes.len() {
                 let width = *pick(rng, &[1, 4, 8]);
-                // A counter at its very end is believed, and the next start counts it beyond.
+                // A counter at its maximum would be accepted, and the next start would exceed it.
                 let number = Some(number(rng)).filter(|number| *number != COUNTER_MAX).unwrap_or(1);
                 bytes[field..field + width].copy_from_slice(&number.to_le_bytes()[..width]);
             }
@@ -176,7 +176,7 @@ fn forge(rng: &mut Rng, disk: &SimDisk) {
     }
 }
 
-/// What holds for everything that recovery accepts, even when somebody forged it.
+/// Checks the invariants of everything that recovery accepts, even if it was forged.
 fn check_sound(storage: &SimStorage) {
     let mut last = Term(0);
     for index in 1..=storage.last_index().0 {
@@ -235,7 +235,7 @@ fn one(rng: &mut Rng, samples: &[Sample]) -> bool {
     }
 }
 
-/// Recovery takes only what was written, and no checksum makes it trust a number.
+/// Recovery accepts only what was written, and checks numbers even if their checksum is right.
 #[test]
 fn storage_directory() {
     let mut samples = sample(false);

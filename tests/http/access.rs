@@ -1,4 +1,4 @@
-//! Whom a node answers: requests that web pages make, and the names in `Host`.
+//! Protection against web pages of other sites: the checks of `Host`, `Origin` and `Sec-Fetch-Site`.
 
 use std::rc::Rc;
 
@@ -20,7 +20,7 @@ fn ask(client: &mut Client, method: &str, target: &str, host: &str) -> http::Ans
     client.ask(format!("{method} {target} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 1\r\n\r\nx"))
 }
 
-/// Whoever can make a name lead to this node must not read or write here with the browser of somebody else.
+/// An attacker who points a name at this node must not get access through the browser of a user (DNS rebinding).
 #[test]
 fn names_that_are_known() {
     for host in [
@@ -70,7 +70,7 @@ fn names_that_are_known() {
     for (request, status) in [
         ("GET /v1/storage/key/k HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", 204),
         ("GET /v1/storage/key/k HTTP/1.0\r\nConnection: keep-alive\r\nHost: evil.example\r\n\r\n", 421),
-        // The host of an absolute target counts instead of the header's.
+        // The host of an absolute target overrides the header.
         ("GET http://evil.example/v1/storage/key/k HTTP/1.1\r\nHost: localhost\r\n\r\n", 421),
         ("GET http://host1:8380/v1/storage/key/k HTTP/1.1\r\nHost: evil.example\r\n\r\n", 204),
     ] {
@@ -78,9 +78,9 @@ fn names_that_are_known() {
     }
 }
 
-/// Every route, with every method, for a page whose name leads here.
+/// Tries every route and method with an unknown host name.
 #[test]
-fn a_strangers_name_gets_probes_and_nothing_else() {
+fn an_unknown_host_gets_only_probes() {
     let document = Client::new().tell("GET", "/v1/openapi.json", "", "").json();
     let targets = document["paths"].as_object().unwrap().keys().flat_map(|path| {
         let path = path.replace("{key}", "k").replace("{topic}", "api");
@@ -107,9 +107,9 @@ fn a_strangers_name_gets_probes_and_nothing_else() {
     }
 }
 
-/// Each request of a connection is judged for itself, before its body is asked for.
+/// Each request of a connection is checked separately, before the node asks for its body.
 #[test]
-fn a_known_name_opens_no_door_for_the_next_request() {
+fn the_host_is_checked_for_each_request() {
     let mut client = client();
     let put = |host: &str, headers: &str, body: &str| {
         format!("PUT {K} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 1\r\n{headers}\r\n{body}")
@@ -118,10 +118,10 @@ fn a_known_name_opens_no_door_for_the_next_request() {
     assert_eq!(client.statuses(), [200, 421, 200]);
     client.sent.clear();
     client.feed(put("evil.example", "Expect: 100-continue\r\n", ""));
-    assert_eq!((client.statuses(), client.calls.len()), (vec![421], 2), "no leave to send the body");
+    assert_eq!((client.statuses(), client.calls.len()), (vec![421], 2), "no 100 Continue");
 }
 
-/// Browsers send what web pages of other sites want, also from inside a trusted network.
+/// A page of another site can make a browser send requests, even inside a trusted network.
 #[test]
 fn pages_of_other_origins_cannot_write() {
     let rows = [
@@ -131,13 +131,13 @@ fn pages_of_other_origins_cannot_write() {
         ("Sec-Fetch-Site: none\r\nSec-Fetch-Site: cross-site\r\n", 403),
         ("Sec-Fetch-Site: same-origin\r\nOrigin: http://behind.a.proxy\r\n", 200),
         ("Sec-Fetch-Site: none\r\n", 200),
-        // Browsers do not send it to other machines without TLS.
+        // Without TLS, browsers send no `Sec-Fetch-Site` to other machines.
         ("Origin: http://evil.example\r\n", 403),
         ("Origin: null\r\n", 403),
         ("Origin: http://h:8380\r\n", 403),
         ("Origin: http://H\r\n", 200),
         ("Origin: https://h\r\n", 200),
-        // A proxy that has put its own name for the node into Host: the operator says which pages are meant.
+        // A proxy has replaced `Host`. The operator lists the names of the allowed origins.
         ("Origin: http://keva.lan\r\n", 200),
         ("Origin: http://Keva.lan:8080\r\n", 200),
         ("Origin: http://[fd00::7]:8080\r\n", 200),

@@ -1,4 +1,4 @@
-//! The API: what requests ask for, and what the answers look like, byte by byte where it matters.
+//! The API: the meaning of requests, and the form of responses, byte by byte where it matters.
 
 use keva::api::{Action, Render, render};
 use keva::kv::command::{Command, Condition, Matcher, Write};
@@ -70,9 +70,9 @@ fn a_missing_key_can_be_an_error() {
     }
 }
 
-/// `curl -F` wraps a form around the value, which nobody wants to read.
+/// `curl -F` wraps the value in a form, which is never what the user wants to store.
 #[test]
-fn forms_are_no_values() {
+fn forms_are_refused() {
     let mut client = Client::new();
     let header = "Content-Type: multipart/form-data; boundary=x\r\n";
     let form =
@@ -168,9 +168,9 @@ fn conditions_of_writes() {
         // A weak tag never equals anything where a strong comparison is asked for.
         ("", "If-Match: W/\"5\", \"6\"\r\n", rev(revisions(&[6]), None)),
         ("", "If-None-Match: W/\"5\", \"6\"\r\n", rev(None, revisions(&[5, 6]))),
-        // Apache adds what it compressed the answer with.
+        // Apache appends the name of its compression to the tag.
         ("", "If-Match: \"5-gzip\", \"6-br\", \"7-x\"\r\n", rev(revisions(&[5, 6]), None)),
-        // Tags that no revision has match nothing. The empty one is curl's, for an empty file.
+        // A tag that is not a revision matches nothing. curl sends the empty tag if its file of tags is empty.
         ("", "If-None-Match: \"\"\r\n", rev(None, revisions(&[]))),
         (
             "",
@@ -279,9 +279,9 @@ fn conditions_of_reads() {
     assert_eq!((unchanged.header("content-type"), unchanged.header("keva-revision")), (None, Some("2")));
 }
 
-/// Caches take If-None-Match off a request: whoever waits can say the same in the query.
+/// Caches remove If-None-Match from a request, so a waiting client can give the same condition in the query.
 #[test]
-fn twins_for_those_who_wait() {
+fn waits_take_conditions_in_the_query() {
     for (path, twin, header) in [
         (K, "since=7", "If-None-Match: \"7\"\r\n"),
         (K, "since=0", ""),
@@ -297,7 +297,7 @@ fn twins_for_those_who_wait() {
     }
 }
 
-/// What this version does not do is refused, with a message that names what there is.
+/// An unsupported request is refused, and the message lists what is supported.
 #[test]
 fn nothing_is_ignored() {
     let rows: &[(&str, &str, &str, u16, &str)] = &[
@@ -368,7 +368,7 @@ fn nothing_is_ignored() {
     assert_eq!(read.status, 200, "a read may be repeated as often as one likes");
 }
 
-/// 503 and 507: surely not applied. 504: unknown. A client's retries hang on this.
+/// 503 and 507: certainly not applied. 504: unknown. The retries of clients depend on this.
 #[test]
 fn failures_of_the_node() {
     let write = || Render::Write { is_put: true, wanted: None };
@@ -395,7 +395,7 @@ fn failures_of_the_node() {
     }
 }
 
-/// What is wrong, and what to do about it.
+/// The message says what is wrong and what to do.
 #[test]
 fn a_full_disk_and_a_node_in_repair_say_what_to_do() {
     let detail = |reason| {
@@ -422,7 +422,7 @@ fn a_full_disk_and_a_node_in_repair_say_what_to_do() {
     }
 }
 
-/// Who answers is in every head, also of answers that the connection gives by itself.
+/// Every response names the node, even one that the connection generates itself.
 #[test]
 fn every_answer_names_its_node() {
     let mut client = Client::new();

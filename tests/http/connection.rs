@@ -1,4 +1,4 @@
-//! The life of a connection: order, interim responses, back-pressure, time, and how it ends.
+//! A client connection: interim responses, back-pressure, timeouts, and closing.
 
 use keva::http::response::{Response, TEXT};
 use keva::http::status::Status;
@@ -31,22 +31,26 @@ fn a_call_is_answered_once() {
     client.connection.respond(client.now, calls[1].id, text("b"));
 }
 
-/// RFC 9110, section 10.1.1: leave to send the body comes after all earlier responses, and before the own one.
+/// RFC 9110, section 10.1.1: `100 Continue` comes after all earlier responses, and before the response to its own request.
 #[test]
 fn continue_comes_in_order() {
     let head = format!("PUT {K} HTTP/1.1\r\nHost: h\r\nExpect: 100-Continue\r\nContent-Length: 3\r\n\r\n");
     let mut client = Client::new();
     client.connection.receive(client.now, (get("a") + &head).as_bytes());
     let first = calls(&mut client);
-    assert_eq!((first.len(), client.drain()), (1, 0), "no leave before the earlier response");
+    assert_eq!((first.len(), client.drain()), (1, 0), "the earlier response comes first");
     client.now = Millis(500_000);
     client.connection.handle_deadline(client.now);
-    assert!(!client.connection.is_finished(), "the client waits for leave, so its time does not run");
+    assert!(!client.connection.is_finished(), "the client waits for 100 Continue, so its time does not run");
     client.connection.respond(client.now, first[0].id, text("a"));
     client.run();
     assert_eq!(client.statuses(), [200, 100]);
     client.at(529_999);
-    assert_eq!(client.connection.next_deadline(), Millis(530_000), "the body's time begins with the leave");
+    assert_eq!(
+        client.connection.next_deadline(),
+        Millis(530_000),
+        "the body's time starts with 100 Continue"
+    );
     client.feed("abc");
     assert_eq!(client.statuses(), [200, 100, 200]);
 
@@ -54,11 +58,11 @@ fn continue_comes_in_order() {
     client.feed(&head);
     assert_eq!(client.statuses(), [100]);
     client.feed("a").feed("b").feed("c");
-    assert_eq!(client.statuses(), [100, 200], "leave is given once");
+    assert_eq!(client.statuses(), [100, 200], "100 Continue is sent once");
 
     let mut client = Client::new();
     client.feed(head + "abc");
-    assert_eq!(client.statuses(), [200], "who did not wait needs no leave");
+    assert_eq!(client.statuses(), [200], "the body was there already");
 
     let chunked =
         format!("PUT {K} HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n");
@@ -81,7 +85,7 @@ fn pipelines_are_bounded() {
     assert_eq!(first.len(), PIPELINED_REQUESTS_MAX);
     assert!(!client.connection.wants_input());
     assert_eq!(client.connection.next_deadline(), Millis::NEVER, "the node is slow, not the client");
-    // Room is made by answers, in order.
+    // Responses free slots, in the order of the requests.
     client.connection.respond(client.now, first[1].id, text("1"));
     assert!(client.next_call().is_none());
     client.connection.respond(client.now, first[0].id, text("0"));
@@ -110,12 +114,12 @@ fn values_that_wait_are_bounded() {
     for call in waiting {
         client.connection.respond(client.now, call.id, text("done"));
     }
-    assert!(client.connection.wants_input(), "room is made by answers");
+    assert!(client.connection.wants_input(), "responses free the memory");
     client.run();
     assert!(client.connection.memory_bytes() <= 32 << 10, "{}", client.connection.memory_bytes());
 }
 
-/// Answers that may be very long, because many keys are read for them, are made one at a time.
+/// Requests that read many keys can have very long responses, so they are processed one at a time.
 #[test]
 fn long_answers_come_one_by_one() {
     let list = |query: &str| {
@@ -144,7 +148,7 @@ fn long_answers_come_one_by_one() {
         assert!(client.connection.wants_input());
         assert_eq!(client.statuses(), [200; 64]);
     }
-    // What is in front of it does not wait for it, and what is behind does.
+    // Requests before a long one do not wait for it. Requests after it do.
     let mut client = Client::new();
     let write =
         request("POST", "/v1/storage/txn", "", "{\"if\":[],\"then\":[{\"put\":\"k\",\"value\":\"v\"}]}");
@@ -152,7 +156,8 @@ fn long_answers_come_one_by_one() {
     assert_eq!(calls(&mut client).len(), 3);
 }
 
-/// Who closes one side behind a request that waits for a change is gone, once everything before it was answered.
+/// If a client half-closes after a request that waits for a change, the connection ends once all earlier requests have
+/// their responses.
 #[test]
 fn hanging_up_ends_a_wait() {
     let wait = request("GET", "/v1/storage/key/k?wait=5m", "", "");
@@ -165,7 +170,7 @@ fn hanging_up_ends_a_wait() {
         client.end();
         assert!(client.connection.is_finished() && client.sent.is_empty());
     }
-    // Requests that do not wait are answered, whoever closed one side.
+    // Requests that do not wait get their responses even after a half-close.
     let mut client = Client::new();
     client.connection.receive(client.now, (get("a") + &wait).as_bytes());
     let open = calls(&mut client);
@@ -176,7 +181,7 @@ fn hanging_up_ends_a_wait() {
     client.drain();
     assert!(client.connection.is_finished());
     assert_eq!(client.statuses(), [200]);
-    // Also when the end is announced before everything was received.
+    // This holds even if the end is announced before all bytes were received.
     let mut client = Client::new();
     client.connection.announce_end(client.now);
     client.feed(get("a")).end();
@@ -208,7 +213,7 @@ fn unsent_output_stops_reading() {
     assert_eq!(client.statuses(), [200; 64]);
 }
 
-/// A body that was let in is read to its end, whatever waits to be sent, and nothing behind it.
+/// A body that has started is read to its end even if the output is full. The next request is not read.
 #[test]
 fn a_body_is_finished_though_the_output_is_full() {
     let mut client = Client::new();
@@ -225,7 +230,7 @@ fn a_body_is_finished_though_the_output_is_full() {
     assert_eq!(calls(&mut client).len(), 1);
 }
 
-/// Long values are lent out, not copied, and survive any way the socket takes them.
+/// Long values are shared, not copied, and arrive intact however little the socket takes at once.
 #[test]
 fn long_values_in_small_writes() {
     let mut client = Client::new();
@@ -269,8 +274,8 @@ fn memory_is_given_back() {
     assert!(client.connection.memory_bytes() <= 32 << 10, "{}", client.connection.memory_bytes());
 }
 
-/// A value that many clients read at the same time is in memory once. Counted once for each, a few readers of a large
-/// one would be over the bound of all connections, and be cut off.
+/// A value that many clients read at once is in memory once. If it were counted for each, a few readers of a large value
+/// would exceed the memory limit of all connections and be disconnected.
 #[test]
 fn a_shared_value_is_counted_once() {
     let mut writer = Client::new();
@@ -286,7 +291,7 @@ fn a_shared_value_is_counted_once() {
     }
     let held: usize = readers.iter().map(|reader| reader.connection.memory_bytes()).sum();
     assert!(held < VALUE_BYTES_MAX + readers.len() * 4096, "{held} bytes");
-    // The last one that holds a value which the store has no more holds all of it.
+    // If the store no longer has the value, it counts in full for its last reader.
     writer.node.store = Store::default();
     let mut last = readers.pop().unwrap();
     readers.clear();
@@ -294,10 +299,10 @@ fn a_shared_value_is_counted_once() {
     assert!(last.connection.memory_bytes() >= VALUE_BYTES_MAX, "{}", last.connection.memory_bytes());
 }
 
-/// Every wait for the client has an end.
+/// Every wait for a client has a timeout.
 #[test]
 fn slow_clients() {
-    // Not a byte: closed without a word.
+    // The client sends nothing: the connection is closed without a response.
     let mut client = Client::new();
     assert_eq!(client.connection.next_deadline(), Millis(11_000));
     client.at(10_999);
@@ -305,7 +310,7 @@ fn slow_clients() {
     client.at(11_000);
     assert!(client.connection.is_finished() && client.sent.is_empty());
 
-    // A head that drips in: its time runs from its first byte, whatever comes after.
+    // A head arrives slowly: its timeout runs from its first byte.
     let mut client = Client::new();
     for (offset, byte) in get("k").bytes().enumerate().take(9) {
         client.at(1_000 + offset as u64 * 1_200).feed([byte]);
@@ -337,7 +342,7 @@ fn slow_clients() {
     assert_eq!(client.statuses(), [408]);
     assert!((30_000..33_000).contains(&time), "{time}");
 
-    // An idle connection that was used has more time, and is closed without a word.
+    // An idle connection that was used before has more time, and is closed without a response.
     let mut client = Client::new();
     client.feed(get("k")).at(120_999);
     assert!(!client.connection.is_finished());
@@ -370,10 +375,10 @@ fn clients_that_do_not_read() {
     client.connection.handle_deadline(Millis(35_096));
     assert!(!client.connection.is_finished());
     client.connection.handle_deadline(Millis(35_097));
-    assert!(client.connection.is_finished(), "nobody is there to be told");
+    assert!(client.connection.is_finished(), "the client would not read a response");
 }
 
-/// RFC 9112, section 9.6: the writing side closes first, input is thrown away for a while.
+/// RFC 9112, section 9.6: the node closes its writing side first, and discards input for a while.
 #[test]
 fn lingering_close() {
     let bad = "GET / HTTP/1.1\r\nHost : h\r\n\r\n";
@@ -396,7 +401,7 @@ fn lingering_close() {
     client.at(1_000 + LINGER_MS);
     assert!(client.connection.is_finished(), "time is bounded");
 
-    // Many clients send all that they have before they read, however much that is.
+    // Many clients send their whole request before they read, however long it is.
     let mut client = Client::new();
     client.feed(bad);
     let chunk = vec![0; 1 << 20];
@@ -424,7 +429,7 @@ fn lingering_close() {
 
 #[test]
 fn shutdown() {
-    // Idle: a request may be on its way. It gets its answer, which is the last.
+    // An idle connection: a request may be on its way. It gets the last response.
     let mut client = Client::new();
     client.feed(get("k"));
     client.connection.start_shutdown(client.now);
@@ -434,7 +439,7 @@ fn shutdown() {
     assert_eq!(client.responses()[1].header("connection"), Some("close"));
     assert!(client.is_closing() && client.connection.wants_shutdown_write());
 
-    // None comes: closed without a word, also when one has begun.
+    // No complete request comes: the connection is closed without a response.
     for start in ["", "GET /v1/sto"] {
         let mut client = Client::new();
         client.feed(get("k") + start);
@@ -464,7 +469,7 @@ fn shutdown() {
     assert_eq!((answers[0].header("connection"), answers[1].header("connection")), (None, Some("close")));
     assert!(client.connection.wants_shutdown_write());
 
-    // More requests than were let in at once: still answered.
+    // More requests than may be open at once: all get a response.
     let mut client = Client::new();
     client.connection.receive(client.now, get("k").repeat(70).as_bytes());
     let first = calls(&mut client);
@@ -480,7 +485,7 @@ fn shutdown() {
     assert_eq!(client.statuses(), [&[200; 66][..], &[204; 4]].concat());
     assert_eq!(client.responses()[69].header("connection"), Some("close"));
 
-    // Half a body: refused, and surely not applied.
+    // Half a body: refused, and certainly not applied.
     let mut client = Client::new();
     client.feed(put("k", "value").strip_suffix("lue").unwrap());
     client.connection.start_shutdown(client.now);
@@ -490,8 +495,8 @@ fn shutdown() {
     assert!(client.calls.is_empty() && client.is_closing());
 }
 
-/// The answer comes when the client has asked: before that it would be taken for a broken connection. Whoever asks how
-/// the node is gets an answer all the same.
+/// The 503 is sent after the request, because the client would take an earlier one for a broken connection. Health checks
+/// and metrics still work.
 #[test]
 fn too_many_connections() {
     let probe = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n");
@@ -508,7 +513,7 @@ fn too_many_connections() {
     ] {
         let mut client = Client::new();
         client.connection = ClientConnection::surplus(client.now, context());
-        assert!(client.connection.output().is_empty(), "nobody has asked");
+        assert!(client.connection.output().is_empty(), "there is no request yet");
         let (first, rest) = request.split_at(10);
         client.feed(first);
         assert!(client.sent.is_empty() && client.connection.wants_input());

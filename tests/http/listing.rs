@@ -55,7 +55,7 @@ fn text_is_a_key_per_line() {
 }
 
 #[test]
-fn json_says_everything() {
+fn json_has_all_fields() {
     let mut client = Client::new();
     client.node.time = LogicalTime(5_000);
     put(&mut client, "a", "1");
@@ -155,7 +155,7 @@ fn parameters() {
     }
 }
 
-/// What clients make of a path before they send it (RFC 3986, section 5.2.4).
+/// Normalizes a path as clients do before they send it (RFC 3986, section 5.2.4).
 fn without_dot_segments(path: &str) -> String {
     let mut output: Vec<&str> = Vec::new();
     let segments: Vec<&str> = path.split('/').collect();
@@ -175,7 +175,7 @@ fn without_dot_segments(path: &str) -> String {
     output.join("/")
 }
 
-/// A key of the characters and segments that clients and proxies may do something about.
+/// A key with characters and segments that clients and proxies may rewrite.
 fn odd_key() -> impl Strategy<Value = String> {
     let parts = [
         "/", "/", ".", "..", "a", "b", " ", "+", "%", "%2F", "%2e", "?", "#", "&", "=", ":", "\\", "\n",
@@ -185,7 +185,7 @@ fn odd_key() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    /// A printed key leads back to itself, through every client and as every kind of parameter.
+    /// A listed key can be used in a URL as it is, with every client and in every kind of parameter.
     #[test]
     fn every_line_can_stand_in_a_url(keys in btree_set(odd_key(), 1..12)) {
         let mut client = Client::new();
@@ -205,13 +205,13 @@ proptest! {
             let path = without_dot_segments(&format!("/v1/storage/key/{line}"));
             let answer = client.tell("GET", &path, "", "");
             prop_assert_eq!(answer.text(), key);
-            // Proxies that take several slashes for one change nothing.
+            // A proxy that merges slashes does not change it.
             prop_assert!(!path.contains("//"), "{}", path);
-            // Browsers take %2E for a dot, too: then the answer is an error and never another key.
+            // Browsers treat %2E as a dot, too. The response is then an error, and never another key.
             let path = without_dot_segments(&path.replace("%2E", "."));
             let answer = client.tell("GET", &path, "", "");
             prop_assert!(answer.status >= 400 || answer.text() == key, "{}", path);
-            // As forms write a parameter.
+            // Forms encode a space as a plus.
             let form = line.replace("%20", "+");
             let answer = list(&mut client, &format!("start={form}&limit=1"), "");
             prop_assert_eq!(answer.text().trim_end(), line);
@@ -233,7 +233,7 @@ fn a_plus_in_a_query_is_a_space() {
     assert_eq!(client.tell("POST", "/v1/storage/key/n?add=+5", "", "").text(), "5");
 }
 
-/// Every page can be asked for, whatever its bounds are.
+/// Every page can be requested, however long its bounds are.
 #[test]
 fn the_longest_bounds_fit_in_a_request() {
     let key = "%C3%BC".repeat(KEY_BYTES_MAX / 2);
@@ -241,7 +241,7 @@ fn the_longest_bounds_fit_in_a_request() {
     assert_eq!(list(&mut Client::new(), &query, JSON).status, 200);
 }
 
-/// Memory is bounded by a page, whatever the values.
+/// The size of a page is bounded, however large the values are.
 #[test]
 fn large_values_make_short_pages() {
     let mut client = Client::new();
@@ -280,7 +280,7 @@ fn conditions_of_listings() {
     assert_eq!((failed.status.code, failed.etag), (503, None));
 }
 
-/// The time of a wait is over: the answer is the one to a listing that has not changed.
+/// A wait that times out gets the same response as an unchanged listing.
 #[test]
 fn a_wait_ends_like_a_plain_listing() {
     let mut client = filled(&["a", "b"]);
@@ -300,7 +300,7 @@ fn a_wait_ends_like_a_plain_listing() {
     }
 }
 
-/// What is wrong with values and watch is not the form.
+/// The message names the conflict between `values` and `watch`, not the `Accept` header.
 #[test]
 fn values_mean_nothing_with_watch() {
     for headers in ["", JSON] {

@@ -1,4 +1,4 @@
-//! What clients are told, byte by byte, without sockets: a connection, the requests and the answers.
+//! The HTTP API, byte by byte and without sockets: connections, requests and responses.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
 
 mod access;

@@ -1,4 +1,5 @@
-//! The OpenAPI document is true: what it names is there, what is there is named, and every answer is as it says.
+//! The OpenAPI document lists exactly the paths, methods and parameters of the server. `scripts/api.sh` checks responses
+//! against its schemas.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +28,7 @@ impl Document {
         Document(answer.json())
     }
 
-    /// What a `$ref` means; anything else means itself.
+    /// The target of a `$ref`. Any other value is returned as it is.
     fn resolve<'a>(&'a self, value: &'a Value) -> &'a Value {
         match value.get("$ref") {
             None => value,
@@ -57,13 +58,13 @@ impl Document {
 }
 
 impl Operation<'_> {
-    /// The names of the parameters at this place.
-    fn parameters(&self, place: &str) -> BTreeSet<String> {
+    /// The names of the parameters whose `in` is `location`.
+    fn parameters(&self, location: &str) -> BTreeSet<String> {
         let common = self.document.0["paths"][self.path].get("parameters");
         let lists = [common, self.operation.get("parameters")];
         let all = lists.into_iter().flatten().flat_map(|list| list.as_array().unwrap());
         all.map(|parameter| self.document.resolve(parameter))
-            .filter(|parameter| parameter["in"] == place)
+            .filter(|parameter| parameter["in"] == location)
             .map(|parameter| parameter["name"].as_str().unwrap().to_owned())
             .collect()
     }
@@ -74,7 +75,7 @@ impl Operation<'_> {
 }
 
 #[test]
-fn the_document_is_of_this_version_and_whole() {
+fn the_document_is_current_and_complete() {
     let document = Document::get();
     assert_eq!(document.0["openapi"], "3.1.0");
     assert_eq!(document.0["info"]["version"], env!("CARGO_PKG_VERSION"));
@@ -107,7 +108,7 @@ fn the_document_is_of_this_version_and_whole() {
     assert_eq!(ids.len(), document.operations().len(), "every operation has its own name");
 }
 
-/// Every path and method of the document is there, and no others are at its paths.
+/// The server allows exactly the methods that the document lists for each path.
 #[test]
 fn paths_and_methods() {
     let document = Document::get();
@@ -127,8 +128,8 @@ fn paths_and_methods() {
     }
     let listed = Client::new().tell("GET", "/", "", "");
     for line in listed.text().lines().filter(|line| line.starts_with("  ") && line.contains(" /")) {
-        let place = line.split_whitespace().find(|word| word.starts_with('/')).unwrap();
-        let path = place
+        let location = line.split_whitespace().find(|word| word.starts_with('/')).unwrap();
+        let path = location
             .split('?')
             .next()
             .unwrap()
@@ -144,7 +145,7 @@ fn paths_and_methods() {
 fn parameters() {
     let document = Document::get();
     for operation in document.operations() {
-        let target = format!("{}?nobody-knows-this", operation.target());
+        let target = format!("{}?bogus", operation.target());
         let mut client = Client::new();
         client.feed(request(&operation.method, &target, "", "x"));
         let sent = String::from_utf8(client.sent.clone()).unwrap();
@@ -165,7 +166,7 @@ fn parameters() {
     }
 }
 
-/// What may happen to any request may happen to every operation.
+/// Every operation lists the errors that any request can get.
 #[test]
 fn every_operation_names_the_common_failures() {
     let document = Document::get();
@@ -184,10 +185,9 @@ fn every_operation_names_the_common_failures() {
     }
 }
 
-/// No answer is right in a cache, and none may be changed on its way: not one of any route, nor one that the connection
-/// gives by itself.
+/// No response may be cached or transformed: neither those of routes, nor those that the connection generates itself.
 #[test]
-fn every_answer_says_that_it_may_not_be_kept() {
+fn every_response_forbids_caching() {
     let check = |client: &Client, what: &str| {
         let sent = String::from_utf8_lossy(&client.sent);
         let head = sent.split("\r\n\r\n").next().unwrap_or_default();

@@ -14,7 +14,7 @@ use support::http::{Client, get, parse};
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// With answers in any order and output taken in any amounts, the order holds and so do the bounds.
+    /// The node responds in any order, and the socket takes any number of bytes at a time.
     #[test]
     fn any_order_of_answers(
         steps in vec((any::<Index>(), 0usize..20_000, any::<bool>()), 1..300),

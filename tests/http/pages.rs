@@ -1,4 +1,4 @@
-//! Pages about a node and its cluster (first page, health, readiness, status), and requests to hand leadership over.
+//! The status pages (first page, health, readiness, cluster), and requests to transfer leadership or remove a member.
 
 use keva::api::{
     Action, Member, NodeView, StatusPage, describe, health_text, no_such_node, render_ready, render_remove,
@@ -28,7 +28,7 @@ pub(crate) const LINK: PeerLinkStatus<'_> = PeerLinkStatus {
     refusal: None,
 };
 
-/// What the first of these nodes shows, at 1,000. Only the second one is connected, with this link.
+/// The view of the first node at time 1,000. Only the second node is connected, with this link.
 pub(crate) fn view_of<'a>(
     status: &ReplicaStatus,
     nodes: &'a [members::Member],
@@ -174,10 +174,10 @@ fn cluster_status() {
     assert_eq!((&b["role"], &b["match"], &b["lag"]), (&"follower".into(), &20.into(), &1.into()));
     assert_eq!((&b["last_contact_ms"], &b["connected"]), (&10.into(), &true.into()));
     let c = &json["members"][2];
-    assert!(c["role"].is_null(), "nobody knows what it does");
+    assert!(c["role"].is_null(), "its role is unknown");
     assert_eq!((&c["match"], &c["lag"], c["last_contact_ms"].is_null()), (&0.into(), &21.into(), true));
 
-    // It runs with the table of the host that it has replaced. A loopback address means nothing to others.
+    // The node still has the `[[node]]` table of the host that it replaced. A loopback address is of no use to others.
     for (there, shown) in [("192.0.2.9", "192.0.2.9"), ("127.0.0.1", &nodes[1].address)] {
         let link = PeerLinkStatus { moved: Some(["10.0.0.1", there]), ..link };
         let page = self::json(&describe(StatusPage::Cluster, &view_of(&status, &nodes, link)));
@@ -208,9 +208,9 @@ fn cluster_status() {
     assert_eq!(leader.status.code, 503);
 }
 
-/// What an operator sees of standing, disk and snapshot.
+/// What an operator sees of the vote, the disk and the snapshot.
 #[test]
-fn health_is_told() {
+fn health_is_reported() {
     let healthy = ReplicaStatus {
         snapshot: Some(SnapshotMeta { last: EntryId::new(Term(3), Index(90)), bytes: 4_096, crc: 1 }),
         log_start: EntryId::new(Term(3), Index(80)),
@@ -256,7 +256,7 @@ fn health_is_told() {
         assert!(detail.contains(part), "{detail}");
     }
     assert!(!detail.contains('\n'), "{detail}");
-    // Whoever asks whether the node is ready never gets a 507.
+    // `/readyz` never responds with 507.
     let full = render_ready(false, &reply(0, Outcome::NotApplied(NotApplied::DiskFull)), &view);
     assert_eq!(full.status.code, 503);
 }
@@ -290,7 +290,7 @@ fn readiness() {
 }
 
 #[test]
-fn requests_to_hand_over() {
+fn requests_to_transfer_leadership() {
     let asked = |target: &str| Client::understood("POST", target, "", "");
     let transfer_leader =
         |to: Option<&str>, timeout_ms| Action::TransferLeader { to: to.map(Into::into), timeout_ms };
@@ -307,7 +307,7 @@ fn requests_to_hand_over() {
         ("POST", "?from=a", 400),
         ("POST", "?timeout=0s", 400),
         ("GET", "?to=host1", 400),
-        ("POST", "?to=nobody", 400),
+        ("POST", "?to=host9", 400),
         ("POST", "?to=host1", 200),
         // Curl sends `-X POST` without a length.
         ("POST", "", 200),
@@ -318,7 +318,7 @@ fn requests_to_hand_over() {
 }
 
 #[test]
-fn ends_of_a_hand_over() {
+fn outcomes_of_a_leadership_transfer() {
     let nodes = [node(1, "host1"), node(2, "host2")];
     let view = view_of(&status(), &nodes, LINK);
     let (any, host2) =
@@ -341,9 +341,9 @@ fn ends_of_a_hand_over() {
     }
     let done = render_transfer(Outcome::HandedOver(NodeId(2)), &view);
     assert_eq!((done.status.code, done.body.as_slice()), (200, &b"host2\n"[..]));
-    let nobody = no_such_node("x", &view);
-    assert_eq!(nobody.detail, "no node is called \"x\"; the nodes are host1, host2");
-    assert_eq!(nobody.status.code, 400);
+    let unknown = no_such_node("x", &view);
+    assert_eq!(unknown.detail, "no node is called \"x\"; the nodes are host1, host2");
+    assert_eq!(unknown.status.code, 400);
 }
 
 #[test]
@@ -362,9 +362,9 @@ fn requests_to_remove_a_member() {
     }
 }
 
-/// Gone is said only of who is gone, and who is needed is told why.
+/// Only a completed removal gets 200. A refusal gives its reason.
 #[test]
-fn ends_of_a_removal() {
+fn outcomes_of_a_removal() {
     let nodes = [node(1, "host1"), node(2, "host2"), node(3, "host3")];
     let view = view_of(&status(), &nodes, LINK);
     let rows = [

@@ -1,4 +1,4 @@
-//! Who may do what: tokens, their rights, and what answers tell those who have none.
+//! Authorization: tokens, their rights, and what responses reveal to clients without rights.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ fn rights(read: &[&str], write: &[&str]) -> Rights {
     Rights { read: list(read), write: list(write) }
 }
 
-/// A node called `h` that knows these.
+/// A client of a node called `h` that knows these tokens.
 pub(crate) fn client(tokens: &[(&Token, Rights)], anonymous: Option<Rights>) -> Client {
     let tokens = tokens.iter().map(|(token, rights)| (token.hash(), "web".to_owned(), rights.clone()));
     let access = Access::guarded(tokens, anonymous, Some("h:1".into()));
@@ -102,7 +102,7 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
 fn every_request_needs_its_right() {
     let token = Token::random();
     let unknown = Token::random();
-    let everybody = [
+    let grants = [
         (rights(&[], &[]), &[Needs::Nothing, Needs::Token][..]),
         (rights(&["db/", "app/k/"], &["x"]), &[Needs::Nothing, Needs::Token]),
         (rights(&["app/"], &["db/"]), &[Needs::Nothing, Needs::Token, Needs::Read]),
@@ -127,8 +127,8 @@ fn every_request_needs_its_right() {
             (text.split_once("\r\n\r\n").unwrap().0.to_owned(), client.calls.len())
         };
         let status = |head: &str| head[9..12].parse::<u16>().unwrap();
-        let refused = |(head, calls): (String, usize), expected: u16, who: &str| {
-            assert_eq!((status(&head), calls), (expected, 0), "{method} {target} {body} by {who}");
+        let refused = |(head, calls): (String, usize), expected: u16, caller: &str| {
+            assert_eq!((status(&head), calls), (expected, 0), "{method} {target} {body} by {caller}");
             let is_challenged = head.matches("WWW-Authenticate: ").count() == 2;
             assert_eq!(
                 (is_challenged, head.contains("Keva-Node")),
@@ -136,7 +136,7 @@ fn every_request_needs_its_right() {
                 "{head}"
             );
         };
-        for (rights, allowed) in &everybody {
+        for (rights, allowed) in &grants {
             for is_anonymous in [false, true] {
                 let headers = if is_anonymous { String::new() } else { bearer(&token) };
                 let answer = ask(Some(rights), is_anonymous, &headers);
@@ -148,7 +148,7 @@ fn every_request_needs_its_right() {
             }
         }
         if *needs != Needs::Nothing {
-            refused(ask(None, true, ""), 401, "nobody");
+            refused(ask(None, true, ""), 401, "no token");
         }
         for credentials in [
             bearer(&unknown),
@@ -196,7 +196,7 @@ fn tokens_are_passwords_too() {
     }
 }
 
-// A token proves more than a name, but browsers add passwords by themselves.
+// With a token, any host name is accepted. `Origin` is still checked, because browsers add passwords automatically.
 #[test]
 fn names_do_not_matter_with_a_token() {
     let token = Token::random();
@@ -208,12 +208,12 @@ fn names_do_not_matter_with_a_token() {
     assert_eq!(ask(""), 421);
     assert_eq!(ask(&bearer(&token)), 200);
     assert_eq!(ask(&format!("{}Origin: http://other.example\r\n", bearer(&token))), 403);
-    // Nor does what a proxy says.
+    // A proxy's header grants no rights.
     let mut guarded = self::client(&[], None);
     assert_eq!(guarded.tell("GET", "/v1/storage/key/a", "X-Forwarded-For: 127.0.0.1\r\n", "").status, 401);
 }
 
-// Who has no right is told so before the body, and is not asked for it.
+// A client without the right is refused before it sends the body.
 #[test]
 fn strangers_need_not_send_their_bodies() {
     let mut client = client(&[], None);
@@ -227,33 +227,33 @@ fn strangers_need_not_send_their_bodies() {
     }
 }
 
-// Whoever uses the idempotency key of somebody else neither gets that one's outcome nor is in his way.
+// A client that uses another client's idempotency key neither gets that client's outcome nor blocks its write.
 #[test]
-fn idempotency_keys_are_everybodys_own() {
+fn each_token_has_its_own_idempotency_keys() {
     let (one, other) = (Token::random(), Token::random());
     let grants = [(&one, "app"), (&other, "app1")];
     let tokens = grants.map(|(token, name)| (token.hash(), name.to_owned(), Rights::all()));
     let access = Access::guarded(tokens, Some(Rights::all()), None);
     let hosts = HostNames::new(&["h"], &[]);
     let mut client = Client::with(Rc::new(ClientContext { access, hosts, ..ClientContext::default() }));
-    let mut add_as = |key: &str, who: &str, by: u8| {
-        let headers = format!("Idempotency-Key: {key}\r\n{who}");
+    let mut add_as = |key: &str, caller: &str, by: u8| {
+        let headers = format!("Idempotency-Key: {key}\r\n{caller}");
         let answer = client.tell("POST", &format!("/v1/storage/key/n?add={by}"), &headers, "");
         (answer.status, String::from_utf8(answer.body).unwrap())
     };
-    let mut add = |who: &str, by: u8| add_as("nightly", who, by);
+    let mut add = |caller: &str, by: u8| add_as("nightly", caller, by);
     assert_eq!(add(&bearer(&one), 1), (200, "1".into()));
     assert_eq!(add(&bearer(&other), 2), (200, "3".into()), "not what the first one was answered");
     assert_eq!(add("", 3), (200, "6".into()));
     assert_eq!(add(&bearer(&one), 1), (200, "1".into()), "its own first outcome");
     assert_eq!(add(&bearer(&one), 2).0, 422);
-    // Name and key together are the same text.
+    // Token name and key give the same text when they are concatenated.
     assert_eq!(add_as("1x", &bearer(&one), 1), (200, "7".into()));
     assert_eq!(add_as("x", &bearer(&other), 1), (200, "8".into()));
 }
 
-/// Who has all rights is nobody else on a node that asks for no token: a write is repeated there as the same one. Who has
-/// none to write takes no room from the outcomes of others.
+/// Root shares its idempotency keys with clients of nodes that ask for no token, so a write can be repeated there. A token
+/// that cannot write stores no outcomes, so it cannot evict those of others.
 #[test]
 fn not_every_idempotency_key_is_separated() {
     for (name, rights, expected) in
@@ -294,12 +294,12 @@ fn the_page_knows_what_its_reader_may_do() {
     );
 }
 
-/// A client with a token has the rights of anonymous clients and those of its token. A right to read is none to write.
+/// A client with a token has the rights of anonymous clients and those of its token. A read right does not allow writes.
 #[test]
 fn a_token_takes_no_rights_away_and_adds_its_own() {
     let token = Token::random();
-    let everybody = rights(&["news/"], &["box/"]);
-    let mut client = client(&[(&token, rights(&["app/"], &["own/"]))], Some(everybody));
+    let anonymous = rights(&["news/"], &["box/"]);
+    let mut client = client(&[(&token, rights(&["app/"], &["own/"]))], Some(anonymous));
     for (key, [reads, writes], [anonymous_reads, anonymous_writes]) in [
         ("news/a", [204, 403], [204, 401]),
         ("box/a", [204, 200], [204, 200]),
@@ -317,7 +317,7 @@ fn a_token_takes_no_rights_away_and_adds_its_own() {
             assert_eq!(client.tell(method, &target, &headers, "").status, status, "{method} {key} {headers}");
         }
     }
-    // No browser is led elsewhere: it has shown a token.
+    // A browser that has sent a token is not redirected.
     let headers = format!("Accept: text/html\r\n{}", bearer(&token));
     let said = client.tell("GET", "/v1/storage/key/db", &headers, "").member("detail");
     assert!(
@@ -329,7 +329,7 @@ fn a_token_takes_no_rights_away_and_adds_its_own() {
     assert!(said.contains("may not read all keys; it may write nothing and read nothing besides"), "{said}");
 }
 
-/// No request asks for what only leaders propose. If one ever does, it needs all rights.
+/// No request leads to a command that only leaders propose. If one ever does, it needs all rights.
 #[test]
 fn a_client_without_rights_proposes_nothing_for_the_leader() {
     for command in [Command::Tick, Command::Expire { keys: Vec::new() }] {
@@ -352,8 +352,8 @@ fn a_stranger_is_a_client_that_has_shown_no_token() {
     assert_eq!(Client::new().connection.stranger_since(), None, "that node asks for no token");
 }
 
-/// What a client on another host sends in plaintext can be read on the way. No answer may make it show a token there, and what
-/// needs none is answered as ever. Browsers are led to `https://`.
+/// Plaintext from another host can be read on the way, so no response may ask for a token. Requests that need no token work
+/// as usual. Browsers are redirected to `https://`.
 #[test]
 fn plaintext_is_never_asked_for_a_token() {
     let token = Token::random();
@@ -400,9 +400,9 @@ fn plaintext_is_never_asked_for_a_token() {
     }
 }
 
-/// Browsers are led to the same host, port, path and query, and never to a host that is not this node.
+/// A redirect keeps the host, port, path and query, and never goes to another host than this node.
 #[test]
-fn browsers_are_led_to_the_same_place() {
+fn browsers_are_redirected_to_the_same_url() {
     let target = "/v1/storage/keys?prefix=a%2F&limit=2";
     let absolute = format!("http://10.0.0.1:8380{target}");
     for (target, host, place) in [
@@ -461,8 +461,7 @@ fn requests() -> impl Strategy<Value = (&'static str, String, String, String)> {
 }
 
 proptest! {
-    // Whatever is asked, and whatever the rights are, the answer is the same when all keys are changed that
-    // may not be read.
+    // For any request and any rights, the response does not depend on keys that the client may not read.
     #[test]
     fn answers_tell_nothing_of_other_keys(
         read in proptest::collection::vec(proptest::sample::select(&["a", "a/", "ab", "b/c", "c"][..]), 0..3),

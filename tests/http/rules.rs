@@ -1,10 +1,10 @@
-//! What a connection does with well-made and malicious requests: RFC 9112 and RFC 9110, as raw bytes.
+//! How a connection handles valid and malicious requests: RFC 9112 and RFC 9110, as raw bytes.
 
 use keva::limits::REQUEST_LINE_BYTES_MAX;
 
 use support::http::{self, Client};
 
-/// Whether the connection can be used on.
+/// Whether the connection can be used for further requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fate {
     Open,
@@ -39,7 +39,7 @@ fn with_headers(headers: &str) -> Vec<u8> {
     format!("PUT {K} HTTP/1.1\r\nHost: h\r\n{headers}\r\n").into_bytes()
 }
 
-/// Whatever leaves the end of a request in doubt is refused, and nothing after it is taken for a request.
+/// A request with ambiguous framing is refused, and no bytes after it are parsed as a request.
 #[test]
 fn framing_attacks() {
     let smuggled = "GET /livez HTTP/1.1\r\nHost: h\r\n\r\n";
@@ -168,7 +168,7 @@ fn request_lines() {
         ("HTTP/1.2", format!("GET / HTTP/1.2\r\n{host}"), 505, Closed),
         ("HTTP/3", format!("GET / HTTP/3\r\n{host}"), 505, Closed),
         ("HTTP/0.9", "GET /\r\n".into(), 400, Closed),
-        ("TLS hello behind an empty line", "\r\n\x16\x03\x01".into(), 400, Closed),
+        ("TLS hello after an empty line", "\r\n\x16\x03\x01".into(), 400, Closed),
         ("TLS hello", "\x16\x03\x01\x02\0\x01\0".into(), 400, Closed),
         ("Redis", "*1\r\n$4\r\nPING\r\n".into(), 400, Closed),
         ("binary", "\0\0\0\x01".into(), 400, Closed),
@@ -278,7 +278,7 @@ fn early_errors_and_bodies() {
         let request = format!("PUT {target} HTTP/1.1\r\nHost: h\r\n{headers}\r\n{body}");
         check(headers, request.as_bytes(), &[status], fate);
     }
-    // A body that means nothing is skipped too.
+    // A body that the request does not use is skipped, too.
     let get = format!("GET {K} HTTP/1.1\r\nHost: h\r\nContent-Length: 1000\r\n\r\n{body}");
     check("GET with a body", get.as_bytes(), &[204], Open);
     let delete =
@@ -286,9 +286,9 @@ fn early_errors_and_bodies() {
     check("DELETE with a body", delete.as_bytes(), &[200], Open);
 }
 
-/// Half a request never reaches the node, and says so when the client still listens.
+/// An incomplete request never reaches the node. The client gets 400 if it still reads.
 #[test]
-fn half_a_request_is_none() {
+fn an_incomplete_request_is_refused() {
     let whole = http::put("k", "value");
     for cut in 0..whole.len() {
         let mut client = Client::new();

@@ -1,4 +1,4 @@
-//! What a node says about its cluster: whether it works, what the next failure does, and what needs to be seen to.
+//! The summary of a cluster: whether it works, what the next failure would do, and which problems need attention.
 
 use keva::api::{Member, NodeView, StatusPage, describe, render_ready};
 use keva::peer::PeerLinkStatus;
@@ -12,8 +12,7 @@ use keva::util::time::Millis;
 use crate::pages::{LINK, json, status, text, view_of};
 use support::http::{node, view};
 
-/// Whoever has no space takes no writes, and is no help when another node fails. Nobody is told to found a cluster
-/// beside one that does not take him in.
+/// A node that is out of space accepts no writes. A node is never advised to create a cluster beside one that refuses it.
 #[test]
 fn what_is_wrong_is_in_the_summary() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
@@ -35,7 +34,7 @@ fn what_is_wrong_is_in_the_summary() {
         let members = nodes.iter().map(member).collect();
         let json = json(&describe(StatusPage::Cluster, &view(status.clone(), members)));
         assert!(json["summary"].as_str().is_some_and(|text| text.contains(summary)), "{json}");
-        // Whoever has met a cluster would found another one.
+        // A node that has met a cluster would create a second one if it followed this advice.
         let advises = json["summary"].as_str().is_some_and(|text| text.contains("restart one"));
         assert_eq!(advises, status.is_among_new, "{json}");
         assert_eq!(json["works"], works, "{json}");
@@ -45,7 +44,7 @@ fn what_is_wrong_is_in_the_summary() {
     }
 }
 
-/// Links between new nodes end with their greetings. Only the host that has not been met is down.
+/// Links between new nodes close after the greeting. Only the host that was never reached counts as down.
 #[test]
 fn at_the_first_start_only_missing_hosts_are_down() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
@@ -56,7 +55,7 @@ fn at_the_first_start_only_missing_hosts_are_down() {
     assert_eq!(json["problems"], serde_json::json!([down]));
 }
 
-/// The leader and a follower say the same of a member that does not count.
+/// The leader and a follower report the same about a member that does not count toward the majority.
 #[test]
 fn troubles_are_in_the_summary() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];

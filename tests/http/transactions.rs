@@ -31,7 +31,7 @@ fn refusal(body: impl AsRef<[u8]>) -> String {
 }
 
 #[test]
-fn all_that_there_is() {
+fn every_condition_and_operation_is_parsed() {
     let transaction = parse(
         r#" {"if":[{"key":"a","rev":12},{"key":"b","absent":true},{"value":"x","key":"c"},{"key":"d","exists":true},
             {"key":"e","value_base64":"//4="}],
@@ -65,7 +65,7 @@ fn all_that_there_is() {
     assert_eq!(parse("{\"then\":[],\"else\":[],\"if\":[]}").otherwise, Some(vec![]));
 }
 
-/// Every message names the place and what is wrong there.
+/// Every message names the position and what is wrong there.
 #[test]
 fn what_is_wrong_is_named() {
     let long = "k".repeat(KEY_BYTES_MAX + 1);
@@ -172,7 +172,7 @@ fn what_is_wrong_is_named() {
     }
 }
 
-/// Neither depth nor length nor number of what is wrong costs more than reading it once.
+/// Deeply nested, long or repeated errors are refused with a short message.
 #[test]
 fn hostile_json() {
     let deep = "[".repeat(400_000);
@@ -190,7 +190,7 @@ fn hostile_json() {
     }
 }
 
-/// The memory for a body that is refused is no large multiple of it.
+/// Parsing takes at most a small multiple of the size of the body.
 #[test]
 fn memory_is_bounded() {
     let empty = format!("{{\"then\":[{}{{}}]}}", "{},".repeat(300_000));
@@ -217,7 +217,7 @@ fn a_value_has_the_bound_of_a_written_one() {
         assert!(answer.member("detail").contains(": the value has 200001 bytes; at most 200000 are allowed"));
     }
     assert!(client.calls.is_empty() && !client.is_closing());
-    // Several that are each allowed make a body that is longer than any value.
+    // A body with several valid values may be longer than the longest value.
     let value = "v".repeat(VALUE_BYTES_MAX);
     let puts: Vec<String> = (0..5).map(|key| format!(r#"{{"put":"{key}","value":"{value}"}}"#)).collect();
     let body = format!(r#"{{"then":[{}]}}"#, puts.join(","));
@@ -314,7 +314,7 @@ fn heads_of_transactions() {
     assert_eq!(client.responses()[0].problem(), (411, "length-required".into()));
 }
 
-/// What is accepted keeps every rule, and what is not says why.
+/// An accepted transaction is valid. A refused one gets a reason.
 fn check(body: &[u8]) {
     match parse_transaction(body, VALUE_BYTES_MAX) {
         Ok(transaction) => {

@@ -1,4 +1,4 @@
-//! Writes of one key besides the plain ones: append, add, lives, idempotency keys.
+//! Writes of one key beyond the plain ones: append, add, TTLs, idempotency keys.
 
 use keva::api::{Action, Render, render};
 use keva::kv::command::{Condition, Write};
@@ -22,13 +22,13 @@ fn write(method: &str, target: &str, headers: &str, body: &str) -> Write {
 }
 
 #[test]
-fn append_adds_bytes_behind_the_value() {
+fn append_adds_bytes_to_the_value() {
     let mut client = Client::new();
     let first = client.tell("POST", &at("append"), "Content-Type: text/csv\r\n", "a,b\n");
     assert_eq!((first.status, first.text()), (200, "{\"done\":\"true\"}"));
     assert_eq!((first.header("etag"), first.header("keva-revision")), (Some("\"1\""), Some("1")));
     assert_eq!(client.tell("POST", &at("append"), "", "c,d\n").status, 200);
-    assert_eq!(client.tell("POST", &at("append"), "", "").status, 200, "nothing is something");
+    assert_eq!(client.tell("POST", &at("append"), "", "").status, 200, "an empty body is valid");
     let read = client.tell("GET", K, "", "");
     assert_eq!((read.text(), read.header("content-type")), ("a,b\nc,d\n", Some("text/csv")));
     assert_eq!(read.header("etag"), Some("\"3\""));
@@ -54,7 +54,7 @@ fn an_appended_value_has_the_bound_of_a_written_one() {
     assert_eq!(client.tell("GET", K, "", "").body.len(), VALUE_BYTES_MAX, "nothing was changed");
 }
 
-/// A too long body is refused before it is read, as for a plain write.
+/// A body that is too long is refused before it is read, as for a plain write.
 #[test]
 fn a_body_has_a_bound() {
     for query in ["append", "ttl=1s"] {
@@ -89,7 +89,7 @@ fn add_counts() {
 }
 
 #[test]
-fn what_is_no_number_and_what_overflows_is_a_conflict() {
+fn adding_to_text_and_overflow_are_conflicts() {
     let mut client = Client::new();
     for value in ["hello", "", "1.5", "1e3", "9223372036854775808", "0x1"] {
         client.tell("PUT", K, "", value);
@@ -142,9 +142,9 @@ fn wrong_parameters_of_writes() {
     }
 }
 
-/// `Keva-TTL` is what is left, in whole seconds, and never 0 before the time.
+/// `Keva-TTL` is the remaining time, rounded up to seconds, so it is never 0 before the key is due.
 #[test]
-fn what_is_left_of_a_life_is_told() {
+fn the_remaining_ttl_is_reported() {
     let mut client = Client::new();
     client.node.time = LogicalTime(1_000_000);
     client.tell("PUT", &at("ttl=30s"), "", "v");
@@ -160,7 +160,7 @@ fn what_is_left_of_a_life_is_told() {
         assert_eq!((unchanged.status, unchanged.header("keva-ttl")), (304, Some(left)));
     }
     client.tell("PUT", K, "", "w");
-    assert_eq!(client.tell("GET", K, "", "").header("keva-ttl"), None, "a write without a life clears it");
+    assert_eq!(client.tell("GET", K, "", "").header("keva-ttl"), None, "a write without a TTL clears it");
     assert_eq!(client.tell("GET", "/v1/storage/key/missing", "", "").header("keva-ttl"), None);
     // A node whose clock is behind the entry that it has just applied: no underflow, no wrong sign.
     let item = Item {
@@ -175,7 +175,7 @@ fn what_is_left_of_a_life_is_told() {
 }
 
 #[test]
-fn idempotency_keys_are_handed_on() {
+fn idempotency_keys_reach_the_node() {
     let longest = "k".repeat(64);
     for (method, target, body) in [
         ("PUT", K.to_owned(), "v"),
@@ -202,7 +202,7 @@ fn idempotency_keys_are_handed_on() {
     }
 }
 
-/// Whatever was remembered under a key can be shown, even if it is of another kind of write.
+/// Every stored outcome can be rendered, even if it belongs to another kind of write.
 #[test]
 fn every_outcome_has_an_answer() {
     let key = || String::from("a\"b");

@@ -1,7 +1,7 @@
-//! No circles: a file needs nothing from a file that needs it. Then every file can be read with those below it alone.
+//! No cycles: a file uses nothing from a file that uses it. So a reader needs only the files below the one at hand.
 //!
-//! A type's `impl` blocks may be spread over several files. Each of them names the type, and the type's file may need
-//! what is in them: there, the type's name counts for nothing. Neither do the tests inside files.
+//! A type's `impl` blocks may be spread over several files. Each of them names the type, and the type's file may use their
+//! methods, so that mention is ignored. Inline tests are ignored, too.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,7 +9,7 @@ use crate::paths::{Mention, mentions};
 use crate::rules::{Violation, module_path};
 use crate::tokens::{Token, tokens};
 
-/// That a file names something of another one.
+/// One file mentions an item of another file.
 struct Use<'a> {
     from: &'a str,
     line: usize,
@@ -17,7 +17,7 @@ struct Use<'a> {
     path: String,
 }
 
-/// The shortest circle through every use that is part of one, each circle once. `files` are names with their sources.
+/// For every use that is part of a cycle, the shortest such cycle, each once. `files` are names with their sources.
 pub(crate) fn check_circles(files: &[(&str, &str)]) -> Vec<Violation> {
     let uses = uses(files);
     let mut known = BTreeSet::new();
@@ -36,9 +36,9 @@ pub(crate) fn check_circles(files: &[(&str, &str)]) -> Vec<Violation> {
     violations
 }
 
-/// What each file names of others.
+/// All mentions of items of other files.
 fn uses<'a>(files: &[(&'a str, &str)]) -> Vec<Use<'a>> {
-    // Nobody imports the two roots, and they import everybody.
+    // No file imports the two crate roots, and they import all modules.
     let is_module = |name: &str| !module_path(name).is_empty();
     let modules: BTreeMap<Vec<String>, &str> = files
         .iter()
@@ -66,7 +66,7 @@ fn uses<'a>(files: &[(&'a str, &str)]) -> Vec<Use<'a>> {
     uses
 }
 
-/// The source up to its first module of tests, or for tests.
+/// The source up to its first inline module under `#[cfg(test)]`.
 fn without_tests(source: &str) -> &str {
     let is_module = |(at, _): &(usize, &str)| {
         let line = source[*at..].lines().nth(2).unwrap_or_default();
@@ -75,16 +75,16 @@ fn without_tests(source: &str) -> &str {
     source.match_indices("\n#[cfg(test)]\n").find(is_module).map_or(source, |(at, _)| &source[..at])
 }
 
-/// The types that these `impl` blocks are of.
+/// The types that have `impl` blocks in these tokens.
 fn implemented(tokens: &[Token]) -> BTreeSet<String> {
     let mut types = BTreeSet::new();
     for (at, token) in tokens.iter().enumerate() {
-        // Anywhere else, it is a type that is not named.
+        // In any other position, this is `impl Trait`.
         let before = at.checked_sub(1).map_or("}", |before| tokens[before].text.as_str());
         if token.text != "impl" || !matches!(before, "}" | "]" | ";") {
             continue;
         }
-        // The type is the last word outside of all brackets, before what limits it.
+        // The type is the last word outside of angle brackets, before `where` or the body.
         let (mut depth, mut name) = (0, "");
         for token in &tokens[at + 1..] {
             match token.text.as_str() {
@@ -100,7 +100,7 @@ fn implemented(tokens: &[Token]) -> BTreeSet<String> {
     types
 }
 
-/// The shortest way from one file to another.
+/// The shortest chain of uses from one file to another.
 fn way<'a, 'b>(uses: &'b [Use<'a>], from: &str, to: &str) -> Option<Vec<&'b Use<'a>>> {
     let mut reached = BTreeSet::from([from]);
     let mut ways = VecDeque::from([(from, Vec::new())]);

@@ -1,5 +1,5 @@
-//! The rules of the source tree: who may import whom, what the deterministic core must not touch, where unsafe code may
-//! be, and the form of files. The checker itself is checked with planted violations.
+//! The rules of the source tree: which module may import which, what the deterministic core must not use, where unsafe code
+//! may be, and the form of files. A planted violation of each rule tests the checker.
 
 mod circles;
 mod paths;
@@ -59,7 +59,7 @@ fn the_source_tree_keeps_the_rules() {
 }
 
 #[test]
-fn files_need_one_another_in_one_direction() {
+fn files_have_no_import_cycles() {
     let files = rust_files("src");
     let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
     let circles = circles::check_circles(&files);
@@ -67,7 +67,7 @@ fn files_need_one_another_in_one_direction() {
 }
 
 #[test]
-fn tests_say_what_they_are_and_are_short() {
+fn test_files_have_a_header_and_are_short() {
     let files = rust_files("tests");
     assert!(files.len() > 3, "the tests were not found");
     let heads = files.iter().filter_map(|(name, text)| rules::check_head(name, text));

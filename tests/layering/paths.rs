@@ -2,7 +2,7 @@
 
 use crate::tokens::{Token, tokens};
 
-/// Something that a file says.
+/// Something that a file mentions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Mention {
     /// A path in this crate, from its root: `["raft", "types"]`.
@@ -15,7 +15,7 @@ pub(crate) enum Mention {
     Elsewhere,
 }
 
-/// What a file says, each with its line. `module` is the file's own path in the crate.
+/// What a file mentions, each with its line. `module` is the file's own path in the crate.
 pub(crate) fn mentions(source: &str, module: &[String]) -> Vec<(usize, Mention)> {
     let tokens = tokens(source);
     let mut scanner = Scanner {
@@ -70,7 +70,7 @@ impl Scanner<'_> {
                 self.at += 1;
                 self.use_tree(&[]);
             }
-            // `::` behind `>` goes on with a type, any other begins a path.
+            // `::` after `>` continues a type. Any other `::` starts a path.
             "::" if self.at > 0 && self.tokens[self.at - 1].text == ">" => self.at += 1,
             "::" => {
                 self.at += 1;
@@ -86,7 +86,7 @@ impl Scanner<'_> {
         self.at += 1;
     }
 
-    /// A path or a word in the middle of code. Leaves the token behind it as the current one.
+    /// Reads a path or a word in the middle of code. The token after it becomes the current one.
     fn path(&mut self) {
         let line_at = self.at;
         let mut path = vec![self.peek(0).to_owned()];
@@ -144,7 +144,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// Files a path under the place that its first word leads to.
+    /// Records a path, and resolves `crate`, `self` and `super` in it.
     fn resolved(&mut self, line: usize, path: Vec<String>) {
         let mut base = match path[0].as_str() {
             "crate" | "keva" => Vec::new(),

@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::paths::{Mention, mentions};
 
-/// Most lines of a source file, without the tests at its end.
+/// The maximum number of lines in a source file, without the tests at its end.
 const LINES_MAX: usize = 550;
 /// The only files with unsafe code: one maps files, and one gives free memory back.
 const UNSAFE_FILES: [&str; 2] = ["src/storage/region.rs", "src/server/memory.rs"];
@@ -13,7 +13,7 @@ const UNSAFE_FILES: [&str; 2] = ["src/storage/region.rs", "src/server/memory.rs"
 const CORE: &[&str] = &["raft", "kv", "replica"];
 /// Packages that the core may use: they compute, and do nothing else.
 const CORE_PACKAGES: &[&str] = &["serde", "serde_bytes", "rmp_serde", "thiserror", "crc32c", "log"];
-/// Packages that nobody has added yet and that the core must not use then.
+/// Packages that are not dependencies yet, and that the core must not use if they are added.
 const FOREIGN_PACKAGES: &[&str] = &["rand", "getrandom", "libc", "tokio"];
 /// Parts of the standard library that read clocks, ask the system, or iterate in random order.
 const CORE_STD_BANNED: &[&[&str]] = &[
@@ -28,7 +28,7 @@ const CORE_STD_BANNED: &[&[&str]] = &[
     &["collections", "hash_map"],
     &["collections", "hash_set"],
 ];
-/// Names that the core must not say, wherever they come from.
+/// Names that the core must not mention, wherever they come from.
 const CORE_WORDS_BANNED: &[&str] = &[
     "Instant",
     "SystemTime",
@@ -237,7 +237,7 @@ fn import_rule(top: &str, allowed: &[&str], mention: &Mention) -> Option<String>
     Some(format!("{top} must not import {what}"))
 }
 
-/// No file is so long that nobody finds anything in it.
+/// Limits the length of a file, so that readers can find things in it.
 pub(crate) fn check_length(file: &str, source: &str) -> Option<Violation> {
     let (line, rule) = length_rule(source)?;
     Some(Violation::new(file, line, rule))
@@ -274,7 +274,7 @@ pub(crate) fn check_names<'a>(files: impl Iterator<Item = &'a str>) -> Vec<Viola
             report(format!("its folder exists: move it to {path}/mod.rs"));
         }
         for name in path.split('/').skip(1) {
-            // The folder of helpers without knowledge of Keva is the one place for such a name.
+            // src/util, for helpers that know nothing of Keva, is the only exception.
             let is_vague = VAGUE_NAMES.contains(&name) && !file.starts_with("src/util/");
             if is_vague {
                 report(format!("the name {name} says nothing; name what is inside"));

@@ -119,7 +119,7 @@ fn string_length(text: &str) -> Option<usize> {
 fn quote_length(text: &str) -> usize {
     let mut characters = text.char_indices().skip(1);
     match (characters.next(), characters.next()) {
-        // An escape: the character behind the backslash may be a quote itself.
+        // An escape: the character after the backslash may be a quote itself.
         (Some((_, '\\')), Some((at, escaped))) => {
             let behind = at + escaped.len_utf8();
             text[behind..].find('\'').map_or(text.len(), |end| behind + end + 1)

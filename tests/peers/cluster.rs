@@ -1,5 +1,4 @@
-//! Three whole nodes in one process, each with its loop in a thread of its own and its disk in memory: requests over
-//! real sockets, and a clean stop by a signal.
+//! A whole node in this process, with its loop in a thread and its disk in memory. Requests come over real sockets.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -24,7 +23,7 @@ use support::memory_storage::MemoryStorage;
 /// Signals reach every loop in this process, so the tests take turns.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// Where all nodes are. Nothing else on this machine uses that address.
+/// The address of the node. Nothing else on this machine uses it.
 fn address() -> &'static LoopbackAddress {
     static ADDRESS: OnceLock<LoopbackAddress> = OnceLock::new();
     ADDRESS.get_or_init(LoopbackAddress::take)
@@ -67,7 +66,7 @@ fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
     wait_for(what, || is_done().then_some(()));
 }
 
-/// Asks all nodes of this process to stop, also when a check fails: their threads must end for the test to end.
+/// Stops the node even if a check fails, because the test cannot end before its thread does.
 struct StopNodes;
 
 impl Drop for StopNodes {
@@ -76,8 +75,8 @@ impl Drop for StopNodes {
     }
 }
 
-/// With as many connections as there may be, one that is idle makes room. When none is, one too many is told so,
-/// and only who asks how the node is gets an answer.
+/// At the connection limit, an idle connection is closed for a new one. If none is idle, the new one gets 503, except for
+/// health checks and metrics.
 #[test]
 fn connections_are_limited() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -99,29 +98,29 @@ fn connections_are_limited() {
         wait_until("the node", || status("/readyz") == Some(200));
         let mut idle = hold("/livez").unwrap();
         let mut watching = Vec::new();
-        wait_until("two who are busy", || {
+        wait_until("two watchers", || {
             watching.extend(hold("/v1/storage/keys?watch"));
             watching.len() == 2
         });
-        assert_eq!(idle.read(&mut [0; 1]).unwrap(), 0, "it made room");
+        assert_eq!(idle.read(&mut [0; 1]).unwrap(), 0, "the idle connection was closed");
         assert_eq!(status(key), Some(503));
         for path in ["/livez", "/readyz", "/metrics", "/v1/cluster"] {
             assert_eq!(status(path), Some(200), "{path}");
         }
         watching.pop();
-        wait_until("room", || status(key) == Some(204));
+        wait_until("a free connection", || status(key) == Some(204));
         drop(watching);
         drop(stop);
         node.join().unwrap().unwrap();
     });
 }
 
-/// How often a node has asked its disk whether it is full. It does so when it takes a write, first of all.
+/// How often the node has asked its disk whether it is full. That is its first step when it accepts a write.
 static LOOKS: OnceLock<Arc<AtomicU64>> = OnceLock::new();
-/// The process stands still after so many of them, once.
+/// The clock jumps once, after that many questions, as if the process had been paused.
 static STANDS_STILL_AFTER: AtomicU64 = AtomicU64::new(u64::MAX);
 static STOOD_STILL_S: AtomicU64 = AtomicU64::new(0);
-/// Less than a connection may be idle.
+/// Shorter than the idle timeout of a connection.
 const STANDSTILL_S: u64 = 100;
 
 fn interrupted_time() -> Duration {
@@ -133,10 +132,9 @@ fn interrupted_time() -> Duration {
     uptime() + Duration::from_secs(STOOD_STILL_S.load(Ordering::SeqCst))
 }
 
-/// A life does not begin before its request, also when the process stands still between the look at the clock and
-/// the writing.
+/// A TTL does not start before its request, even if the process is paused between reading the clock and writing.
 #[test]
-fn a_life_does_not_begin_before_its_request() {
+fn a_ttl_does_not_start_before_its_request() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let config = configuration("");
     let port = config.nodes[0].user_port;
@@ -154,7 +152,7 @@ fn a_life_does_not_begin_before_its_request() {
             let count = stream.read(&mut answer).unwrap();
             String::from_utf8_lossy(&answer[..count]).into_owned()
         };
-        // Now and then the node has just something else to do, and stands still in another turn than that of the write.
+        // Sometimes the node is busy with something else, and the pause falls into another turn than the write.
         for round in 0..30 {
             assert!(ask("GET /livez HTTP/1.1").starts_with("HTTP/1.1 200 "));
             STANDS_STILL_AFTER.store(looks.load(Ordering::SeqCst), Ordering::SeqCst);

@@ -1,4 +1,4 @@
-//! Nodes that know one another's addresses and nothing else.
+//! How nodes find one another by address, even after they have moved, lost their disks or changed their names.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, Read, Write as _};
@@ -28,8 +28,8 @@ fn two_listeners() -> ([Listener; 2], [u16; 2]) {
     (listeners, ports)
 }
 
-/// Addresses are enough. One may lead back to the node itself, and two to the same other one. The others see where
-/// it is.
+/// Addresses are enough. One of them may lead back to the node itself, and two may lead to the same peer. A node learns its
+/// own address from its peers.
 #[test]
 fn addresses_lead_to_nodes() {
     let new_node = |id: u64| {
@@ -61,14 +61,14 @@ fn addresses_lead_to_nodes() {
         };
         assert!(node.seen.iter().any(has_met), "{:?}", node.seen);
     }
-    // Whoever was found is looked for when it is away.
+    // A peer that was found once is dialled again when it is down.
     nodes.remove(0);
     run_for(&mut nodes, 200);
     assert!(!nodes[0].is_connected_to(ids[0]));
     assert_eq!(nodes[0].peers.status().count(), 1);
 }
 
-/// Whoever has got what it lacked is no problem any more, although it was only known by its address.
+/// A refusal is no longer reported once its cause is gone, even for a peer that was known only by its address.
 #[test]
 fn a_refusal_ends_with_its_reason() {
     let ([here, there], [own, other]) = two_listeners();
@@ -91,9 +91,9 @@ fn a_refusal_ends_with_its_reason() {
     assert!(!is_refused(&nodes[0]));
 }
 
-/// A new node tells that a host of its file answers with another version of the protocol.
+/// A new node reports a host of its keva.toml that speaks another version of the protocol.
 #[test]
-fn another_version_is_told() {
+fn another_version_is_reported() {
     let listener = TcpListener::bind((LOOPBACK, 0)).unwrap();
     listener.set_nonblocking(true).unwrap();
     let new = Identity { membership: None, ..identity(1, 1) };
@@ -108,10 +108,10 @@ fn another_version_is_told() {
     });
 }
 
-/// A node was away while all whom it knows got other directories. It finds out who is there now. One whose file names
-/// nobody, and that has lost its data, is found by those who mean its earlier directory.
+/// While a node was down, all its peers got new directories and so new IDs. It finds them anyway. A node that has lost its
+/// data and knows no peer is found by those that dial its old ID.
 #[test]
-fn earlier_directories_are_gone() {
+fn peers_with_new_ids_are_found() {
     let start = |listener: Listener, ports: &[(u64, u16)], is_new: bool| {
         let id = listener.local_address().port().into();
         let own =
@@ -131,9 +131,10 @@ fn earlier_directories_are_gone() {
     }
 }
 
-/// A node that is no member yet, and whose list of them is older than all who are there, asks on through its file.
+/// A node that is not yet a member, and whose membership is older than all current nodes, keeps dialling the hosts of its
+/// keva.toml.
 #[test]
-fn an_old_list_of_members_is_no_end() {
+fn an_outdated_membership_does_not_stop_the_search() {
     let ([here, there], [own, other]) = two_listeners();
     let membership = identity(1, 1).membership.map(|it| Membership { listed: Index(0), ..it });
     let new = Identity { membership, ..identity(own.into(), 1) };
@@ -153,9 +154,9 @@ fn an_old_list_of_members_is_no_end() {
     });
 }
 
-/// A node whose name means nothing here is called back where it was seen.
+/// A node whose host name does not resolve here is dialled at the address from which it connected.
 #[test]
-fn an_unknown_name_is_no_end() {
+fn a_peer_with_an_unresolvable_name_is_reached() {
     let ([here, there], [own, other]) = two_listeners();
     let named = |port: u16| {
         let known = identity(port.into(), 1);
@@ -167,17 +168,17 @@ fn an_unknown_name_is_no_end() {
     run_until(&mut nodes, "one to reach the other", |nodes| nodes[1].is_connected_to(own.into()));
     let since = Instant::now();
     while !nodes[0].is_connected_to(other.into()) {
-        // The system may take its time for names, and there are pauses between them.
+        // Name lookups can be slow, and there are pauses between them.
         assert!(since.elapsed() < PATIENCE, "it is never called back");
         nodes[0].now = nodes[0].now.after(10);
         nodes.iter_mut().for_each(Node::turn);
     }
 }
 
-/// This node's file has an earlier place of somebody who calls: that of the host before it, where nobody answers, or
-/// its own one before it moved, where nobody listens. It is called back where it is long before the earlier place is given up.
+/// keva.toml has an old address for a peer that connects: that of the replaced host, which does not respond, or its own
+/// before it moved, where nothing listens. The node dials the new address long before the old one times out.
 #[test]
-fn who_calls_is_called_back_where_it_is() {
+fn a_peer_is_dialled_where_it_connects_from() {
     for has_moved in [false, true] {
         let (earlier, ([here, there], [own, caller])) = (listen(0), two_listeners());
         let id = if has_moved { caller.into() } else { 1 };
@@ -200,7 +201,7 @@ fn who_calls_is_called_back_where_it_is() {
     }
 }
 
-/// A peer calls from another address than before. As soon as the link to the earlier one ends, the new one is dialled.
+/// A peer connects from a new address. The node dials that address as soon as the link to the old one ends.
 #[test]
 fn a_peer_that_moves_is_dialled_there() {
     let (here, earlier) = (listen(0), TcpListener::bind((LOOPBACK, 0)).unwrap());
@@ -217,12 +218,12 @@ fn a_peer_that_moves_is_dialled_there() {
     let new = Puppet::greet_from(IpAddr::from([127, 0, 0, 2]), &nodes[0], &peer);
     drop(dialled);
     let dialled = Puppet::welcome(&mut nodes[0], &later, &peer);
-    // People are told, too.
+    // The status shows the move, too.
     let peers = &nodes[0].peers;
     assert_eq!(peers.status().next().and_then(|peer| peer.moved), Some(["127.0.0.1", "127.0.0.2"]));
     assert_eq!(peers.own_status().moved, Some(["192.0.2.9", "127.0.0.1"]), "its own file is wrong");
 
-    // It is away for so long that its earlier address is tried again. When it calls, no more time is spent on that.
+    // The peer is down for so long that its old address is tried again. That attempt is dropped when the peer connects.
     drop((old, new, dialled, earlier, later));
     run_until(&mut nodes, "the link to end", |nodes| !nodes[0].is_connected_to(port.into()));
     for _ in 0..ADDRESS_TIMEOUT_MS / 100 + 1 {
@@ -236,7 +237,7 @@ fn a_peer_that_moves_is_dialled_there() {
     assert!(nodes[0].now - back_at < CALLER_TIMEOUT_MS / 2, "{back_at} to {}", nodes[0].now);
 }
 
-/// A node that ran alone gets a name of its own with the first others. A new member reads the earlier lists first.
+/// A single node is renamed when the first others join. A new member reads the older configurations first.
 #[test]
 fn a_member_with_a_new_name_is_reached() {
     let (here, there) = (listen(0), TcpListener::bind((LOOPBACK, 0)).unwrap());
@@ -291,7 +292,7 @@ impl Socket for Dead {
     }
 }
 
-/// The network is back for one of the two nodes: the other one does not wait for what it sent before.
+/// A peer connects after a network outage. The node dials again at once and does not wait for its pending attempt.
 #[test]
 fn a_peer_that_calls_is_dialled_again_at_once() {
     let (here, network) = (listen(0), Dead::default());
@@ -304,8 +305,8 @@ fn a_peer_that_calls_is_dialled_again_at_once() {
     assert!(nodes[0].now < Millis(CONNECT_TIMEOUT_MS));
 }
 
-/// When the network is back after any time, a node is about to dial: the system's own tries get rarer and rarer. And it does
-/// not wait for them on a link that stood.
+/// The kernel retries less and less often, so the node keeps starting new attempts, and gives up silent links. Then it
+/// reconnects soon after an outage of any length.
 #[test]
 fn a_dead_network_is_tried_again_and_again() {
     for (heartbeat_ms, silence_ms) in [(10, 500), (100, 500), (300, 900), (30_000, 10_000)] {
@@ -326,15 +327,15 @@ fn a_dead_network_is_tried_again_and_again() {
     }
 }
 
-/// This node's file leads to a peer in its own way, and the peer is back after a while. It is met there again, whatever it
-/// says of itself.
+/// A peer advertises an address that does not work from here. After a restart, it is found again at the address in this
+/// node's keva.toml.
 #[test]
-fn the_way_in_the_file_is_never_forgotten() {
+fn the_configured_address_is_never_forgotten() {
     let ([here, there], [own, other]) = two_listeners();
     let member = identity(own.into(), 1);
     let start = |listener: Listener, starts: u64| {
         let known = identity(other.into(), starts);
-        // Nobody is there.
+        // Nothing listens there.
         let own_word = Member { address: "127.0.0.2".into(), keva_port: 1, ..known.own };
         Node::start(listener, Identity { own: own_word, ..known }, &[(own.into(), own)])
     };
@@ -342,7 +343,7 @@ fn the_way_in_the_file_is_never_forgotten() {
     let is_met = |nodes: &[Node]| nodes[0].is_connected_to(other.into());
     run_until(&mut nodes, "both to meet", is_met);
     drop(nodes.pop());
-    // Long enough for both places to be tried and given up.
+    // Long enough for both addresses to time out.
     for _ in 0..3 * ADDRESS_TIMEOUT_MS / 100 {
         nodes[0].now = nodes[0].now.after(100);
         nodes[0].turn();
@@ -351,9 +352,9 @@ fn the_way_in_the_file_is_never_forgotten() {
     run_until(&mut nodes, "both to meet again", is_met);
 }
 
-/// A member that has moved is no stranger where it is now.
+/// A member that has moved is not treated as a stranger at its new address.
 #[test]
-fn strangers_do_not_take_the_place_of_a_member_that_has_moved() {
+fn strangers_do_not_displace_a_member_that_has_moved() {
     let listener = listen(0);
     let (own, target) = (identity(1, 1), listener.local_address());
     let [file, moved] =

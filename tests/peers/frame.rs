@@ -1,4 +1,4 @@
-//! Frames: what goes in comes out, however the bytes are cut; nothing else comes out.
+//! The limits and checksums of frames. tests/decoders feeds them in random pieces.
 
 use keva::limits::{
     COUNTER_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, NODES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES,
@@ -45,7 +45,7 @@ fn every_flipped_bit_is_found() {
     }
 }
 
-/// A frame with a right checksum around any header.
+/// A frame with a correct checksum around any header.
 fn with_header(header: &[u8], tail: &[u8]) -> Vec<u8> {
     let len = ((header.len() + tail.len()) as u32).to_le_bytes();
     let header_len = (header.len() as u32).to_le_bytes();
@@ -91,7 +91,7 @@ fn the_largest_entry_fits() {
     assert_eq!(decode(&frame_of(message.clone())).expect("valid").expect("whole").message, message);
 }
 
-/// However many members have moved, and whatever their addresses are.
+/// The largest cluster, in which all members have moved to the longest addresses.
 #[test]
 fn the_longest_list_of_members_fits() {
     let process_id = ProcessId { incarnation: Incarnation(COUNTER_MAX), process: u64::MAX };
@@ -108,7 +108,7 @@ fn the_longest_list_of_members_fits() {
 }
 
 #[test]
-fn bytes_behind_a_message_without_any_are_refused() {
+fn unexpected_trailing_bytes_are_refused() {
     let plain = frame_of(Message::TimeoutNow);
     let header = &plain[FRAME_PREFIX_BYTES..];
     assert!(decode(&with_header(header, b"")).is_ok_and(|envelope| envelope.is_some()));

@@ -24,7 +24,7 @@ use crate::puppet::Puppet;
 use support::cluster::PATIENCE;
 use support::members::{member, membership};
 
-/// The number of every process, unless a test says otherwise.
+/// The random part of every process ID, unless a test says otherwise.
 const PROCESS: u64 = 5;
 pub(crate) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -36,10 +36,10 @@ pub(crate) struct Node {
     clock: Clock,
     /// What the clock showed in the last turn.
     looked_at: Millis,
-    /// Its own time. However long the machine stands still, it is a millisecond at most from one turn to the next.
+    /// The node's own time. It advances by at most a millisecond per turn, even if the machine stalls.
     pub(crate) now: Millis,
-    /// No time passes for it any more.
-    stands: bool,
+    /// Its time is frozen.
+    is_frozen: bool,
     pub(crate) listener: Listener,
     pub(crate) peers: Peers,
     pub(crate) seen: Vec<PeerEvent>,
@@ -60,7 +60,7 @@ impl Node {
             clock: Clock::start(),
             looked_at: Millis(0),
             now: Millis(0),
-            stands: false,
+            is_frozen: false,
             listener,
             peers,
             seen: Vec::new(),
@@ -80,7 +80,7 @@ impl Node {
     pub(crate) fn turn(&mut self) {
         self.poll.poll(&mut self.events, Some(Duration::ZERO)).unwrap();
         let looked_at = std::mem::replace(&mut self.looked_at, self.clock.now());
-        if self.looked_at > looked_at && !self.stands {
+        if self.looked_at > looked_at && !self.is_frozen {
             self.now = self.now.after(1);
         }
         let now = self.now;
@@ -122,7 +122,7 @@ fn tcp(poll: &Poll) -> Tcp {
     Tcp(Rc::new(poll.registry().try_clone().unwrap()))
 }
 
-/// Node ids are the nodes' ports here.
+/// In these tests, the ID of a node is its port.
 pub(crate) fn identity(node: u64, incarnation: u64) -> Identity {
     Identity {
         own: Member {
@@ -182,7 +182,7 @@ fn ports_of(nodes: &[Node]) -> Vec<(u64, u16)> {
     nodes.iter().map(|node| (node.id(), node.listener.local_address().port())).collect()
 }
 
-/// Turns of all nodes until `is_done`.
+/// Runs turns of all nodes until `is_done`.
 pub(crate) fn run_until(nodes: &mut [Node], what: &str, mut is_done: impl FnMut(&[Node]) -> bool) {
     let start = Instant::now();
     while !is_done(nodes) {
@@ -191,7 +191,7 @@ pub(crate) fn run_until(nodes: &mut [Node], what: &str, mut is_done: impl FnMut(
     }
 }
 
-/// Turns of all nodes until this much of the first one's time has passed.
+/// Runs turns of all nodes until this much of the first node's time has passed.
 pub(crate) fn run_for(nodes: &mut [Node], time_ms: u64) {
     let end = nodes[0].now.after(time_ms);
     run_until(nodes, "a while to pass", |nodes| nodes[0].now >= end);
@@ -208,18 +208,18 @@ fn a_frame_larger_than_the_socket_gets_through() {
     run_until(&mut nodes, "the frame", |nodes| nodes[1].seen.contains(&PeerEvent::Message(envelope.clone())));
 }
 
-/// A process that ends is noticed by all others, without any time-out, and only once.
+/// All other nodes notice a process that exits: without a timeout, and only once.
 #[test]
 fn the_end_of_a_process_is_noticed_at_once() {
     let mut nodes = cluster(3);
     let dead = nodes.remove(0);
     let dead_id = dead.id();
-    nodes.iter_mut().for_each(|node| node.stands = true);
+    nodes.iter_mut().for_each(|node| node.is_frozen = true);
     drop(dead);
     let lost = PeerEvent::Lost { peer: NodeId(dead_id) };
     let is_lost = |node: &Node| node.seen.contains(&lost);
     run_until(&mut nodes, "the loss to be noticed", |nodes| nodes.iter().all(is_lost));
-    nodes.iter_mut().for_each(|node| node.stands = false);
+    nodes.iter_mut().for_each(|node| node.is_frozen = false);
     run_for(&mut nodes, 100);
     for node in &nodes {
         assert_eq!(node.seen.iter().filter(|event| **event == lost).count(), 1);
@@ -227,10 +227,10 @@ fn the_end_of_a_process_is_noticed_at_once() {
     }
 }
 
-/// A node that stood still reads what others said before they went. Whoever asked to join may have done so since, and
-/// been removed.
+/// A paused node reads a request to join from a peer that has exited since. The peer may have joined and been removed in
+/// the meantime, so the request is dropped.
 #[test]
-fn who_has_gone_does_not_want_to_join() {
+fn a_join_request_of_a_lost_peer_is_dropped() {
     let mut nodes = cluster(2);
     let mut gone = nodes.remove(1);
     let (here, id) = (nodes[0].id(), gone.id());
@@ -244,10 +244,10 @@ fn who_has_gone_does_not_want_to_join() {
     assert!(messages.eq([&PeerEvent::Message(read_index(id, here, 2))]));
 }
 
-/// A process whose starts are counted back, or one with a start number of another process, is told of before its
-/// first message.
+/// A process whose incarnation is lower than before, or equal to that of another process, is reported before its first
+/// message.
 #[test]
-fn an_older_copy_of_a_disk_is_told_of() {
+fn an_older_copy_of_a_disk_is_reported() {
     let mut nodes = cluster(2);
     let (ports, id) = (ports_of(&nodes), nodes[1].id());
     let members = [ports[0].0, ports[1].0];
@@ -270,16 +270,16 @@ fn an_older_copy_of_a_disk_is_told_of() {
     }
 }
 
-/// What a process has sent that is gone counts no more as soon as a later one has greeted, whether on the same
-/// working directory or on another one: its disk may be gone with it.
+/// Once a newer process has greeted, messages of the old one are dropped, because its disk may be gone. This holds for the
+/// same working directory and for another one.
 #[test]
 fn a_later_process_silences_the_earlier_one() {
     for (is_same, incarnation) in [(true, 10), (false, 1)] {
         let mut nodes = cluster(1);
         let (target, peer) = (nodes[0].id(), 1);
-        // Nobody listens on that port: only the links from the peer matter here.
+        // Nothing listens on that port: only the links from the peer matter here.
         let ports = [(target, 0), (peer, 1)];
-        // Nobody knows a cluster yet: whoever has the name is that node.
+        // There is no cluster yet, so a node is identified by its name.
         let new_node = |id, start| Identity { membership: None, ..identity(id, start) };
         nodes[0].reset_peers(new_node(target, 1), &others(&ports, NodeId(target)));
         let old_process = new_node(peer, 9);
@@ -291,7 +291,7 @@ fn a_later_process_silences_the_earlier_one() {
         run_until(&mut nodes, "the greeting", |nodes| {
             nodes[0].peers.status().any(|peer| peer.version.is_some())
         });
-        // More than a link is read in a turn.
+        // More than the node reads from a link in one turn.
         let sent = old.send(peer, target, 1..u64::MAX);
         assert!(sent * hello.len() as u64 > PEER_READ_BYTES_PER_TURN_MAX as u64, "{sent} messages");
         let new_id = if is_same { peer } else { peer + 1 };
@@ -315,7 +315,7 @@ fn a_later_process_silences_the_earlier_one() {
         let expected = PeerEvent::Message(read_index(new_id, target, first));
         run_until(&mut nodes, "the new process's message", |nodes| nodes[0].seen.contains(&expected));
 
-        // A greeting of the earlier process that comes late changes nothing. Of another directory, nobody can tell.
+        // A late greeting of the old process changes nothing. With two directories, the node cannot tell which is older.
         if is_same {
             let mut late = Puppet::greet(&nodes[0], &old_process);
             run_until(&mut nodes, "the late greeting to be refused", |_| late.is_closed());
@@ -324,10 +324,10 @@ fn a_later_process_silences_the_earlier_one() {
     }
 }
 
-/// A link to an earlier process makes room for one to the process that has greeted. As long as that one's link stands,
-/// it is not lost, although nobody takes calls for it.
+/// The link to an old process is replaced by one to the process that has greeted. That process is not lost while its own
+/// link is up, even if nothing listens on its port.
 #[test]
-fn whoever_greets_is_there() {
+fn a_peer_with_an_incoming_link_is_not_lost() {
     let mut nodes = cluster(1);
     let (target, peer) = (nodes[0].id(), 1);
     let listener = TcpListener::bind((LOOPBACK, 0)).unwrap();
@@ -348,19 +348,19 @@ fn whoever_greets_is_there() {
     run_until(&mut nodes, "the loss to be noticed", |nodes| nodes[0].seen.contains(&lost));
 }
 
-/// Broken links to a process that still listens do not make it lost.
+/// A process that still listens is not lost, even if its links break.
 #[test]
 fn a_broken_link_alone_is_no_loss() {
     let mut nodes = cluster(2);
     let (ports, id) = (ports_of(&nodes), nodes[1].id());
-    // Its table with all sockets is dropped, its listening socket stays: nobody who dials is ever refused.
+    // All its links close, but its listening socket stays, so no connection is refused.
     nodes[1].reset_peers(identity(id, 1), &others(&ports, NodeId(id)));
     run_until(&mut nodes, "the link to come back", |nodes| nodes[0].links_made() == 2);
     assert!(!nodes[0].seen.iter().any(|event| matches!(event, PeerEvent::Lost { .. })));
 }
 
-/// Two processes with one identity may take the link to a third node from one another. They must do so in peace: not as
-/// fast as they can, for ever, with a line in the log each time.
+/// Two processes with one identity may displace each other's link to a third node. They must back off, and not reconnect as
+/// fast as they can with a log line each time.
 #[test]
 fn two_processes_with_one_identity_do_not_spin() {
     let mut nodes = cluster(2);
@@ -378,7 +378,7 @@ fn two_processes_with_one_identity_do_not_spin() {
     );
 }
 
-/// The same with working directories of their own, of which none is known to be the later one.
+/// The same with two working directories, of which neither is known to be the newer one.
 #[test]
 fn two_processes_with_one_identity_and_two_disks_do_not_spin() {
     let mut nodes = cluster(2);
@@ -393,7 +393,7 @@ fn two_processes_with_one_identity_and_two_disks_do_not_spin() {
     }
 }
 
-/// Connections that say nothing, or nonsense, keep no member out and do not pile up.
+/// Connections that send nothing, or nonsense, lock no member out and do not pile up.
 #[test]
 fn silent_and_noisy_strangers_do_not_keep_members_out() {
     let mut nodes = cluster(2);
@@ -417,7 +417,7 @@ fn silent_and_noisy_strangers_do_not_keep_members_out() {
         while stranger.read(&mut [0; 1024]).is_ok_and(|count| count > 0) {}
         stranger.read(&mut [0; 1]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
     };
-    // The last noisy one may have taken a silent one's place before it was refused.
+    // The last noisy one may have displaced a silent one before it was refused.
     let open = strangers.iter().filter(is_open).count();
     assert!((PEER_GREETINGS_MAX - 1..=PEER_GREETINGS_MAX).contains(&open), "{open} silent strangers");
     nodes.push(Node::start(listen(ports[1].1), identity(ports[1].0, 2), &ports));

@@ -1,4 +1,4 @@
-//! How nodes speak with one another: frames, links, and whole nodes in one process.
+//! Communication between nodes: frames, links, and a whole node in this process.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
 
 mod cluster;

@@ -10,7 +10,7 @@ use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 
 use crate::links::{LOOPBACK, Node, read_index, run_until};
 
-/// See the module's text.
+/// One end of a link, which the test controls.
 pub(crate) struct Puppet {
     pub(crate) stream: TcpStream,
 }

@@ -1,4 +1,4 @@
-//! Links of nodes that share a secret: who gets in, and what others see.
+//! Encrypted links between nodes that share a secret: which nodes are accepted, and what an eavesdropper sees.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -14,8 +14,7 @@ use keva::secrets::{Keyring, Secret};
 
 use crate::links::{LOOPBACK, Node, identity, listen, read_index, run_for, run_until};
 
-/// Two nodes with these secrets, a line each. The first one looks for the second one where `port` says, which is told the
-/// ports of both.
+/// Two nodes with these secrets, one per line. `port` gets the ports of both, and returns where the first dials the second.
 fn two_nodes(secrets: [&[&Secret]; 2], port: impl Fn([u16; 2]) -> u16) -> Vec<Node> {
     let listeners = [listen(0), listen(0)];
     let ids = [0, 1].map(|position| u64::from(listeners[position].local_address().port()));
@@ -33,9 +32,9 @@ fn are_connected(nodes: &[Node]) -> bool {
     nodes[0].is_connected_to(nodes[1].id()) && nodes[1].is_connected_to(nodes[0].id())
 }
 
-// Each step of replacing a secret, one node after the other, leaves the links in order; no setting does without one.
+// The links work at each step of a secret rotation. A node with a secret never connects to a node without it.
 #[test]
-fn whoever_shares_a_secret_is_let_in() {
+fn only_nodes_that_share_a_secret_connect() {
     let (old, new) = (&Secret::random(), &Secret::random());
     let good: [[&[&Secret]; 2]; 5] = [
         [&[old], &[old]],
@@ -61,7 +60,7 @@ fn whoever_shares_a_secret_is_let_in() {
     }
 }
 
-// A link that leads back to its own node is none, although both ends have the secret.
+// A link that leads back to its own node is rejected, although both ends have the secret.
 #[test]
 fn a_node_does_not_take_itself_for_another() {
     let secret = Secret::random();
@@ -89,7 +88,7 @@ fn answer(nodes: &mut [Node], bytes: &[u8]) -> Greeting {
     answer.unwrap().0
 }
 
-// A stranger's greeting, however right, is refused with a reason that helps operators.
+// A valid greeting without the secret is refused, with a reason that helps the operator.
 #[test]
 fn strangers_read_why_they_are_refused() {
     let secret = Secret::random();
@@ -106,7 +105,7 @@ fn strangers_read_why_they_are_refused() {
     }
 }
 
-// Whoever refuses the secret, and however often, is not told anything without it.
+// However often the other side refuses, the node never falls back to plaintext.
 #[test]
 fn a_refusal_does_not_open_the_link() {
     let (secret, listener) = (Secret::random(), TcpListener::bind(("127.0.0.1", 0)).unwrap());
@@ -132,7 +131,7 @@ fn a_refusal_does_not_open_the_link() {
     }
 }
 
-/// Hands everything on between one connection and the node at `port`, and keeps what the first side has sent.
+/// Relays one connection to the node at `port`, and records what the dialling side sends.
 fn record(port: u16) -> (u16, Arc<Mutex<Vec<u8>>>) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let (own, record) = (listener.local_addr().unwrap().port(), Arc::new(Mutex::new(Vec::new())));
@@ -151,7 +150,7 @@ fn record(port: u16) -> (u16, Arc<Mutex<Vec<u8>>>) {
     (own, record)
 }
 
-// Who listens sees no value, and who sends again what was said changes nothing, also while the link stands.
+// An eavesdropper sees no value, and a replay has no effect, even while the link is up.
 #[test]
 fn a_recording_is_of_no_use() {
     const VALUE: &[u8] = b"attack at dawn";
@@ -180,7 +179,7 @@ fn a_recording_is_of_no_use() {
         }
         nodes.iter_mut().for_each(|node| node.seen.clear());
         let mut again = TcpStream::connect(nodes[1].listener.local_address()).unwrap();
-        // The opening alone is accepted: what follows shows that nobody has its keys.
+        // The opening is accepted. The bytes after it show that the sender does not have its keys.
         for part in [&bytes[..72], &bytes[72..]] {
             again.write_all(part).unwrap();
             run_for(&mut nodes, 50);
@@ -192,7 +191,7 @@ fn a_recording_is_of_no_use() {
     }
 }
 
-/// A link may stand for months: both ends replace its keys at the same message.
+/// A link may be up for months. Both ends replace its keys at the same message.
 #[test]
 fn links_outlive_their_keys() {
     let secret = Secret::random();

@@ -1,4 +1,4 @@
-//! What `scripts/package` has for those who watch a cluster: rules for Prometheus, and a dashboard for Grafana.
+//! The monitoring files in `scripts/package`: alert rules for Prometheus, and a dashboard for Grafana.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -10,16 +10,16 @@ use support::cluster::{Cluster, wait_for};
 use support::metrics::Metrics;
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/package");
-/// Which rules fire, and for whom. Those about disks depend on the one that the test has.
+/// The alerts that fire, by instance. Disk alerts are left out: they depend on the disk of the test machine.
 const FIRING: &str =
     "count by (alertname, instance) (ALERTS{alertstate=\"firing\", alertname!~\"KevaDisk.*\"})";
-/// Only nodes with the operator's own certificate have it: see `an_expired_certificate_is_a_problem`.
+/// Only a node with the operator's own certificate has this metric: see `an_expired_certificate_is_a_problem`.
 const WITH_CERTIFICATE: &str = "keva_certificate_expiry_timestamp_seconds";
-/// How many samples Prometheus takes of each state of the cluster, two in a minute.
+/// How many samples Prometheus takes of each state of the cluster, at two per minute.
 const SAMPLES: usize = 20;
 
 #[test]
-fn they_ask_for_what_is_there() {
+fn rules_and_dashboard_use_existing_metrics() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let page = metrics(&mut cluster.client(leader));
@@ -36,7 +36,7 @@ fn they_ask_for_what_is_there() {
     }
 }
 
-/// Three nodes: all run, then the leader is killed, then another one. Prometheus is told what their pages said.
+/// Gives Prometheus the metrics of three states: all nodes run, the leader is killed, and a second node is killed.
 #[test]
 #[ignore = "needs promtool: scripts/check.sh alerts"]
 fn killed_nodes_are_noticed() {
@@ -57,7 +57,7 @@ fn killed_nodes_are_noticed() {
     let look = |cluster: &Cluster, up: &[usize]| -> [Option<Metrics>; 3] {
         [0, 1, 2].map(|node| up.contains(&node).then(|| metrics(&mut cluster.client(node))))
     };
-    // Prometheus sees the same pages for minutes, so they must not be those of a moment after an election.
+    // Prometheus sees the same metrics for minutes, so they must not be taken just after an election.
     let settled = |cluster: &Cluster, up: &[usize]| {
         let is_settled = |page: &Metrics| {
             page.value("keva_works") == 1.0 && page.value("keva_problems") == (3 - up.len()) as f64
@@ -97,7 +97,7 @@ fn killed_nodes_are_noticed() {
     promtool(&["test", "rules", &file("killed.yml", &test)], "/dev/null");
 }
 
-/// What Prometheus notes of these states, one after the other: every sample of every page, and who gave none.
+/// The time series of these states, one after the other: every sample of every node, and `up`.
 fn series(states: &[[Option<Metrics>; 3]]) -> String {
     let mut text = String::new();
     for node in 0..3 {

@@ -1,4 +1,4 @@
-//! Every status code that a cluster gives, over real sockets, and what curl makes of it.
+//! What real nodes report about their cluster, and how they respond without a majority.
 
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
 use support::http_message::Answer;
@@ -15,10 +15,10 @@ fn problem(answer: &Answer) -> serde_json::Value {
     problem
 }
 
-/// 503: surely without an effect. 504: nobody knows.
+/// 503 means that the request had no effect. 504 means that its outcome is unknown.
 #[test]
 fn without_a_majority() {
-    // Nobody is elected while the leader is paused.
+    // The election timeout is so long that no election starts while the leader is paused.
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time(LONG_WAIT_TIME));
     let leader = cluster.leader();
     let [one, two] = cluster.others(leader)[..] else { panic!("three nodes") };
@@ -40,7 +40,7 @@ fn without_a_majority() {
         );
     }
     cluster.node(leader).resume();
-    // This write is applied after the one with the unknown outcome, or in place of it.
+    // The write with the unknown outcome cannot be applied after this one.
     assert_eq!(client.ask("PUT", K, &[], b"last").status, 200);
 
     cluster.kill_at_once(&[leader, two]);

@@ -1,4 +1,4 @@
-//! The state as a file: what clients of real nodes are given, saved and brought back with the program's own commands.
+//! Backups of real nodes: `/v1/snapshot`, `keva backup` and `keva restore`.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -13,7 +13,7 @@ use support::cluster::{Cluster, PATIENCE, wait_for};
 use support::http_client::HttpClient;
 use support::node_process::NodeProcess;
 
-/// More than the buffers of two sockets take.
+/// This many values are more than the buffers of two sockets hold.
 const FILLING: usize = 20_000;
 const FILLING_VALUE_BYTES: usize = 1_000;
 
@@ -22,7 +22,7 @@ fn keva(directory: &Path, endpoint: SocketAddr, words: &[&str]) -> (i32, String,
     outcome(crate::program::keva(directory).args(words).env("KEVA_ENDPOINT", endpoint.to_string()))
 }
 
-/// Fills the keys between `a` and `z`, so that a snapshot has many pieces.
+/// Writes so many keys that a snapshot has many chunks.
 fn fill(client: &mut HttpClient) {
     let value = "v".repeat(FILLING_VALUE_BYTES);
     let keys: Vec<usize> = (0..FILLING).collect();
@@ -34,15 +34,15 @@ fn fill(client: &mut HttpClient) {
     }
 }
 
-/// What `keva backup` gets from this node.
+/// Checks that `keva backup` gets all keys from this node.
 fn saved(cluster: &Cluster, node: usize) {
     let (code, stdout, stderr) =
         keva(cluster.directory(), cluster.client_address(node), &["backup", "saved"]);
     assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING), ""));
 }
 
-/// Whoever may write to the directory could have made the draft: to read what is saved, or to have another file overwritten.
-fn others_get_no_backup(cluster: &Cluster) {
+/// Another user of the directory could have created the `.part` file: to read the backup, or to overwrite another file.
+fn a_planted_part_file_is_refused(cluster: &Cluster) {
     let directory = cluster.directory();
     let (victim, draft) = (directory.join("victim"), directory.join("nightly.part"));
     write(&victim, "precious");
@@ -55,9 +55,9 @@ fn others_get_no_backup(cluster: &Cluster) {
     }
 }
 
-/// A client that does not read holds up others that want a snapshot, and nobody else; when its node stops, it sees that
-/// it has not got everything.
-fn a_slow_client_is_one_at_a_time(cluster: &mut Cluster, node: usize) {
+/// A client that does not read blocks other backups, but no other request. If the node stops, the client can see that its
+/// backup is incomplete.
+fn one_backup_runs_at_a_time(cluster: &mut Cluster, node: usize) {
     let mut slow = TcpStream::connect(cluster.client_address(node)).expect("it listens");
     slow.set_read_timeout(Some(PATIENCE)).expect("a socket option");
     slow.write_all(b"GET /v1/snapshot HTTP/1.1\r\nHost: h\r\n\r\n").expect("it reads");
@@ -71,14 +71,14 @@ fn a_slow_client_is_one_at_a_time(cluster: &mut Cluster, node: usize) {
     assert_eq!(client.ask("GET", "/v1/storage/key/k/00000", &[], b"").status, 200);
     cluster.node(node).terminate();
     cluster.node(node).wait_exit();
-    // A reset connection is as good a sign as an end without the last chunk.
+    // A reset shows this as well as a missing last chunk does.
     let _ = slow.read_to_end(&mut received);
     assert!(!received.ends_with(b"0\r\n\r\n"), "what is not whole must not look whole");
     cluster.start_node(node);
 }
 
-/// A node that stops while it asks whether it is up to date begins no snapshot that it could not end.
-fn a_stopping_node_begins_none(cluster: &mut Cluster, leader: usize, node: usize) {
+/// A node that is stopped during the read barrier does not start a snapshot that it could not finish.
+fn a_stopping_node_starts_no_backup(cluster: &mut Cluster, leader: usize, node: usize) {
     cluster.node(leader).pause();
     let mut client = TcpStream::connect(cluster.client_address(node)).expect("it listens");
     client.write_all(b"GET /v1/snapshot HTTP/1.1\r\nHost: h\r\n\r\n").expect("it reads");
@@ -92,8 +92,8 @@ fn a_stopping_node_begins_none(cluster: &mut Cluster, leader: usize, node: usize
     cluster.start_node(node);
 }
 
-/// The place of a client that has gone is free.
-fn who_goes_makes_room(cluster: &Cluster, node: usize) {
+/// The next backup can start when the client of the previous one has disconnected.
+fn a_disconnect_allows_the_next_backup(cluster: &Cluster, node: usize) {
     let mut gone = TcpStream::connect(cluster.client_address(node)).expect("it listens");
     gone.write_all(b"GET /v1/snapshot HTTP/1.0\r\n\r\n").expect("it reads");
     gone.read_exact(&mut [0]).expect("it begins");
@@ -102,17 +102,17 @@ fn who_goes_makes_room(cluster: &Cluster, node: usize) {
 }
 
 #[test]
-fn snapshots_of_a_cluster_that_works() {
+fn backups_of_a_running_cluster() {
     let mut cluster = Cluster::start(3);
     fill(&mut cluster.client(0));
-    others_get_no_backup(&cluster);
+    a_planted_part_file_is_refused(&cluster);
     let leader = cluster.leader();
     let follower = cluster.others(leader)[0];
-    a_slow_client_is_one_at_a_time(&mut cluster, follower);
-    who_goes_makes_room(&cluster, follower);
-    a_stopping_node_begins_none(&mut cluster, leader, follower);
+    one_backup_runs_at_a_time(&mut cluster, follower);
+    a_disconnect_allows_the_next_backup(&cluster, follower);
+    a_stopping_node_starts_no_backup(&mut cluster, leader, follower);
 
-    // What is left when the majority is lost for good.
+    // Only a stale backup works after the majority is lost.
     let (left, lost) = (leader, cluster.others(leader));
     cluster.kill_at_once(&lost);
     let directory = cluster.directory().to_owned();
@@ -124,12 +124,12 @@ fn snapshots_of_a_cluster_that_works() {
     assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING), ""));
 }
 
-/// Where a snapshot goes decides how it gets there. Nothing that is there already is broken by it.
-fn places_of_a_snapshot(directory: &Path, node: SocketAddr, saved: &str) {
-    // Not /dev/stdout: a mistake would replace that for the whole host.
+/// Backups to a pipe, a socket, a symbolic link and a locked file. None of these is damaged.
+fn backup_destinations(directory: &Path, node: SocketAddr, saved: &str) {
+    // Not /dev/stdout: a bug would replace that for the whole host.
     let (code, stdout, stderr) = keva(directory, node, &["backup", "/proc/self/fd/1"]);
     assert_eq!((code, stdout.lines().count(), stderr.as_str()), (0, saved.lines().count(), ""));
-    // Nobody reads to the end.
+    // The reader closes the pipe before the end.
     let mut child = Command::new(NodeProcess::program());
     child.args(["backup", "--endpoint", &node.to_string()]).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = child.spawn().expect("the program starts");
@@ -148,14 +148,14 @@ fn places_of_a_snapshot(directory: &Path, node: SocketAddr, saved: &str) {
     assert_eq!(target.lines().count(), saved.lines().count());
 
     let draft = File::create(directory.join("busy.part")).expect("a name that is free");
-    draft.lock().expect("nobody else has it");
+    draft.lock().expect("it is not locked");
     let (code, _, stderr) = keva(directory, node, &["backup", "busy"]);
     assert!(code == 1 && stderr.contains("another keva backup is writing it"), "{code} {stderr}");
     assert!(directory.join("busy.part").exists(), "it belongs to the other one");
 }
 
 #[test]
-fn what_was_saved_comes_back() {
+fn a_backup_is_restored() {
     let old = Cluster::start(1);
     let mut new = Cluster::start(1);
     let directory = old.directory().to_owned();
@@ -168,7 +168,7 @@ fn what_was_saved_comes_back() {
     put("bytes", &[("Content-Type", "image/png")], &[0, 255, 128]);
     put("empty", &[], b"");
     put("odd%0Akey%22", &[], b"1");
-    put("life?ttl=65m", &[], b"2");
+    put("expiring?ttl=65m", &[], b"2");
     // As JSON, these are longer than a transaction can be.
     put("large-text", &[("Content-Type", "a/b")], &[1; 300_000]);
     put("large-bytes?ttl=125m", &[], &[254; 1 << 20]);
@@ -180,7 +180,7 @@ fn what_was_saved_comes_back() {
     let saved = read(directory.join("saved"));
     let (code, stdout, _) = keva(&directory, old.client_address(0), &["backup"]);
     assert_eq!((code, stdout.lines().count()), (0, saved.lines().count()));
-    places_of_a_snapshot(&directory, old.client_address(0), &saved);
+    backup_destinations(&directory, old.client_address(0), &saved);
 
     write(directory.join("damaged"), saved.replacen("many/1\"", "many/l\"", 1));
     let endpoint = new.client_address(0);
@@ -190,11 +190,13 @@ fn what_was_saved_comes_back() {
     let (code, _, stderr) = keva(&directory, endpoint, &["restore", "all"]);
     let newest = format!("tail -n +{}", 1107 + 2 + 1);
     assert!(code == 2 && stderr.contains("several snapshots") && stderr.contains(&newest), "{code} {stderr}");
-    // If it takes long, it says how far it is.
+    // A slow restore prints its progress on standard error.
     let (code, stdout, stderr) = keva(&directory, endpoint, &["restore", "saved"]);
     assert_eq!((code, stdout.as_str()), (0, "1107\n"), "{stderr}");
-    for key in ["text", "bytes", "empty", "odd%0Akey%22", "life", "large-text", "large-bytes", "many/1099"] {
-        // Lives in steps of ten minutes, far from where one ends: the restored ones end a little later.
+    for key in
+        ["text", "bytes", "empty", "odd%0Akey%22", "expiring", "large-text", "large-bytes", "many/1099"]
+    {
+        // TTLs are compared in steps of ten minutes, because restored keys expire a little later.
         let get = |cluster: &Cluster| {
             let answer = cluster.client(0).ask("GET", &format!("/v1/storage/key/{key}"), &[], b"");
             let ttl =
@@ -223,8 +225,8 @@ fn what_was_saved_comes_back() {
     assert_eq!(new.client(0).ask("GET", "/v1/storage/keys?count", &[], b"").text(), "1107\n");
 }
 
-/// What `keva backup` of the version wrote whose working directories this one refuses.
-const SAVED_BY_THE_VERSION_BEFORE: &str = r#"{"keva_snapshot":1,"revision":5,"keys":4}
+/// A backup by the previous version. This version refuses the working directories of that one.
+const PREVIOUS_VERSION_BACKUP: &str = r#"{"keva_snapshot":1,"revision":5,"keys":4}
 {"put":"bin","value_base64":"AAH/Ymlu"}
 {"put":"config/name","value":"plain"}
 {"put":"short","value":"x","ttl":"2591999984ms"}
@@ -233,10 +235,10 @@ const SAVED_BY_THE_VERSION_BEFORE: &str = r#"{"keva_snapshot":1,"revision":5,"ke
 "#;
 
 #[test]
-fn what_the_version_before_has_saved_comes_back() {
+fn a_backup_of_the_previous_version_is_restored() {
     let cluster = Cluster::start(1);
     let directory = cluster.directory();
-    write(directory.join("saved"), SAVED_BY_THE_VERSION_BEFORE);
+    write(directory.join("saved"), PREVIOUS_VERSION_BACKUP);
     let restored = keva(directory, cluster.client_address(0), &["restore", "saved"]);
     assert_eq!(restored, (0, String::from("4\n"), String::new()));
     let get = |key: &str| cluster.client(0).ask("GET", &format!("/v1/storage/key/{key}"), &[], b"");

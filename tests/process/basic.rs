@@ -1,4 +1,4 @@
-//! A cluster of real processes does what the manual promises when nothing fails, and when too much does.
+//! Basic promises of real nodes: the first session of the original Keva, the largest value, and refusals to start.
 
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use support::workload::write_once;
 
 /// The configuration file of the original Keva's manual.
 const ORIGINAL: &str = include_str!("../support/original.toml");
-/// What the first Keva answered to a write, and this one too, to the byte.
+/// The response to a write, byte for byte as in the original Keva.
 const DONE: &str = r#"{"done":"true"}"#;
 
 fn get(client: &mut HttpClient, key: &str) -> Answer {
@@ -25,7 +25,7 @@ fn put(client: &mut HttpClient, key: &str, headers: &[(&str, &str)], body: &[u8]
     client.ask("PUT", &format!("/v1/storage/key/{key}"), headers, body)
 }
 
-/// Takes the ports of the original configuration away from other runs of this test. `None`: not allowed to use them.
+/// Reserves the ports of the original configuration against other runs of this test. `None` if they cannot be used.
 fn take_original_ports() -> Option<TcpListener> {
     let guard = wait_for("another run of this test to end", || TcpListener::bind(("127.0.0.1", 7_099)).ok());
     for port in [370, 371, 372, 380, 381, 382] {
@@ -81,7 +81,7 @@ fn original_walkthrough_works_verbatim() {
     assert_eq!((answer.status, answer.text().as_str()), (200, DONE), "deleting an absent key is no error");
 }
 
-/// Bytes that no one would guess, the same every time.
+/// Pseudo-random bytes, the same in every run.
 fn noise(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     fastrand::Rng::with_seed(42).fill(&mut bytes);
@@ -89,7 +89,7 @@ fn noise(length: usize) -> Vec<u8> {
 }
 
 #[test]
-fn largest_value_goes_around_and_a_larger_one_is_refused() {
+fn largest_value_is_replicated_and_a_larger_one_is_refused() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let followers = cluster.others(leader);
@@ -110,7 +110,7 @@ fn largest_value_goes_around_and_a_larger_one_is_refused() {
     assert_eq!((empty.status, empty.body.len()), (200, 0), "empty is not absent");
 }
 
-/// Starts a node that must refuse to run, and returns what it says.
+/// Starts a node that must refuse to run, and returns its log.
 fn refusal(node: &mut NodeProcess) -> String {
     let before = node.log_length();
     node.start();
@@ -175,16 +175,16 @@ fn node_of_another_cluster_is_not_let_in() {
         .expect("two of three nodes are a quorum");
     let mut stranger = cluster.client(2);
     wait_for("the stranger to take connections", || stranger.request("GET", "/livez", &[], b"").ok());
-    // Long enough for many attempts to get in.
+    // This is long enough for many attempts to connect.
     let answer = get(&mut stranger, "secret?timeout=2s");
     assert!(matches!(answer.status, 503 | 504), "{answer:?}");
-    assert_eq!(get(&mut stranger, "secret?consistency=stale").status, 503, "nobody lets it take part");
+    assert_eq!(get(&mut stranger, "secret?consistency=stale").status, 503, "it is not a member");
     let status = stranger.ask("GET", "/v1/cluster", &[], b"").text();
     assert!(status.contains("\"last\": 0,") && status.contains("\"standing\": \"new\""), "{status}");
     wait_said(&mut cluster, 2, 0, &["WARN", "called 'another'"]);
 }
 
-/// The cluster's configuration file, for a cluster of this name.
+/// Writes a copy of keva.toml with this cluster name, and returns its path.
 fn named_cluster(cluster: &Cluster, name: &str) -> std::path::PathBuf {
     let text = read(cluster.directory().join("keva.toml"));
     let copy = cluster.directory().join(format!("{name}.toml"));
@@ -195,7 +195,7 @@ fn named_cluster(cluster: &Cluster, name: &str) -> std::path::PathBuf {
 #[test]
 fn loopback_nodes_cannot_be_reached_from_outside() {
     let mut cluster = Cluster::start(1);
-    // Another address of this machine stands for the outside.
+    // Another loopback address stands in for an external one.
     let outside = LoopbackAddress::take();
     for address in [cluster.client_address(0), cluster.peer_address(0)] {
         TcpStream::connect(address).expect("reachable on its own address");
@@ -206,7 +206,7 @@ fn loopback_nodes_cannot_be_reached_from_outside() {
     cluster.node(0).assert_running();
 }
 
-// A client that goes away does not take its write with it, and does not hurt the node.
+// A write is applied even if its client disconnects.
 #[test]
 fn client_that_leaves_does_not_cancel_its_write() {
     let cluster = Cluster::start(3);

@@ -13,8 +13,8 @@ use support::cluster::{Cluster, ClusterOptions, report, wait_for};
 use support::http_client::HttpClient;
 
 const HOSTILE: &str = "<img src=x onerror='document.title = \"run\"'>";
-/// For scripts in the page: acts on what people see.
-const HANDS: &str = r"
+/// Helpers for scripts in the page. They act on what the user sees.
+const HELPERS: &str = r"
     const text = (id) => byId(id).textContent;
     const linkOf = (name) => [...byId('names').querySelectorAll('a')].find((link) => link.textContent === name);
     const fill = (id, value) => { byId(id).value = value; byId(id).dispatchEvent(new Event('input')); };
@@ -34,7 +34,7 @@ fn get(client: &mut HttpClient, key: &str) -> String {
 
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
-fn people_look_at_keys_and_change_them() {
+fn keys_are_browsed_and_edited() {
     let Some(mut browser) = Browser::start() else {
         return report("SKIPPED: there is no chromium, so the page at / was NOT tried in a browser");
     };
@@ -46,18 +46,18 @@ fn people_look_at_keys_and_change_them() {
         put(&mut client, key, value);
     }
     browser.open(&format!("http://{}/", cluster.client_address(position)));
-    browser.run(HANDS);
+    browser.run(HELPERS);
 
     browser.wait(r"/^Writes: \d.*Reads: \d/.test(text('graphs'))");
 
-    // Through the tree.
+    // Navigates through the tree of keys.
     browser.wait("linkOf('app/') && linkOf('page') && linkOf('<img>') && true");
     browser.run("linkOf('app/').click()");
     browser.wait("linkOf('deep/') && linkOf('colour') && true");
     browser.run("linkOf('colour').click()");
     browser.wait("text('key') === 'app/colour' && text('value') === 'blue'");
 
-    // Somebody else is faster.
+    // Another client writes first.
     browser.run("byId('edit').click()");
     put(&mut client, "app/colour", "green");
     browser.run("fill('draft', 'red'); byId('editor').requestSubmit()");
@@ -76,7 +76,7 @@ fn people_look_at_keys_and_change_them() {
     browser.wait("text('notice') === 'Saved.' && text('value') === 'red' && byId('editor').hidden");
     assert_eq!(get(&mut client, "app/colour"), "red");
 
-    // What others do is seen at once.
+    // Changes by other clients appear at once.
     put(&mut client, "app/new", "1");
     put(&mut client, "app/colour", "white");
     browser.wait("linkOf('new') && text('value') === 'white' && text('notice') === 'Saved.'");
@@ -84,7 +84,7 @@ fn people_look_at_keys_and_change_them() {
     browser.wait("question === 'Delete app/colour?' && text('notice') === 'Deleted.' && !linkOf('colour')");
     assert_eq!(get(&mut client, "app/colour"), "");
 
-    // What is stored is text, whatever it looks like.
+    // A value is shown as text, even if it looks like HTML.
     browser.run("linkOf('new').click(); fill('prefix', 'pa')");
     browser.wait("linkOf('page') && !linkOf('new')");
     browser.run("linkOf('page').click()");
@@ -92,7 +92,7 @@ fn people_look_at_keys_and_change_them() {
     assert_eq!(browser.run("text('value')"), HOSTILE);
     assert_eq!(browser.run("document.title.startsWith('Keva') && !document.querySelector('img')"), true);
 
-    // Spaces in front of deep JSON do not fill the memory.
+    // Indenting deeply nested JSON does not fill the memory.
     put(&mut client, "pages", &["[".repeat(10_000), "]".repeat(10_000)].concat());
     browser.wait("linkOf('pages') && true");
     browser.run("linkOf('pages').click()");
@@ -101,7 +101,7 @@ fn people_look_at_keys_and_change_them() {
     browser.run("linkOf('page').click()");
     browser.wait("text('key') === 'page'");
 
-    // Without the leader, the page works on, and says so.
+    // The page still works after the leader is killed, and reports the failure.
     cluster.node(leader).kill();
     let names = (1..=3).map(|number| format!("host{number}")).collect::<Vec<_>>();
     let problem = format!("text('problems').startsWith('{} is down')", names[leader]);
@@ -115,15 +115,15 @@ fn people_look_at_keys_and_change_them() {
 }
 
 const INSIDE: &str = "BROWSER_TEST_INSIDE";
-/// A network of its own, in which connections to the first address come from the second one, as if from another host.
+/// Sets up a network namespace in which connections to the first address come from the second, as if from another host.
 const TWO_HOSTS: &str = "ip link set lo up && ip addr add 10.99.0.1/32 dev lo && ip addr add 10.99.0.2/32 dev lo && \
                          ip route replace local 10.99.0.1 dev lo table local src 10.99.0.2 && exec \"$0\" \"$@\"";
 
-/// Nobody is asked for a password where others can read it.
+/// The browser never asks for a password that it would send in plaintext.
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
-fn a_browser_on_another_host_is_led_to_https() {
-    let name = "browser::a_browser_on_another_host_is_led_to_https";
+fn a_browser_on_another_host_is_redirected_to_https() {
+    let name = "browser::a_browser_on_another_host_is_redirected_to_https";
     if std::env::var_os(INSIDE).is_none() {
         let inside = |program: &str, words: &[&str]| {
             let mut command = Command::new("unshare");
@@ -157,7 +157,7 @@ fn a_browser_on_another_host_is_led_to_https() {
     browser.open(&format!("https://keva:{}@{address}/", Token::root(&secret).as_str()));
     browser.wait("document.title === 'Keva: host1'");
 
-    // Where some keys need no token, the page is there over http:// as well, and has a button for those who have one.
+    // If some keys need no token, the page is served over http:// as well, with a button to log in.
     cluster.node(0).kill();
     let mut file = OpenOptions::new().append(true).open(directory.join("keva.toml")).expect("it is there");
     file.write_all(b"[anonymous]\nread = ['public/']\n").expect("write the settings");

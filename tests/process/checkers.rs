@@ -1,4 +1,4 @@
-//! The checkers of histories find what they are there for: each test plants one error into a history that is right.
+//! The checkers of client histories accept correct histories and find planted errors.
 
 use support::history::{Action, History, Operation, Outcome, Version};
 use support::{linearizability, witness};
@@ -91,9 +91,9 @@ fn planted_errors_are_found() {
     assert_witness_finds(&history, "two writes at revision 2");
 }
 
-/// Writes that were under way at the same time, too many for all orders to be tried.
+/// There are too many concurrent writes to try all their orders.
 #[test]
-fn what_takes_too_long_is_decided_by_the_revisions() {
+fn revisions_decide_when_the_search_is_too_long() {
     let mut steps: Vec<_> = (1..=40).map(|value| put(value, 100 - value)).collect();
     steps.push(get(1, 99, 99));
     let mut history = sequential(&steps);

@@ -1,4 +1,4 @@
-//! The program from outside: flags, environment, exit codes and what it says on standard error.
+//! The command line of the program: flags, environment variables, exit codes and error messages.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -40,7 +40,7 @@ fn assert_refused(command: &mut Command, parts: &[&str]) {
     }
 }
 
-/// A program that is ended with the test.
+/// A process that is killed when the test ends.
 struct Running(Child);
 
 impl Drop for Running {
@@ -51,7 +51,7 @@ impl Drop for Running {
     }
 }
 
-/// Starts the program and gives its first `count` lines on standard error.
+/// Starts the program and returns its first `count` lines on standard error.
 fn first_lines(command: &mut Command, count: usize) -> Vec<String> {
     let mut child = Running(command.stderr(Stdio::piped()).stdout(Stdio::null()).spawn().expect("it starts"));
     let stderr = child.0.stderr.take().expect("it is piped");
@@ -107,7 +107,7 @@ fn manual_and_completions() {
 }
 
 #[test]
-fn help_on_what_has_no_text() {
+fn unknown_help_topics() {
     let directory = scratch();
     let ask = |topic: &str| outcome(keva(directory.path()).args(["help", topic]));
     let line = "keva: there is no text about lock; see keva lock --help\n";
@@ -117,7 +117,7 @@ fn help_on_what_has_no_text() {
     assert!(stderr.contains("\n  recipes   locks, counters"), "{stderr}");
 }
 
-/// Whoever asked for help may stop reading: that is no panic.
+/// The program does not panic if the reader of the help closes the pipe.
 #[test]
 fn help_into_a_closed_pipe() {
     let directory = scratch();
@@ -128,7 +128,7 @@ fn help_into_a_closed_pipe() {
     assert_eq!((code, stderr.as_str()), (0, ""));
 }
 
-/// A pipe without room for another byte, whose reader never reads.
+/// A full pipe whose reader never reads.
 fn full_pipe() -> (std::io::PipeReader, std::io::PipeWriter) {
     let (reader, writer) = std::io::pipe().expect("a pipe");
     let flags = rustix::fs::fcntl_getfl(&writer).expect("the pipe's flags");
@@ -138,7 +138,7 @@ fn full_pipe() -> (std::io::PipeReader, std::io::PipeWriter) {
     (reader, writer)
 }
 
-/// A process that has failed ends although nobody reads why: otherwise nobody starts it again.
+/// A failed process must exit even if it cannot print the reason. Otherwise it would never be restarted.
 #[test]
 fn a_failure_ends_the_program_although_standard_error_is_full() {
     let directory = scratch();
@@ -151,7 +151,7 @@ fn a_failure_ends_the_program_although_standard_error_is_full() {
     }
 }
 
-/// What a node answers to a request that ends the connection. `None` when it does not listen yet.
+/// The response to a request that closes the connection. `None` if the node does not listen yet.
 fn ask(address: (Ipv4Addr, u16), request: &str) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
@@ -161,7 +161,7 @@ fn ask(address: (Ipv4Addr, u16), request: &str) -> Option<String> {
     Some(answer)
 }
 
-/// A node whose standard error is a pipe that nobody reads serves, stops when asked to, and says nothing.
+/// A node serves requests and stops cleanly even if it cannot write its log.
 #[test]
 fn a_node_works_although_standard_error_is_full() {
     let directory = scratch();
@@ -174,7 +174,7 @@ fn a_node_works_although_standard_error_is_full() {
     write(directory.path().join("one.toml"), node);
     let (_reader, writer) = full_pipe();
     let mut command = keva(directory.path());
-    // At this level every turn says something.
+    // At this level, every turn logs a line.
     command.args(["--config-file", "one.toml", "--node-identity", "one", "--log-level", "trace"]);
     let mut child = Running(command.stderr(writer).spawn().expect("it starts"));
     let user = (ip, user_port);
@@ -203,13 +203,13 @@ fn wrong_usage_is_one_line_and_exit_code_2() {
     assert_refused(keva(path).arg("surplus"), &["unrecognized subcommand 'surplus'", "see keva --help"]);
     assert_refused(keva(path).args(["--log-level", "loud"]), &["log level \"loud\"", "use off, error, warn"]);
     assert_refused(keva(path).env("KEVA_LOG", "raft=loud"), &["log level \"raft=loud\""]);
-    // Help that nobody has asked for would be taken for success.
+    // If these printed the help, a script would take its exit code 0 for success.
     for words in [&["put", "k", "-hello"][..], &["edit", "-hourly", "--", "ls", "-h"], &["delete", "-h2"]] {
         assert_refused(keva(path).args(words), &["put -- before keys and values that begin with a dash"]);
     }
 }
 
-/// Whoever says which node it is means a cluster that is in a file.
+/// A node identity makes sense only together with a configuration file.
 #[test]
 fn an_identity_without_a_file_is_refused() {
     let directory = scratch();
@@ -220,9 +220,9 @@ fn an_identity_without_a_file_is_refused() {
     assert!(!path.join("keva-data").exists(), "nothing is made");
 }
 
-/// Habits of other tools.
+/// Users bring command names and flag positions from other tools.
 #[test]
-fn other_names_and_places_are_understood() {
+fn habits_from_other_tools_get_hints() {
     let directory = scratch();
     let path = directory.path();
     for (word, meant) in [
@@ -257,7 +257,7 @@ fn other_names_and_places_are_understood() {
     }
 }
 
-/// `keva check` has flags of its own; those of a node do not fit it.
+/// `keva check` has its own flags, and refuses those of a node.
 #[test]
 fn check_has_its_own_usage() {
     let directory = scratch();
@@ -274,7 +274,7 @@ fn check_has_its_own_usage() {
     std::fs::create_dir(path.join("empty")).expect("made");
     assert_refused(keva(path).args(["check", "--working-directory", "empty"]), &["empty"]);
     assert_refused(keva(path).arg("check").env("KEVA_WORKING_DIRECTORY", "elsewhere"), &["elsewhere"]);
-    // Variables for the node that the same shell runs are no reason to refuse.
+    // Variables that are meant for a node in the same shell are ignored.
     let variables = [("KEVA_CONFIG_FILE", "x"), ("KEVA_LOG", "info")];
     assert_refused(keva(path).args(["check", "--working-directory", "empty"]).envs(variables), &["empty"]);
 }
@@ -305,12 +305,12 @@ fn unknown_identity_lists_the_known_ones() {
         keva(directory.path()).args(config).args(["--node-identity", "host7"]),
         &["cluster.toml: there is no node 'host7'", "choose one of host1, host2", "--node-identity"],
     );
-    // The test's host is hardly called host1 or host2.
+    // This assumes that the test machine is not called host1 or host2.
     assert_refused(
         keva(directory.path()).args(config),
         &["(the name of this host)", "choose one of host1, host2", "KEVA_NODE_IDENTITY"],
     );
-    // A flag goes before its variable.
+    // A flag overrides its variable.
     assert_refused(
         keva(directory.path()).args(config).args(["--node-identity", "x"]).env("KEVA_NODE_IDENTITY", "host1"),
         &["there is no node 'x'"],
@@ -325,19 +325,19 @@ fn flags_and_variables_choose_the_node() {
             .env("KEVA_CONFIG_FILE", "cluster.toml")
             .env("KEVA_NODE_IDENTITY", "host2")
             .env("KEVA_WORKING_DIRECTORY", "data2"),
-        // The second one says that the directory was made.
+        // The second line says that the directory was created.
         2,
     );
     for part in [" INFO  keva: ", "node host2,", "clients on 127.0.0.1:28381", "data in data2"] {
         assert!(lines[0].contains(part), "{lines:?} lacks {part}");
     }
-    // An empty variable says nothing, also about what a command does not take.
+    // An empty variable counts as unset, even if the command does not use it.
     for name in ["KEVA_ACCESS_FILE", "KEVA_CONFIG_FILE", "KEVA_WORKING_DIRECTORY"] {
         let words = ["get", "a", "--endpoint", "127.0.0.1:1", "--timeout", "1s"];
         let (code, _, stderr) = outcome(keva(directory.path()).args(words).env(name, ""));
         assert!(code == 1 && stderr.contains("Connection refused"), "{name}: {stderr}");
     }
-    // The directory knows whose it is, whatever this host is called.
+    // The identity in the working directory overrides the host name.
     let words = ["--config-file", "cluster.toml", "--working-directory", "data2"];
     let lines = first_lines(keva(directory.path()).args(words), 1);
     assert!(lines[0].contains("node host2,"), "{lines:?}");

@@ -1,6 +1,6 @@
 //! The client commands as a shell sees them: exit codes, and what they print, byte for byte.
 
-use std::io::{BufRead as _, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -11,7 +11,7 @@ use crate::program::write;
 use support::cluster::{Cluster, wait_for};
 use support::node_process::NodeProcess;
 
-/// A shell that knows where the cluster is.
+/// Runs client commands with `KEVA_ENDPOINT` set.
 pub(crate) struct Shell {
     endpoint: String,
 }
@@ -46,7 +46,7 @@ impl Shell {
         Outcome { code: output.status.code().expect("no signal ends it"), stdout: output.stdout, stderr }
     }
 
-    /// What a command prints that does what it should.
+    /// Runs a command that must succeed, and returns its output.
     pub(crate) fn run(&self, words: &[&str]) -> String {
         self.run_on(words, b"")
     }
@@ -57,7 +57,7 @@ impl Shell {
         String::from_utf8(stdout).expect("text")
     }
 
-    /// What a command prints that fails with this code, and one line that has this part.
+    /// Runs a command that must exit with `code` and print one error line that contains `part`. Returns its output.
     pub(crate) fn fail(&self, words: &[&str], code: i32, part: &str) -> String {
         self.fail_on(words, b"", code, part)
     }
@@ -72,7 +72,7 @@ impl Shell {
         String::from_utf8(outcome.stdout).expect("text")
     }
 
-    /// Checks that a command fails also when nobody reads what it prints.
+    /// Checks that a command fails even if its output pipe is closed.
     fn fail_unread(&self, words: &[&str], input: &[u8]) {
         let mut child = self.spawn(words);
         drop(child.stdout.take());
@@ -81,7 +81,7 @@ impl Shell {
     }
 }
 
-/// One cluster for all of them: starting one takes longer than what they do.
+/// These checks share one cluster, because starting it takes longer than they do.
 #[test]
 fn commands_do_what_a_shell_expects() {
     let mut cluster = Cluster::start(3);
@@ -110,7 +110,7 @@ fn values(shell: &Shell, directory: &std::path::Path) {
             value.len()
         );
     }
-    // A program before the pipe that has failed must not cost the value.
+    // If the command before the pipe fails, the value must not be lost.
     shell.fail(
         &["put", "value"],
         2,
@@ -130,7 +130,7 @@ fn values(shell: &Shell, directory: &std::path::Path) {
     shell.run(&["put", "value", "--file", file]);
     assert_eq!(shell.run(&["get", "value"]), "from a file\n");
     shell.fail(&["put", "value", "--file", "missing"], 2, "cannot read missing: ");
-    // The node says so before it has read it all.
+    // The node responds before it has read the whole body.
     shell.fail_on(&["put", "value"], &long.repeat(4), 1, "1048576 bytes");
     assert_eq!(shell.run(&["delete", "value"]), "");
     assert_eq!(shell.run(&["delete", "value"]), "");
@@ -147,7 +147,7 @@ fn values(shell: &Shell, directory: &std::path::Path) {
     shell.fail(&["get", "a", "--timeout", "soon"], 2, "write 500ms, 30s");
     shell.fail(&["get", &"k".repeat(1025)], 2, "at most 1024");
     shell.fail(&["get", &"k".repeat(14_000)], 2, "longer than");
-    // The nodes have no secret to make a certificate of.
+    // The nodes have no secret, so they have no certificate.
     let encrypted = format!("https://{}", shell.endpoint.split(',').next().expect("there is a node"));
     let (code, reason) =
         if cfg!(feature = "tls") { (1, "may speak http:// only") } else { (2, "without TLS") };
@@ -163,7 +163,7 @@ fn values(shell: &Shell, directory: &std::path::Path) {
 fn defaults(shell: &Shell) {
     shell.run(&["put", "there", ""]);
     assert_eq!(shell.run(&["get", "there", "--default", "other"]), "");
-    assert_eq!(shell.run(&["get", "nobody", "--default", "-1"]), "-1");
+    assert_eq!(shell.run(&["get", "absent", "--default", "-1"]), "-1");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let stranger = listener.local_addr().expect("it listens").to_string();
     thread::spawn(move || {
@@ -172,12 +172,12 @@ fn defaults(shell: &Shell) {
         client.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").expect("it reads");
     });
     for (endpoint, reason) in [("127.0.0.1:1", "Connection refused"), (&stranger, "there is no key")] {
-        let words = ["get", "nobody", "--default", "x", "--timeout", "1s", "--endpoint", endpoint];
+        let words = ["get", "absent", "--default", "x", "--timeout", "1s", "--endpoint", endpoint];
         assert_eq!(shell.fail(&words, 1, reason), "");
     }
 }
 
-/// Prefixes are no patterns, because keys can have any character.
+/// A prefix is not a pattern, because keys can contain any character.
 fn patterns(shell: &Shell) {
     shell.run(&["put", "app/a", "1"]);
     for words in [&["keys", "app/*"][..], &["get", "--prefix", "app/*"], &["delete", "--prefix", "app/*"]] {
@@ -203,13 +203,13 @@ fn conditions(shell: &Shell) {
     assert_eq!(shell.run(&["get", "lock"]), "carl and dora");
     shell.run(&["put", "degrees", "-5"]);
     assert_eq!(shell.run(&["get", "degrees"]), "-5");
-    // One notation of times for all commands.
+    // All commands accept the same notation for durations.
     for command in ["lock", "once"] {
-        shell.run(&[command, "life", "--ttl", "1.5d", "--", "true"]);
+        shell.run(&[command, "expiring", "--ttl", "1.5d", "--", "true"]);
     }
-    shell.run(&["put", "life", "x", "--ttl", "1.5d"]);
-    assert!(shell.run(&["keys", "life", "--long"]).contains("\t129600\t"));
-    shell.fail(&["put", "life", "x", "--ttl", "3651d"], 2, "at most 3650d");
+    shell.run(&["put", "expiring", "x", "--ttl", "1.5d"]);
+    assert!(shell.run(&["keys", "expiring", "--long"]).contains("\t129600\t"));
+    shell.fail(&["put", "expiring", "x", "--ttl", "3651d"], 2, "at most 3650d");
     shell.run(&["put", "short", "x", "--ttl", "50ms"]);
     wait_for("the end of a key", || (shell.run_with(&["get", "short"], b"").code == 1).then_some(()));
 }
@@ -224,7 +224,7 @@ fn read_head(stream: &mut TcpStream) -> Vec<u8> {
     bytes
 }
 
-/// What is listed can be asked for, and a key is never taken for two.
+/// Every listed key can be read again, and no key looks like two.
 fn odd_keys(shell: &Shell, cluster: &Cluster) {
     let mut keys = [
         "odd/",
@@ -257,7 +257,7 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
     let answer = cluster.client(0).ask("PUT", "/v1/storage/key/odd/%00", &[], b"x");
     assert_eq!(answer.status, 200);
     assert!(shell.fail(&["keys", "-0", "odd/"], 1, "left out 1 keys that have the byte 0").ends_with("\0"));
-    // A key gives no commands to a terminal.
+    // A key cannot send control sequences to a terminal.
     shell.run(&["put", "escape/\x1b[2J", "x"]);
     let command = format!("'{}' keys escape/", NodeProcess::program().display());
     let mut terminal = Command::new("script");
@@ -276,8 +276,8 @@ fn many_keys(shell: &Shell) {
     let expected: String = (0..2700).map(|number| name(number) + "\n").collect();
     assert!(shell.run(&["keys", "many/"]) == expected, "every key once and in order");
     assert_eq!(shell.run(&["keys", "many/", "--count"]), "2700\n");
-    assert_eq!(shell.run(&["keys", "nobody/"]), "");
-    assert_eq!(shell.run(&["keys", "--count", "nobody/"]), "0\n");
+    assert_eq!(shell.run(&["keys", "absent/"]), "");
+    assert_eq!(shell.run(&["keys", "--count", "absent/"]), "0\n");
     assert_eq!(shell.run(&["delete", "--prefix", "many/"]), "2700\n");
     assert_eq!(shell.run(&["keys", "many/"]), "");
     shell.fail(&["delete", "--prefix", ""], 2, "prefix");
@@ -299,11 +299,11 @@ fn transactions(shell: &Shell, directory: &std::path::Path) {
     shell.fail_on(&["txn"], b"{", 2, "no transaction");
 }
 
-/// Nothing changes any more, and still `keva watch | head -1` ends.
+/// `keva watch | head -1` exits even if no further change comes.
 fn a_watch_ends_with_its_reader(shell: &Shell) {
     let mut child = shell.spawn(&["watch", "t", "--since", "0"]);
     child.stdout.take().expect("it is piped").read_exact(&mut [0]).expect("it has begun");
-    let code = wait_for("the end of a watch that nobody reads", || child.try_wait().expect("it is a child"));
+    let code = wait_for("the end of a watch without a reader", || child.try_wait().expect("it is a child"));
     assert_eq!(code.code(), Some(0));
 }
 
@@ -350,9 +350,9 @@ fn status(cluster: &mut Cluster, shell: &Shell) {
     assert_eq!(shell.fail(&["status", "--timeout", "100ms"], 1, "refused"), "");
 }
 
-/// Wherever a stream is cut, the next one begins behind the last whole revision, and nothing is printed twice.
+/// Wherever a stream is cut, the next one starts after the last complete revision, and no event is printed twice.
 #[test]
-fn a_watch_that_breaks_goes_on_where_it_was() {
+fn a_broken_watch_resumes_at_its_position() {
     let (first, second, third) = (
         "{\"event\":\"put\",\"key\":\"a\",\"revision\":8,\"value\":\"1\",\"more\":true}\n",
         "{\"event\":\"put\",\"key\":\"b\",\"revision\":8,\"value\":\"1\"}\n",

@@ -1,5 +1,5 @@
-//! Full disks under real processes: what makes the data grow is refused, the rest works, nothing that was acknowledged
-//! is lost, and space that comes back is used. And how small the files stay.
+//! Real nodes on full disks: writes that add data are refused, other requests work, no acknowledged write is lost, and the
+//! node recovers when there is space again.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -38,7 +38,7 @@ impl SmallDisk {
         Some(disk)
     }
 
-    /// Somebody else's file takes all the space that is left.
+    /// Fills the remaining space with a file that is not Keva's.
     fn fill(&self) {
         let mut ballast = File::create(self.ballast()).expect("a file on the disk");
         let block = vec![0x55; 64 << 10];
@@ -47,7 +47,7 @@ impl SmallDisk {
         while ballast.write_all(&rest).is_ok() {}
     }
 
-    /// That file goes.
+    /// Deletes the file that `fill` has written.
     fn make_space(&self) {
         std::fs::remove_file(self.ballast()).expect("it is there");
     }
@@ -59,12 +59,12 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: the node may just be ending.
+        // A lazy unmount, because the node may still be exiting.
         let _ = Command::new("umount").arg("-l").arg(&self.path).status();
     }
 }
 
-/// Writes new keys until the disk is full. What was acknowledged is in `kept`.
+/// Writes new keys until the disk is full. Adds the acknowledged writes to `kept`.
 fn write_until_full(client: &mut HttpClient, name: &str, kept: &mut Vec<Acknowledged>) -> Answer {
     let value = "0123456789abcdef".repeat(2_000);
     for number in 0..10_000 {
@@ -82,7 +82,7 @@ fn write_until_full(client: &mut HttpClient, name: &str, kept: &mut Vec<Acknowle
     panic!("320 MB do not fill the disk");
 }
 
-/// What works on a full disk, and what does not.
+/// Checks which requests work on a full disk, and which do not.
 fn assert_full(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     let refused = put(client, "more", &"x".repeat(20_000));
     assert_eq!(refused.status, 507, "{}", refused.text());
@@ -95,7 +95,7 @@ fn assert_full(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     let deleted = client.ask("DELETE", &target, &[], b"");
     assert_eq!(deleted.status, 200, "{}", deleted.text());
     assert_eq!(get(client, &target).status, 204);
-    // No larger than what it replaces.
+    // A value may be replaced by a smaller one.
     let smaller = kept.pop().expect("more than one was written");
     let answer = put(client, &smaller.key, "small");
     assert_eq!(answer.status, 200, "{}", answer.text());
@@ -108,7 +108,7 @@ fn assert_full(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     assert!(cluster.contains("\"disk_full\": true"), "{cluster}");
 }
 
-// Reads and deletions work, growth is refused, a restart works, and space that comes back is used.
+// Reads, deletions and a restart work, growth is refused, and the node notices when there is space again.
 #[test]
 fn a_full_disk_refuses_growth_and_recovers_by_itself() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(SMALL_FILES));
@@ -138,11 +138,11 @@ fn a_full_disk_refuses_growth_and_recovers_by_itself() {
     wait_said(&mut cluster, 0, offset, &["there is space again"]);
     write_some(&mut client, "after", 100, &mut kept);
     assert_all_there(&mut client, &kept);
-    // Before the disk goes.
+    // The node must exit before the disk is unmounted.
     cluster.node(0).kill();
 }
 
-/// What is deleted makes room by itself.
+/// Deletes most keys, and waits until that has freed space for new writes.
 fn delete_most(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     for gone in kept.split_off(kept.len() / 4) {
         let deleted = client.ask("DELETE", &format!("/v1/storage/key/{}", gone.key), &[], b"");
@@ -154,9 +154,9 @@ fn delete_most(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     assert_all_there(client, kept);
 }
 
-// A disk that the data themselves have filled: every deletion is taken, and what is deleted makes room by itself.
+// If Keva's own data has filled the disk, every deletion is accepted and frees space.
 #[test]
-fn deletions_make_room_on_a_full_disk() {
+fn deletions_free_space_on_a_full_disk() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(SMALL_FILES));
     let Some(_disk) = SmallDisk::start(&mut cluster, "48m") else { return };
     let mut client = cluster.client(0);
@@ -166,14 +166,14 @@ fn deletions_make_room_on_a_full_disk() {
     cluster.node(0).kill();
 }
 
-// What takes the place of something else goes on, however little of the log a full disk holds.
+// Overwriting a value keeps working, however little of the log fits on the disk.
 #[test]
-fn the_same_is_written_again_on_a_full_disk() {
+fn values_are_overwritten_on_a_full_disk() {
     let settings = "[storage]\nsegment_size = '1MiB'\nsnapshot_log_size = '16MiB'\n";
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(settings));
     let Some(disk) = SmallDisk::start(&mut cluster, "64m") else { return };
     let (mut client, value) = (cluster.client(0), "v".repeat(100_000));
-    // Two snapshots, the last one just taken.
+    // The first 345 writes cause two snapshots, the second one just before the disk is filled.
     for (is_full, writes) in [(false, 345), (true, 200)] {
         if is_full {
             disk.fill();
@@ -187,15 +187,15 @@ fn the_same_is_written_again_on_a_full_disk() {
     cluster.node(0).kill();
 }
 
-// The same on one of three, which by then lacks some of what was deleted.
+// Deletions free space on a follower, even if it is too full to have received all the deleted keys.
 #[test]
-fn deletions_make_room_on_a_full_follower() {
+fn deletions_free_space_on_a_full_follower() {
     let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
     let Some(_disk) = SmallDisk::start(&mut cluster, "70m") else { return };
     let (mut client, mut full, value) = (cluster.client(1), cluster.client(0), "v".repeat(1_000_000));
     let mut written = 0;
     while !get(&mut full, "/readyz?verbose").text().contains("full, also for what the other nodes write") {
-        // While leadership goes to a node with space, a write may be refused.
+        // A write may be refused while leadership is transferred to a node with space.
         written += usize::from(put(&mut client, &format!("big/{written}"), &value).status == 200);
         assert!(written < 200, "the disk of host1 does not become full");
     }
@@ -208,7 +208,7 @@ fn deletions_make_room_on_a_full_follower() {
     kill_all(&mut cluster);
 }
 
-/// As with 32 bits: the disk has space, but the process has no addresses left to map its files at.
+/// As on a 32-bit host: the disk has space, but the process has no address space left to map its files.
 #[test]
 fn a_full_address_space_is_like_a_full_disk() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(SMALL_FILES));

@@ -1,5 +1,5 @@
-//! Real processes that are killed, asked to stop and paused under load: no acknowledged write is lost, none takes
-//! effect twice, and clients of the other nodes notice nothing but a pause. `scripts/bench.sh` says how long it is.
+//! Real processes that are killed, stopped or paused, and hosts that sleep. When the leader goes, clients of the other
+//! nodes notice only a pause; `scripts/bench.sh` measures it. Random faults are in tests/chaos.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -36,17 +36,18 @@ fn killed_leader_costs_a_pause_and_no_error() {
 }
 
 #[test]
-fn leader_that_is_asked_to_stop_hands_over() {
+fn stopped_leader_transfers_leadership() {
     change_leaders(Farewell::Terminate);
 }
 
-/// What comes out of a socket after a standstill was sent before it. The client has given up, and others may have written since.
+/// A request that is read after a long pause may have been sent before it. Its client has given up, and other clients may
+/// have written in the meantime.
 #[test]
-fn a_request_from_before_a_standstill_is_not_carried_out() {
+fn a_request_from_before_a_long_pause_is_not_applied() {
     let mut cluster = Cluster::start(1);
     let mut client = cluster.client(0);
     let add = Request::new("POST", "/v1/storage/key/visits?add=1&timeout=1s", &[], b"");
-    // The connection is there before the standstill.
+    // The connection is established before the pause.
     client.start(&add).expect("sent");
     assert_eq!(client.finish(&add).expect("an answer").text(), "1");
     cluster.node(0).pause();
@@ -61,9 +62,9 @@ fn a_request_from_before_a_standstill_is_not_carried_out() {
     assert_eq!(cluster.client(0).ask("GET", "/v1/storage/key/visits", &[], b"").text(), "1");
 }
 
-/// The system's clock for intervals stands still while a host sleeps. Here all others are an hour further once a file is there.
+/// `CLOCK_MONOTONIC` stops while a host sleeps. To imitate that, all other clocks jump by an hour when a file appears.
 #[test]
-fn a_key_does_not_live_longer_on_a_host_that_sleeps() {
+fn a_ttl_runs_while_the_host_sleeps() {
     const CLOCK: &str = "#include <stdlib.h>\n#include <time.h>\n#include <unistd.h>\n#include <sys/syscall.h>\n\
         int clock_gettime(clockid_t clock, struct timespec *time) {\n\
         int result = syscall(SYS_clock_gettime, clock, time);\n\

@@ -1,5 +1,5 @@
-//! What people write for Keva, in the forms in which editors, systems and other languages have it: the result is that of the
-//! clean file, or a message that names the cause, and whose advice works.
+//! Files and settings as editors, other systems and other languages write them. Keva either reads them like the clean file,
+//! or names the cause and gives advice that works.
 
 use std::fs;
 use std::path::Path;
@@ -34,7 +34,7 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     ["\u{feff}", text].concat().encode_utf16().flat_map(bytes).collect()
 }
 
-/// Whether the program is content, and what it prints.
+/// Standard output if the program succeeds, and standard error if it fails.
 fn keva(directory: &Path, words: &str) -> Result<String, String> {
     run(Command::new(env!("CARGO_BIN_EXE_keva")).args(words.split(' ')), directory)
 }
@@ -48,7 +48,7 @@ fn run(command: &mut Command, directory: &Path) -> Result<String, String> {
     if output.status.success() { Ok(text) } else { Err(errors) }
 }
 
-/// A directory with a configuration, and everything that it names.
+/// A directory with a configuration and all files that it names.
 fn scratch() -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a scratch directory");
     let secret = Secret::random();
@@ -62,7 +62,7 @@ fn scratch() -> tempfile::TempDir {
     directory
 }
 
-/// Checks that all forms of a file do as the clean one, or say what to do. Revisions may be others.
+/// Checks that every form of a file works like the clean one, or gets advice that works. Revisions may differ.
 fn check_forms(directory: &Path, name: &str, words: &str) {
     let path = directory.join(name);
     let clean = read(&path);
@@ -82,7 +82,7 @@ fn check_forms(directory: &Path, name: &str, words: &str) {
     write(path, clean);
 }
 
-/// What a message says behind `word`, up to the end of the line or the next thought.
+/// The part of a message after `word`, up to the next comma or the end of the line.
 fn advised<'a>(message: &'a str, word: &str) -> Option<&'a str> {
     Some(message.split_once(word)?.1.split(['\n', ',']).next().unwrap_or_default())
 }
@@ -112,7 +112,7 @@ fn files_are_read_however_they_were_saved() {
     check_forms(&directory, "saved", &format!("restore saved --merge {access}"));
 }
 
-/// A right to `app/*` is none to the keys that begin with `app/`.
+/// A right to `app/*` does not cover the keys that begin with `app/`.
 #[test]
 fn patterns_in_rights_get_a_hint() {
     let scratch = scratch();
@@ -126,7 +126,7 @@ fn patterns_in_rights_get_a_hint() {
     assert!(said.as_ref().is_ok_and(|text| text.contains(hint)), "{said:?}");
 }
 
-/// Everything behind "write" in a message is put into the line that it names.
+/// The text after "write" in a message is put into the line that the message names.
 #[test]
 fn advice_for_a_line_works() {
     let scratch = scratch();
@@ -175,7 +175,7 @@ fn advice_for_a_line_works() {
     assert!(message.contains("keva.toml:2: cannot read this line: it is not UTF-8"), "{message}");
 }
 
-/// What `check-config` passes, the node does not refuse.
+/// `check-config` finds everything that would stop the node from starting.
 #[test]
 fn certificates_and_keys_are_checked_before_the_start() {
     let scratch = scratch();
@@ -222,7 +222,7 @@ fn certificates_and_keys_are_checked_before_the_start() {
         }
         write(directory.join(name), good);
     }
-    // How a file in PKCS #12 begins.
+    // The first bytes of a PKCS #12 file.
     write(directory.join("own.pem"), b"\x30\x82\x04\x00\x02\x01\x03");
     let message = keva(directory, CHECK_CONFIG).expect_err("it is not PEM");
     assert!(message.contains("run openssl pkcs12"), "{message}");
@@ -243,9 +243,9 @@ fn certificates_and_keys_are_checked_before_the_start() {
     }
 }
 
-/// A node that ran alone is not renamed to a host that the file does not know: it would listen on other ports.
+/// A single node is not renamed to a host name that is missing in the file, because it would then listen on other ports.
 #[test]
-fn a_node_alone_keeps_the_table_of_its_name() {
+fn a_single_node_keeps_the_table_of_its_name() {
     let mut cluster = Cluster::start(1);
     stop(&mut cluster, 0);
     keva(cluster.directory(), "secret keva.secret").expect("there is space");
@@ -254,9 +254,9 @@ fn a_node_alone_keeps_the_table_of_its_name() {
     assert!(text.contains(&cluster.client_address(0).to_string()), "{text}");
 }
 
-/// No shell reads the variables of a container or a service.
+/// No shell expands or unquotes the variables of a container or a service.
 #[test]
-fn settings_for_a_shell_are_explained() {
+fn shell_syntax_in_variables_is_explained() {
     let scratch = scratch();
     let directory = scratch.path();
     let check = |variable: &str, value: &str| {
@@ -292,7 +292,7 @@ fn settings_for_a_shell_are_explained() {
     }
     let message = check("KEVA_WORKING_DIRECTORY", "${HOME}/data").expect_err("nothing replaces it");
     assert!(message.contains("write the whole path"), "{message}");
-    // Another version may have made a directory of that name, and it has data.
+    // An older version may have created a directory with this name and stored data in it.
     fs::create_dir(directory.join("~")).expect("there is space");
     assert!(check("KEVA_WORKING_DIRECTORY", "~").is_ok_and(|text| text.contains("data in ~")));
 }

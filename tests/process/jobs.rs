@@ -1,4 +1,4 @@
-//! Commands that take the place of loops around curl, while nodes die.
+//! `keva watch`, `keva edit`, `keva once` and `keva hold` run commands while nodes are killed.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -10,7 +10,7 @@ use crate::program::write;
 use support::cluster::{Cluster, ClusterOptions, wait_for};
 use support::place::Place;
 
-/// What `keva watch` runs: it says so when another one runs beside it, and keeps the value.
+/// The command for `keva watch`: it saves the value, and reports an error if two instances run at once.
 const KEEP: &str = "mkdir busy || echo two at once >> errors; cat > new && mv new last; rmdir busy";
 
 fn cluster() -> (Cluster, Shell) {
@@ -28,7 +28,7 @@ fn kill_in_turn(cluster: &mut Cluster) {
     }
 }
 
-/// However often the value changes, and whichever nodes die: the last one arrives, and never two at once.
+/// While the value changes and nodes are killed, the last value arrives, and the command never runs twice at once.
 #[test]
 fn a_command_gets_the_last_value() {
     let (mut cluster, shell) = cluster();
@@ -43,11 +43,11 @@ fn a_command_gets_the_last_value() {
         writer.join().expect("it writes");
     });
     wait_for("the last value", || last().filter(|value| value == "99"));
-    // Nobody wants an empty file for a key that is gone.
+    // A deletion must not produce an empty file.
     shell.run(&["rm", "k"]);
     shell.run(&["put", "k", "back"]);
     wait_for("the next value", || last().filter(|value| value == "back"));
-    // It does not give up, whatever --timeout says.
+    // The watch keeps trying, regardless of --timeout.
     cluster.kill_at_once(&[0, 1, 2]);
     let mut said = BufReader::new(watch.stderr.take().expect("it is piped")).lines();
     let mut next_line = || said.next().expect("it goes on").expect("text");
@@ -61,7 +61,7 @@ fn a_command_gets_the_last_value() {
     watch.kill().and_then(|()| watch.wait()).expect("it runs");
 }
 
-/// What the command has had does not come again, also when no node knows any more what has changed since.
+/// The command does not get a value twice, even if the node no longer has the history of changes.
 #[test]
 fn a_command_gets_each_value_once() {
     let options = ClusterOptions::new(1).settings("[limits]\nhistory_size = '64KiB'\n");
@@ -86,9 +86,9 @@ fn a_command_gets_each_value_once() {
     assert_eq!(wait_for("the next value", || got().filter(|got| got.contains("two"))), "one,two,");
 }
 
-/// Nobody's change is lost, whoever changes the same value meanwhile.
+/// Concurrent edits of one value do not lose a change.
 #[test]
-fn edits_are_made_on_what_is_there() {
+fn edits_apply_to_the_current_value() {
     const EDITS: usize = 15;
     let (mut cluster, shell) = cluster();
     shell.run(&["put", "n", "0", "--ttl", "1h"]);
@@ -111,25 +111,25 @@ fn edits_are_made_on_what_is_there() {
     shell.fail(&["edit", "new", "--", "cat"], 1, "there is no key \"new\", and nothing was written");
     shell.run(&["edit", "new", "--allow-empty", "--", "cat"]);
     assert_eq!(shell.run(&["get", "new"]), "");
-    // Who opens its output once more goes on where it is.
+    // A command that reopens its output continues at the end.
     shell.run(&["put", "n", "one\n"]);
     shell.run(&["edit", "n", "--", "sh", "-c", "cat; echo two > /dev/stdout; echo three | tee /dev/stdout"]);
     assert_eq!(shell.run(&["get", "n"]), "one\ntwo\nthree\nthree\n");
-    // A part of it that is slower than the rest counts, too.
+    // Output of a child process counts, even if it comes a little late.
     let script = "(sleep 0.3; echo late) & echo early";
     shell.run(&["edit", "n", "--", "sh", "-c", script]);
     assert_eq!(shell.run(&["get", "n"]), "early\nlate\n");
-    // What it has started may go on, and nobody waits for that.
+    // `keva edit` does not wait for a background process that keeps running.
     let place = Place::new(&cluster, "edits");
     let script = "echo new; (until test -e go; do sleep 0.01; done) 2> /dev/null &";
     place.check(&["edit", "n", "--", "sh", "-c", script], 0, "", "");
     write(place.directory.join("go"), "");
     assert_eq!(shell.run(&["get", "n"]), "new\n");
-    // Somebody is always faster.
+    // Another client always writes first.
     let overtaken = "\"$0\" put n \"$$\"; echo mine";
     let words = ["edit", "n", "--timeout", "3s", "--", "sh", "-c", overtaken, env!("CARGO_BIN_EXE_keva")];
     place.check(&words, 1, "", "others keep changing the key");
-    // What was typed stays in a file, but not what nobody could type.
+    // After a failure, the typed text is kept in a file. No file is left if the editor could not start.
     let place = Place::new(&cluster, "drafts");
     for (editor, files) in [("./missing", 0), ("echo typed > \"$1\"; false", 1)] {
         let mut edit = place.keva(&["edit", "n"]);
@@ -139,7 +139,7 @@ fn edits_are_made_on_what_is_there() {
         assert_eq!(errors.contains("; your text is in "), files == 1, "{errors}");
         assert_eq!(fs::read_dir(&place.directory).expect("it is there").count(), files);
     }
-    // The line end that editors add is not the value's, unless it had one, or is new.
+    // The line end that an editor adds is removed, unless the old value had one or was empty.
     for (old, saved, new) in [
         ("a", "b\n", "b"),
         ("a", "b\n\n", "b\n"),
@@ -156,9 +156,9 @@ fn edits_are_made_on_what_is_there() {
     }
 }
 
-/// Whoever comes next tries again, also when the command has failed while no node answered.
+/// The next caller runs the job again, even if the command failed while no node was reachable.
 #[test]
-fn a_job_that_failed_is_given_back() {
+fn a_failed_job_is_released() {
     let (mut cluster, shell) = cluster();
     let script = "echo x > begun; until test -e go; do sleep 0.01; done; exit 7";
     let place = Place::new(&cluster, "once");
@@ -166,16 +166,16 @@ fn a_job_that_failed_is_given_back() {
     place.wait_file("begun");
     cluster.kill_at_once(&[0, 1, 2]);
     write(place.directory.join("go"), "");
-    // Longer than a signal would wait.
+    // This is longer than `keva once` would keep trying after a signal.
     thread::sleep(Duration::from_secs(6));
     (0..3).for_each(|node| cluster.node(node).start());
     assert_eq!(job.end().0, Some(7));
     assert_eq!(shell.run(&["ls"]), "");
 }
 
-/// The key is there as long as the command runs, and comes back when the cluster was away for longer than it lives.
+/// The key exists while the command runs. It is written again if an outage lasted longer than its TTL.
 #[test]
-fn a_key_says_that_a_command_runs() {
+fn a_held_key_exists_while_its_command_runs() {
     let (mut cluster, shell) = cluster();
     let mut hold = shell.spawn(&["hold", "web/a", "192.0.2.7:80", "--ttl", "1s", "--", "sleep", "60"]);
     let value = || {
@@ -188,7 +188,7 @@ fn a_key_says_that_a_command_runs() {
     cluster.start_node(0);
     cluster.start_node(1);
     assert_eq!(wait_for("the key again", value), "192.0.2.7:80");
-    // Nobody renews it any more.
+    // After this, the key is no longer renewed.
     hold.kill().and_then(|()| hold.wait()).expect("it runs");
     wait_for("the key to go", || value().is_none().then_some(()));
     assert_eq!(shell.run_with(&["hold", "web/b", "x", "--", "sh", "-c", "exit 7"], b"").code, 7);

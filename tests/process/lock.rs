@@ -1,5 +1,5 @@
-//! `keva lock`, `keva once` and `keva bench`: several of them at once, with commands that fail, locks that are lost,
-//! nodes that stand still and answers that do not arrive.
+//! `keva lock`, `keva once`, `keva hold` and `keva bench`: concurrent runs, failing commands, lost locks, paused nodes and
+//! lost responses.
 
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -20,16 +20,16 @@ use support::place::{Place, Running, check_end, runs};
 
 type Check = fn(&Place);
 
-/// A lock that is renewed while a test waits for that, and not lost when the machine stands still for some seconds.
+/// Short enough that a test can wait for a renewal, and long enough to survive a stall of the machine for some seconds.
 const TTL: &str = "15s";
 
-/// All that needs healthy nodes, at the same time on one cluster.
+/// All checks that need healthy nodes run concurrently on one cluster.
 #[test]
 fn locks_and_jobs() {
     let cluster = Cluster::start(3);
     let checks: &[(&str, Check)] = &[
         ("only_one_has_the_lock", only_one_has_the_lock),
-        ("the_lock_is_handed_over", the_lock_is_handed_over),
+        ("the_lock_passes_to_the_next_waiter", the_lock_passes_to_the_next_waiter),
         ("exit_codes", exit_codes),
         ("signals_are_passed_on", signals_are_passed_on),
         ("helpers_are_left_alone", helpers_are_left_alone),
@@ -38,11 +38,11 @@ fn locks_and_jobs() {
         ("a_lost_lock_ends_the_command", a_lost_lock_ends_the_command),
         ("the_value_fences", the_value_fences),
         ("a_job_runs_once", a_job_runs_once),
-        ("the_latest_holds", the_latest_holds),
+        ("the_latest_hold_wins", the_latest_hold_wins),
         ("answers_may_be_lost", answers_may_be_lost),
-        ("a_job_that_nobody_runs_leaves_no_key", a_job_that_nobody_runs_leaves_no_key),
-        ("a_loss_names_what_works_on", a_loss_names_what_works_on),
-        ("figures_leave_nothing_behind", figures_leave_nothing_behind),
+        ("a_job_that_never_started_leaves_no_key", a_job_that_never_started_leaves_no_key),
+        ("processes_that_cannot_be_killed_are_reported", processes_that_cannot_be_killed_are_reported),
+        ("bench_deletes_its_keys", bench_deletes_its_keys),
     ];
     thread::scope(|scope| {
         for (name, check) in checks {
@@ -63,8 +63,8 @@ fn only_one_has_the_lock(place: &Place) {
     assert_eq!(place.file("done").as_deref(), Some("x\n".repeat(8).as_str()));
 }
 
-/// With the time that the locks have, nobody would see a hand-over that waits for their end.
-fn the_lock_is_handed_over(place: &Place) {
+/// The TTL is so long that the test would time out if a waiting command had to wait for the lock to expire.
+fn the_lock_passes_to_the_next_waiter(place: &Place) {
     let lock = ["lock", "handed", "--ttl", "10m"];
     let with = |words: &[&'static str]| [&lock[..], words].concat();
     let script = "echo x > first; until test -e go; do sleep 0.01; done; exit 3";
@@ -92,7 +92,7 @@ fn the_lock_is_handed_over(place: &Place) {
     assert_eq!(place.ask("GET", path, "").0, 204);
 }
 
-/// The command's own, and others for what was not the command's doing, as with `env` and `timeout`.
+/// The exit code is the command's. Failures of `keva` itself have other codes, as with `env` and `timeout`.
 fn exit_codes(place: &Place) {
     write(place.directory.join("plain"), "");
     for command in ["lock", "once"] {
@@ -121,7 +121,7 @@ fn signals_are_passed_on(place: &Place) {
     for (signal, name) in signals {
         for command in ["lock", "once"] {
             let (key, ready) = (format!("{command}-{name}"), format!("{command}-{name}-ready"));
-            // The shell says so when a signal ends what it has started.
+            // Standard error is closed, because the shell reports children that a signal kills.
             let script = format!(
                 "exec 2>&-; trap 'echo {name}; exit 0' {name}; echo x > {ready}; while :; do sleep 0.01; done"
             );
@@ -133,7 +133,7 @@ fn signals_are_passed_on(place: &Place) {
             assert_eq!(place.ask("GET", &format!("/v1/storage/key/{key}"), "").0, left, "{key}");
         }
     }
-    // Who waits for a lock holds nothing, and ends as every program does.
+    // A process that waits for a lock holds nothing, so a signal ends it as usual.
     assert_eq!(place.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
     let child = place.start(&["lock", "busy", "--", "echo", "never"]);
     wait_for("its handlers", || has_handlers(child.0.id()).then_some(()));
@@ -142,7 +142,7 @@ fn signals_are_passed_on(place: &Place) {
     assert_eq!((code, &*output, &*errors), (None, "", "keva: ended by SIGTERM\n"));
 }
 
-/// Signals that may ask for something else than an end would end those that do not know them.
+/// These signals go only to the command: they would kill child processes that do not handle them.
 fn helpers_are_left_alone(place: &Place) {
     for (signal, name) in [(Signal::HUP, "HUP"), (Signal::USR1, "USR1"), (Signal::USR2, "USR2")] {
         let script = format!(
@@ -156,7 +156,7 @@ fn helpers_are_left_alone(place: &Place) {
     }
 }
 
-/// What `keva watch` has started before is no part of a command that a signal ends.
+/// When a signal ends a command of `keva watch`, daemons that earlier commands have started keep running.
 fn daemons_outlive_later_commands(place: &Place) {
     let watch = place.start(&["watch", "script", "--", "sh"]);
     let run = |script: &str, file: &str| {
@@ -174,7 +174,7 @@ fn daemons_outlive_later_commands(place: &Place) {
     std::fs::remove_file(place.directory.join("daemon")).expect("it is there");
 }
 
-/// As with `nohup`, which lets a program run on when its terminal is closed.
+/// As under `nohup`, which keeps a program running when its terminal is closed.
 fn ignored_signals_stay_ignored(place: &Place) {
     let keva = env!("CARGO_BIN_EXE_keva");
     let script = format!(
@@ -191,7 +191,7 @@ fn ignored_signals_stay_ignored(place: &Place) {
 }
 
 fn a_lost_lock_ends_the_command(place: &Place) {
-    // The shell ends at once; what it has started must be ended, too.
+    // The shell exits at once. Its children must be ended, too.
     let script =
         "sh -c 'echo $$ > inner; sleep 60' & setsid sh -c 'echo $$ > away; sleep 60' & echo $$ > outer; wait";
     let child = place.start(&["lock", "lost", "--ttl", TTL, "--", "sh", "-c", script]);
@@ -202,7 +202,7 @@ fn a_lost_lock_ends_the_command(place: &Place) {
     assert!(!pids.iter().any(|pid| runs(pid)), "whatever session it has put itself into");
     assert_eq!(place.ask("GET", "/v1/storage/key/lost", "").1, "thief");
 
-    // It is noticed at the end when there was no renewal before.
+    // If no renewal has noticed the loss, the release does.
     let script = "echo x > short; until test -e go; do sleep 0.01; done";
     let child = place.start(&["lock", "short", "--ttl", "10m", "--", "sh", "-c", script]);
     place.wait_file("short");
@@ -211,7 +211,7 @@ fn a_lost_lock_ends_the_command(place: &Place) {
     check_end(child, 125, "", "lost the lock \"short\" while the command ran");
 }
 
-/// While the lock is renewed several times, its value stays the same, and is good for a transaction until the end.
+/// The value of a lock stays the same across renewals, so a transaction can check it until the lock is released.
 fn the_value_fences(place: &Place) {
     let script = "echo $KEVA_LOCK_KEY $KEVA_LOCK_VALUE > names; until test -e go; do sleep 0.01; done";
     let child = place.start(&["lock", "fence", "--ttl", TTL, "--", "sh", "-c", script]);
@@ -231,7 +231,7 @@ fn the_value_fences(place: &Place) {
         renewals.push(revision());
         renewals.dedup();
     }
-    // As a renewal does whose answer never comes.
+    // This imitates a renewal whose response is lost.
     assert_eq!(place.ask("PUT", "/v1/storage/key/fence?ttl=30s", value).0, 200);
     let last = revision();
     wait_for("another renewal", || (revision() > last).then_some(()));
@@ -250,7 +250,7 @@ fn a_job_runs_once(place: &Place) {
     place.check(&["once", "job", "--", "echo", "again"], 0, "", "");
     place.check(&["delete", "job"], 0, "", "");
     place.check(&["once", "job", "--ttl", "100ms", "--", "echo", "again"], 0, "again\n", "");
-    // Whoever comes next tries again, until it has worked once.
+    // Each caller runs the job again, until it has succeeded once.
     let tries = ["once", "tried", "--until-success", "--", "sh", "-c", "echo x >> tries; test -e go"];
     place.check(&tries, 1, "", "");
     place.check(&tries, 1, "", "");
@@ -261,8 +261,8 @@ fn a_job_runs_once(place: &Place) {
     wait_for("the key goes away", || (place.ask("GET", "/v1/storage/key/job", "").0 == 204).then_some(()));
 }
 
-/// As when a service is started anew before the old one has ended.
-fn the_latest_holds(place: &Place) {
+/// As when a service is started again before its old process has exited.
+fn the_latest_hold_wins(place: &Place) {
     let hold = |value: &str, ttl: &str| {
         let script = format!("echo x > {value}; until test -e {value}-go; do sleep 0.01; done");
         let child = place.start(&["hold", "held", value, "--ttl", ttl, "--", "sh", "-c", &script]);
@@ -275,7 +275,7 @@ fn the_latest_holds(place: &Place) {
     };
     let value = || place.ask("GET", "/v1/storage/key/held", "").1;
     let (first, second) = (hold("first", TTL), hold("second", "10m"));
-    // The first one would have renewed its value by then.
+    // The first command would have renewed its value by then.
     let renewed = Instant::now() + Duration::from_secs(6);
     while Instant::now() < renewed {
         assert_eq!(value(), "second");
@@ -290,7 +290,7 @@ fn the_latest_holds(place: &Place) {
     assert_eq!(value(), "");
 }
 
-/// Every request is done by the node, and its first answer lost: also those that renew the lock and give it back.
+/// The node applies every request, but the first response is lost. This includes renewals and the release.
 fn answers_may_be_lost(place: &Place) {
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = relay.local_addr().expect("it has one").to_string();
@@ -321,8 +321,8 @@ fn answers_may_be_lost(place: &Place) {
     assert_eq!(place.ask("GET", "/v1/storage/key/relayed", "").0, 204, "it has known its revision");
 }
 
-/// The key is written, but the answer never comes: whoever comes next must not take the job for done.
-fn a_job_that_nobody_runs_leaves_no_key(place: &Place) {
+/// The key is written, but the response is lost. The next caller must not conclude that the job is done.
+fn a_job_that_never_started_leaves_no_key(place: &Place) {
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = relay.local_addr().expect("it has one").to_string();
     let node = place.node;
@@ -342,14 +342,16 @@ fn a_job_that_nobody_runs_leaves_no_key(place: &Place) {
     }
 }
 
-/// As with sudo: what belongs to another user cannot be ended.
-fn a_loss_names_what_works_on(place: &Place) {
-    // Root may end everything, but for this.
+/// As with sudo: a process of another user cannot be killed.
+fn processes_that_cannot_be_killed_are_reported(place: &Place) {
+    // Without these options, root could kill any process.
     let without = ["--bounding-set", "-kill", "--inh-caps", "-kill"];
     let other = ["setpriv", "--reuid", "65534"];
     let is_possible = Command::new("setpriv").args(without).args(other).arg("true").output();
     if !is_possible.is_ok_and(|output| output.status.success()) {
-        return report("\n!!!! SKIPPED a_loss_names_what_works_on: it may not be another user !!!!\n");
+        return report(
+            "\n!!!! SKIPPED processes_that_cannot_be_killed_are_reported: it may not be another user !!!!\n",
+        );
     }
     let script = "echo x > begun; exec setpriv --reuid 65534 sh -c 'until test -e go; do sleep 0.01; done'";
     let mut command = Command::new("setpriv");
@@ -367,8 +369,8 @@ fn a_loss_names_what_works_on(place: &Place) {
     check_end(child, 125, "", "could not end all that the command had started");
 }
 
-/// Has a node answer one request of each connection, and keeps those answers to itself that are to be lost: that is
-/// said by the connection's number and the request's first three letters.
+/// Forwards one request of each connection to the node. Drops the response if `is_lost` says so, given the number of the
+/// connection and the first three letters of the request.
 fn lose_answers(relay: &TcpListener, node: SocketAddr, is_lost: impl Fn(usize, &[u8]) -> bool) {
     for (number, client) in relay.incoming().enumerate() {
         let (mut client, mut node) =
@@ -392,13 +394,13 @@ fn lose_answers(relay: &TcpListener, node: SocketAddr, is_lost: impl Fn(usize, &
         if !is_lost(number, &method) {
             client.write_all(&answer).expect("the client waits");
         }
-        // It may have gone.
+        // The other side may have closed already.
         let _ = client.shutdown(Shutdown::Both);
         let _ = node.shutdown(Shutdown::Both);
     }
 }
 
-fn figures_leave_nothing_behind(place: &Place) {
+fn bench_deletes_its_keys(place: &Place) {
     let output = place.keva(&["bench", "--seconds", "1", "--connections", "4"]).output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
@@ -413,10 +415,10 @@ fn figures_leave_nothing_behind(place: &Place) {
     assert_eq!(place.ask("GET", "/v1/storage/keys?prefix=keva-bench/", "").1, "");
 }
 
-/// The lock is kept as long as there is a majority, whichever node is asked; without one the command must have gone
-/// before anybody else can get the lock.
+/// The lock is renewed through any node while there is a majority. Without a majority, the command must be ended before
+/// another client can get the lock.
 #[test]
-fn nodes_that_stand_still() {
+fn a_lock_with_paused_nodes() {
     let mut cluster = Cluster::start(3);
     let place = Place::new(&cluster, "frozen");
     let leader = cluster.leader();
@@ -425,8 +427,8 @@ fn nodes_that_stand_still() {
     let mut endpoints = vec![cluster.client_address(frozen).to_string()];
     endpoints.extend(cluster.others(frozen).iter().map(|node| cluster.client_address(*node).to_string()));
     let endpoints = endpoints.join(",");
-    // It does not listen to SIGTERM.
-    let script = "trap '' TERM; echo $$ > pid; while :; do echo x > lives; sleep 0.01; done";
+    // The command ignores SIGTERM.
+    let script = "trap '' TERM; echo $$ > pid; while :; do echo x > alive; sleep 0.01; done";
     let child = place.start(&["lock", "k", "--endpoint", &endpoints, "--ttl", TTL, "--", "sh", "-c", script]);
     let pid = place.wait_file("pid");
     cluster.node(frozen).pause();
@@ -440,7 +442,7 @@ fn nodes_that_stand_still() {
     let paused_at = SystemTime::now();
     check_end(child, 125, "", "lost the lock \"k\", and ended the command");
     assert!(!runs(&pid));
-    let lives = std::fs::metadata(place.directory.join("lives")).and_then(|file| file.modified());
-    let lived = lives.expect("a file").duration_since(paused_at).unwrap_or_default();
+    let alive = std::fs::metadata(place.directory.join("alive")).and_then(|file| file.modified());
+    let lived = alive.expect("a file").duration_since(paused_at).unwrap_or_default();
     assert!(lived.as_secs() < 15, "it has worked on for {lived:?}, and the lock had gone by then");
 }

@@ -1,5 +1,5 @@
-//! Disks that misbehave, under real processes: lost, set back to an older copy, damaged. Nothing that was acknowledged
-//! is lost, nothing is repaired by hand, and the operator is told.
+//! Real nodes on disks that are damaged or rolled back. No acknowledged write is lost, the repair is automatic, and the log
+//! tells the operator. The simulator covers the variants.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ fn an_old_copy_of_a_disk_is_detected() {
     wait_said(&mut cluster, victim, own_offset, &["this node votes from here on"]);
 }
 
-// Damage to what was certain is found at the start, told with file and place, and repaired from the other nodes.
+// Damage to durable entries is found at the start, logged with file and offset, and repaired from the other nodes.
 #[test]
 fn a_damaged_log_is_repaired() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
@@ -45,7 +45,7 @@ fn a_damaged_log_is_repaired() {
     write_some(&mut cluster.client(0), "before", 50, &mut kept);
     let needle = "a-needle-in-the-log".repeat(20);
     assert_eq!(put(&mut cluster.client(0), "needle", &needle).status, 200);
-    write_some(&mut cluster.client(0), "behind", 50, &mut kept);
+    write_some(&mut cluster.client(0), "after", 50, &mut kept);
     for node in 0..3 {
         assert_all_there(&mut cluster.client(node), &kept[..1]);
     }
@@ -60,7 +60,7 @@ fn a_damaged_log_is_repaired() {
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains(&file), "{text}");
 
-    // Alone it waits: it cannot know what else it has promised.
+    // The node waits for the others, because it cannot know which votes and entries it has lost.
     let offset = cluster.node(0).log_length();
     cluster.node(0).start();
     let said = wait_said(&mut cluster, 0, offset, &["ERROR", &file, "is damaged at byte"]);
@@ -100,7 +100,7 @@ fn a_damaged_log_is_repaired() {
     assert_eq!(code, Some(0), "{text}");
 }
 
-// Alone there is nobody to repair from, so the node refuses to start and changes nothing.
+// A single node has no source for a repair, so it refuses to start and changes nothing.
 #[test]
 fn a_damaged_log_without_other_nodes_is_refused() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(1).wait_time("0.5"));
@@ -108,7 +108,7 @@ fn a_damaged_log_without_other_nodes_is_refused() {
     write_some(&mut cluster.client(0), "before", 10, &mut kept);
     let needle = "a-needle-in-the-log".repeat(20);
     assert_eq!(put(&mut cluster.client(0), "needle", &needle).status, 200);
-    write_some(&mut cluster.client(0), "behind", 10, &mut kept);
+    write_some(&mut cluster.client(0), "after", 10, &mut kept);
     stop(&mut cluster, 0);
     let directory = cluster.node(0).working_directory().to_owned();
     let (file, _) = flip_bit(&directory, &needle);
@@ -123,7 +123,7 @@ fn a_damaged_log_without_other_nodes_is_refused() {
     assert_eq!(file_names(&directory).len(), before, "nothing was moved");
 }
 
-/// `keva check` leaves a running node alone.
+/// `keva check` refuses the directory of a running node.
 #[test]
 fn a_running_node_is_not_checked() {
     let mut cluster = Cluster::start(1);

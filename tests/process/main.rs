@@ -1,4 +1,4 @@
-//! The program as people run it: real processes on this machine, with their sockets, files and signals.
+//! The program as users run it: real processes on this machine, with their sockets, files and signals.
 
 mod alerts;
 mod api_status;

@@ -1,4 +1,4 @@
-//! Hosts come and go, under real processes and load: no client sees an error, and nothing is lost.
+//! Real nodes join, move, leave and are recovered. Clients see no error, and no data is lost.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,13 +14,13 @@ use support::loopback::LoopbackAddress;
 use support::node_process::NodeProcess;
 use support::workload::{Writer, assert_all_there};
 
-/// The cluster as a node knows it.
+/// `/v1/cluster` of the node `by`.
 fn page(cluster: &Cluster, by: usize) -> serde_json::Value {
     let text = get(&mut cluster.client(by), "/v1/cluster").text();
     serde_json::from_str(&text).expect("JSON")
 }
 
-/// The members as a node knows them: name, and whether it votes.
+/// The members as the node `by` knows them: the name, and whether the member votes.
 fn members(cluster: &Cluster, by: usize) -> Vec<(String, bool)> {
     let page = page(cluster, by);
     let members = page["members"].as_array().expect("members").iter();
@@ -54,7 +54,7 @@ fn run(arguments: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), text)
 }
 
-/// A node that was removed says so when it is started with its old directory, and ends.
+/// Checks that a removed node exits with a message when it is started with its old directory.
 fn assert_stays_out(cluster: &mut Cluster, node: usize) {
     let offset = cluster.node(node).log_length();
     cluster.node(node).start();
@@ -75,7 +75,8 @@ fn stop_writers(cluster: &Cluster, writers: Vec<Writer>, what: &str) {
     }
 }
 
-// The same line on every host makes three nodes of one that ran alone. With the second, nothing depends on it yet.
+// The same `--join` on every host turns a single node into a cluster of three. The second node gets no vote until the third
+// has joined.
 #[test]
 fn one_node_becomes_three() {
     let mut cluster = first_node_alone();
@@ -97,7 +98,7 @@ fn one_node_becomes_three() {
     (0..3).for_each(|node| wait_members(&cluster, node, &all));
     cluster.wait_all_ready();
     stop_writers(&cluster, writers, "one to three");
-    // The last one had little time to write anything down, and still knows that it was a member.
+    // The last node had little time to store anything, but still knows that it was a member.
     cluster.node(2).kill();
     let (code, text) = remove(cluster.client_address(0), "host3");
     assert_eq!(code, Some(0), "{text}");
@@ -105,11 +106,12 @@ fn one_node_becomes_three() {
     empty_directory(cluster.node(2).working_directory());
     cluster.start_node(2);
     wait_members(&cluster, 2, &all);
-    // From here on any of them can fail, also the first.
+    // From now on, any one node can fail, even the first.
     cluster.node(0).kill();
     cluster.wait_leader(&[1, 2]);
     assert_eq!(get(&mut cluster.client(2), "/v1/storage/key/k").text(), "v");
-    // A copy from when it voted alone serves as long as it is alone. It sends nobody away, and keeps what only it has.
+    // A disk copy from the time as a single node serves until it meets the others. Then it exits, keeps its data, and does
+    // not disturb them.
     [1, 2].iter().for_each(|node| cluster.node(*node).kill());
     roll_back();
     let offset = cluster.node(0).log_length();
@@ -126,9 +128,9 @@ fn one_node_becomes_three() {
     assert_eq!(get(&mut cluster.client(2), "/v1/storage/key/k").text(), "v");
 }
 
-// A node that was started alone has a name that nobody has chosen. With its first configuration it gets its own, and keeps its data.
+// A single node has a default name. With its first keva.toml it takes the name from there, and keeps its data.
 #[test]
-fn a_node_alone_gets_its_name() {
+fn a_single_node_is_renamed() {
     let mut cluster = Cluster::start(1);
     assert_eq!(put(&mut cluster.client(0), "k", "v").status, 200);
     stop(&mut cluster, 0);
@@ -148,10 +150,10 @@ fn a_node_alone_gets_its_name() {
     assert_ends(&mut cluster, 0, offset, 2, "belongs to the node \"pi2\"");
 }
 
-// A copy from the run in which the others came has had all processes that they know. It does not know them, and sends
-// nobody away for that.
+// The disk copy was made during the process in which the other nodes joined, so they cannot tell it by its process ID. It
+// does not know them, and must not make them exit for that reason.
 #[test]
-fn a_copy_of_the_first_node_sends_nobody_away() {
+fn an_old_disk_of_the_first_node_evicts_no_member() {
     let mut cluster = first_node_alone();
     let roll_back = save_directory(&mut cluster, 0);
     let join = format!("KEVA_JOIN={}", cluster.peer_address(0));
@@ -161,7 +163,7 @@ fn a_copy_of_the_first_node_sends_nobody_away() {
     wait_members(&cluster, 2, &[("host1", true), ("host2", true), ("host3", true)]);
     (0..3).for_each(|node| cluster.node(node).kill());
     roll_back();
-    // Each start writes a new list of members.
+    // Each start writes a new configuration entry.
     for start in 0..3 {
         cluster.start_node(0);
         write_some(&mut cluster.client(0), &format!("copy{start}"), 10, &mut Vec::new());
@@ -175,9 +177,10 @@ fn a_copy_of_the_first_node_sends_nobody_away() {
     write_some(&mut cluster.client(2), "on", 50, &mut Vec::new());
 }
 
-// When the only voter is set back to a time since its last start, nobody can tell it so. Who has more keeps that.
+// No node can tell the only voter that it was rolled back to a time after its last start. The learner, which has more
+// entries, keeps them.
 #[test]
-fn the_only_voter_is_set_back() {
+fn the_only_voter_is_rolled_back() {
     let mut cluster = Cluster::create(&ClusterOptions::new(2).wait_time("0.5"));
     append_config(&cluster, "votes = false\n");
     start_all(&mut cluster);
@@ -196,9 +199,9 @@ fn the_only_voter_is_set_back() {
     assert_all_there(&mut cluster.client(1), &kept);
 }
 
-// With the same file and empty directories, another cluster begins, and never the same one again.
+// The same keva.toml and empty directories create a cluster with a new ID.
 #[test]
-fn every_cluster_has_a_number_of_its_own() {
+fn every_cluster_has_its_own_id() {
     let mut cluster = Cluster::start(1);
     let id = |cluster: &Cluster| page(cluster, 0)["cluster"].as_str().expect("an ID").to_owned();
     let first = id(&cluster);
@@ -208,7 +211,7 @@ fn every_cluster_has_a_number_of_its_own() {
     assert_ne!(first, id(&cluster));
 }
 
-// One new address, then two that change places, and then all of them at once.
+// First one host moves, then two hosts swap addresses, and then all move at once.
 #[test]
 fn hosts_get_new_addresses() {
     let addresses: Vec<LoopbackAddress> = (0..6).map(|_| LoopbackAddress::take()).collect();
@@ -273,9 +276,9 @@ fn a_host_is_replaced() {
     stop_writers(&cluster, writers, "a host is replaced");
 }
 
-// A node far away has all data, answers, and makes nobody wait.
+// A read-only node has all data and serves reads. Writes do not wait for it.
 #[test]
-fn a_copy_without_a_vote() {
+fn a_read_only_node() {
     let mut cluster = Cluster::create(&ClusterOptions::new(4).wait_time("0.5"));
     append_config(&cluster, "votes = false\n");
     start_all(&mut cluster);
@@ -287,7 +290,7 @@ fn a_copy_without_a_vote() {
     cluster.node(3).resume();
     assert_eq!(get(&mut cluster.client(3), "/v1/storage/key/k").text(), "a-needle");
     assert_eq!(members(&cluster, 0), all.map(|(name, votes)| (name.to_owned(), votes)));
-    // When its disk is damaged, it gets everything anew, and then keeps nothing of the damaged files.
+    // If its disk is damaged, it gets all data again and then deletes the damaged files.
     stop(&mut cluster, 3);
     let directory = cluster.node(3).working_directory().to_owned();
     flip_bit(&directory, "a-needle");
@@ -299,7 +302,7 @@ fn a_copy_without_a_vote() {
     });
 }
 
-// What `keva remove` says and does.
+// The output and the effect of `keva remove`.
 #[test]
 fn a_node_is_removed() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
@@ -307,7 +310,7 @@ fn a_node_is_removed() {
     let (code, text) = remove(endpoint, "host9");
     assert!(code == Some(1) && text.contains("the nodes are host1, host2, host3"), "{text}");
     stop(&mut cluster, 2);
-    // With one of three down, the others need one another.
+    // While one of three nodes is down, neither of the others can be removed.
     let (code, text) = remove(endpoint, "host2");
     assert!(code == Some(1) && text.contains("host2 is needed as long as host3 does not answer"), "{text}");
     let (code, text) = remove(endpoint, "host3");
@@ -317,12 +320,12 @@ fn a_node_is_removed() {
     );
     assert_eq!(members(&cluster, 0), [("host1".into(), true), ("host2".into(), true)]);
 
-    // It does not come back by itself, however often it is started.
+    // The removed node does not rejoin, however often it is started.
     for _ in 0..2 {
         assert_stays_out(&mut cluster, 2);
     }
-    assert_eq!(put(&mut cluster.client(1), "k", "v").status, 200, "nobody was disturbed");
-    // The files of the others still name it, and that changes nothing.
+    assert_eq!(put(&mut cluster.client(1), "k", "v").status, 200, "the cluster still works");
+    // It is still in the keva.toml of the others, which has no effect.
     stop(&mut cluster, 1);
     cluster.start_node(1);
     assert_eq!(members(&cluster, 1).len(), 2);
@@ -338,19 +341,19 @@ fn a_node_is_removed() {
     cluster.start_node(2);
     wait_members(&cluster, 0, &[("host1", true), ("host2", true), ("host3", true)]);
 
-    // The leader can be removed, too: another one leads first.
+    // The leader can be removed, too. It transfers leadership first.
     let leader = cluster.leader();
     let other = cluster.others(leader)[0];
     let (code, text) = remove(cluster.client_address(other), &format!("host{}", leader + 1));
     assert_eq!(code, Some(0), "{text}");
     assert_eq!(members(&cluster, other).len(), 2);
     assert_eq!(cluster.node(leader).wait_exit().code(), Some(3), "it ends by itself");
-    // So can the one that is asked.
+    // So can the node that gets the request.
     let itself = format!("host{}", other + 1);
     assert_eq!(remove(cluster.client_address(other), &itself), (Some(0), format!("removed {itself}\n")));
 }
 
-// Two of three hosts burnt down. The third says what it has, and becomes a new cluster with all of it.
+// Two of three hosts are lost. `keva recover` reports what the third has, and makes a new cluster of it.
 #[test]
 fn a_lost_majority() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
@@ -382,7 +385,7 @@ fn a_lost_majority() {
     assert!(revision > 1_000_000_000_000, "{revision}");
 }
 
-// A script recovers both survivors. Both clusters go on, and both say so, and what to do. That is followed.
+// A script recovers both survivors. Both clusters work, and both report the problem. The test follows their advice.
 #[test]
 fn two_survivors_are_recovered() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(5).wait_time("0.5"));
@@ -407,9 +410,9 @@ fn two_survivors_are_recovered() {
     wait_for("no other cluster", || (!problems(&cluster, 0).contains("two clusters")).then_some(()));
 }
 
-// More than half of the nodes come back after the last one went on without them. What they say is followed, both ways.
+// A majority comes back after the last node was recovered without it. The test follows both ways that the nodes advise.
 #[test]
-fn a_given_up_majority() {
+fn a_majority_returns_after_a_recovery() {
     for is_kept in [false, true] {
         let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
         assert_eq!(put(&mut cluster.client(0), "k", "before").status, 200);
@@ -447,15 +450,15 @@ fn a_given_up_majority() {
     }
 }
 
-// A copy of a member's directory was recovered and runs elsewhere, by mistake, while that member is away. That is told, and
-// stops nobody.
+// By mistake, a copy of a member's directory is recovered and runs elsewhere while that member is down. The cluster reports
+// this and keeps working.
 #[test]
-fn a_recovered_copy_stops_nobody() {
+fn a_recovered_disk_copy_does_not_stop_the_cluster() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
     cluster.node(2).kill();
     let (code, text) = recover(cluster.node(2).working_directory(), &["--yes"]);
     assert!(code == Some(2) && text.contains("something answers"), "{text}");
-    // Where the copy is looked at, the others do not answer.
+    // The other nodes are not reachable from where the copy is recovered.
     [0, 1].iter().for_each(|node| cluster.node(*node).kill());
     assert_recovers(&mut cluster, 2);
     let port = cluster.peer_address(2).port();
@@ -466,7 +469,7 @@ fn a_recovered_copy_stops_nobody() {
     assert_eq!(put(&mut cluster.client(0), "k", "v").status, 200);
 }
 
-/// What a node says about nodes of another cluster with the same data: that they are emptied, and join.
+/// Follows the advice for nodes of a second cluster with the same data: back them up, empty them, and let them join.
 fn join_again(cluster: &mut Cluster, nodes: &[usize]) {
     nodes.iter().for_each(|node| stop(cluster, *node));
     for node in nodes {

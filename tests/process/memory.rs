@@ -1,4 +1,4 @@
-//! A node gives back the memory of what was deleted, and refuses writes before it has too little.
+//! A node frees the memory of deleted keys, and refuses writes before it runs out of memory.
 
 use crate::program::{change_config, read};
 use support::cluster::{Cluster, wait_for};
@@ -18,7 +18,7 @@ fn memory_comes_back() {
     let mut cluster = Cluster::start(1);
     let mut round = Round::new(&cluster);
     for number in 0..1_000 {
-        // The small ones stay, between the others.
+        // The small values stay, and lie between the large ones in memory.
         round.put(&format!("small/{number}"), "v");
         assert_eq!(round.ask("PUT", &format!("/v1/storage/key/large/{number}"), &[], &VALUE).status, 200);
     }
@@ -27,7 +27,7 @@ fn memory_comes_back() {
     wait_for("the memory to come back", || (mebibytes(&mut cluster, 0, "VmRSS:") < 60).then_some(()));
 }
 
-/// One follower has the limit. Clients of all nodes are refused.
+/// Only one follower has the limit, but all nodes refuse writes.
 #[test]
 fn no_voter_goes_past_its_limit() {
     let mut cluster = Cluster::start(3);
@@ -58,5 +58,7 @@ fn no_voter_goes_past_its_limit() {
     });
     assert_eq!(round.get("/v1/storage/key/k1").body, VALUE);
     assert_eq!(round.ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
-    wait_for("room", || (round.ask("PUT", "/v1/storage/key/new", &[], &VALUE).status == 200).then_some(()));
+    wait_for("free memory", || {
+        (round.ask("PUT", "/v1/storage/key/new", &[], &VALUE).status == 200).then_some(())
+    });
 }

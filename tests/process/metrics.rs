@@ -1,4 +1,4 @@
-//! `GET /metrics` of real processes: the format's rules are kept, and the numbers follow what happens.
+//! `GET /metrics` of real nodes: the format is valid, and the numbers reflect what happens.
 
 use std::fs;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -9,7 +9,7 @@ use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
 use support::http_client::{HttpClient, Request};
 use support::metrics::Metrics;
 
-/// A page of this many bytes is read in a moment by anybody.
+/// The page must stay small enough to scrape often.
 const PAGE_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) fn metrics(client: &mut HttpClient) -> Metrics {
@@ -45,7 +45,7 @@ fn numbers_follow_what_happens() {
     for target in ["/nothing", "/v1/storage/key/a?missing=404"] {
         assert_eq!(client.ask("GET", target, &[], b"").status, 404);
     }
-    // The first links are made anew once the cluster has a name, and what was on them is sent again with a heartbeat.
+    // The first links are reconnected once the cluster has an ID. Their messages are sent again with a heartbeat.
     for follower in cluster.others(leader) {
         wait_for("a follower to have everything", || {
             let applied = metrics(&mut cluster.client(follower)).value("keva_applied_index");
@@ -54,7 +54,7 @@ fn numbers_follow_what_happens() {
     }
     let after = metrics(&mut client);
     let grown = |name: &str| grown(&before, &after, name);
-    // The page itself is counted after it was written: the first one is among these.
+    // A request for metrics is counted after its response is written, so this includes the first one.
     assert_eq!(grown("keva_http_requests_total{class=\"2xx\"}"), 24.0);
     assert_eq!(grown("keva_http_requests_total{class=\"4xx\"}"), 2.0);
     assert_eq!(grown("keva_http_requests_total{class=\"5xx\"}"), 0.0);
@@ -127,7 +127,7 @@ fn every_node_answers_for_itself() {
         format!("keva_build_info{{version=\"{}\",node=\"host{}\"}}", env!("KEVA_VERSION"), follower + 1);
     assert_eq!(page.value(&info), 1.0);
 
-    // Alone, and with nobody to lead it.
+    // The node is alone and has no leader.
     cluster.kill_at_once(&[leader, others[1]]);
     let mut client = cluster.client(follower);
     let page = wait_for("the node to find itself alone", || {
@@ -140,9 +140,9 @@ fn every_node_answers_for_itself() {
     assert_eq!(client.ask("PUT", "/metrics", &[], b"x").status, 405);
 }
 
-/// What the system knows is there, too, and who follows keys.
+/// Metrics of the disk, the process and the watchers.
 #[test]
-fn disk_process_and_watchers_show() {
+fn disk_process_and_watchers_are_measured() {
     let start = Instant::now();
     let mut cluster = Cluster::start(1);
     cluster.wait_all_ready();
@@ -150,7 +150,7 @@ fn disk_process_and_watchers_show() {
     let stream = Request::new("GET", "/v1/storage/key/k?watch", &[], b"");
     watcher.start(&stream).expect("the node takes it");
     let mut client = cluster.client(0);
-    let page = wait_for("one who follows, and the connections of the start to be closed", || {
+    let page = wait_for("a watcher, and the connections of the start to be closed", || {
         let page = metrics(&mut client);
         (page.value("keva_watchers") == 1.0 && page.value("keva_client_connections") == 2.0).then_some(page)
     });
@@ -170,14 +170,14 @@ fn disk_process_and_watchers_show() {
     assert!(page.value("process_cpu_seconds_total") <= age + 1.0, "one thread at a time, but for the disk's");
 }
 
-/// Waiting is no work.
+/// The time in which the loop waits for events is not part of a turn.
 #[test]
 fn turns_do_not_count_the_wait() {
     const WAIT: Duration = Duration::from_millis(100);
     let cluster = Cluster::start(1);
     let mut client = cluster.client(0);
     let mut spent = || {
-        // A page does not know how long its own turn takes.
+        // The metrics do not yet include the turn that writes them.
         metrics(&mut client);
         metrics(&mut client).value("keva_turn_duration_seconds_sum{snapshot=\"none\"}")
     };
@@ -188,9 +188,9 @@ fn turns_do_not_count_the_wait() {
     });
 }
 
-/// A snapshot's turns are told apart from the others. There are many of them: between any two, clients are answered.
+/// Turns that write a snapshot have their own label. A snapshot takes many turns, so clients are served in between.
 #[test]
-fn snapshots_show() {
+fn snapshots_are_measured() {
     let cluster = Cluster::start(1);
     let (mut client, mut number) = (cluster.client(0), 0);
     let page = wait_for("a snapshot", || {

@@ -1,4 +1,4 @@
-//! The scripts from outside, as far as they go without a cluster. `scripts/check.sh` runs `cluster.sh demo` with one.
+//! The scripts, as far as they work without a cluster. `scripts/check.sh` runs `cluster.sh demo` with one.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -68,7 +68,7 @@ fn cluster_refuses_wrong_usage() {
     assert!(!directory.exists(), "nothing was made");
 }
 
-/// A program for this machine is no package for another one.
+/// A program that is built for this machine cannot go into a package for another architecture.
 #[test]
 fn packages_are_for_the_machine_that_they_name() {
     assert_fails(script("package.sh").args(["--architecture", "other"]), 2, "--architecture needs --static");
@@ -84,9 +84,9 @@ fn cluster_leaves_other_directories_alone() {
     assert!(file.exists());
 }
 
-/// Many people export CDPATH; `cd` then prefers other directories, and prints them.
+/// Many users export CDPATH. Then `cd` prefers other directories, and prints them.
 #[test]
-fn cdpath_leads_no_script_astray() {
+fn scripts_ignore_cdpath() {
     let (scratch, decoy) =
         (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
     for directory in [&scratch, &decoy] {

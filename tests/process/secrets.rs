@@ -1,4 +1,4 @@
-//! A cluster whose nodes share a secret, and strangers who have none.
+//! Clusters with a secret, and clients and nodes that do not have it.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -23,7 +23,7 @@ fn keva(cluster: &Cluster, words: &[&str]) -> Output {
     command.args(words).current_dir(cluster.directory()).output().expect("start the program")
 }
 
-/// The files of a cluster with a secret that `keva secret` has made.
+/// Creates the files of a cluster, and its secret with `keva secret`.
 pub(crate) fn create(options: &ClusterOptions) -> Cluster {
     let cluster = Cluster::create(options);
     assert!(keva(&cluster, &["secret", "keva.secret"]).status.success());
@@ -45,7 +45,7 @@ fn guarded_node(settings: &str) -> (Cluster, String) {
     (cluster, token.to_owned())
 }
 
-// The secret is replaced by restarts, one node after the other, and nobody who writes notices.
+// The secret is replaced by restarting one node after the other. Writers see no error.
 #[test]
 fn a_secret_is_replaced_under_load() {
     let mut cluster = cluster(&ClusterOptions::new(3).settings(SETTINGS));
@@ -77,7 +77,7 @@ fn a_secret_is_replaced_under_load() {
     }
 }
 
-// Files that clients got while both secrets were good serve with either, and the same commands bring them up to date.
+// Access files that were created while both secrets were valid work with either. The same commands update them.
 #[cfg(feature = "tls")]
 #[test]
 fn clients_outlive_a_secret() {
@@ -109,7 +109,7 @@ fn clients_outlive_a_secret() {
     restart(&mut cluster);
     make(&cluster, &["root", "root.access"]);
     assert_eq!(make(&cluster, &["web", "web.access"]), b"", "the nodes know the token");
-    // It may not do more because somebody says so here.
+    // Running `keva token` with other rights does not change the rights.
     let words = ["token", "--config-file", "keva.toml", "web", "web.access", "--write", "b"];
     let output = keva(&cluster, &words);
     assert!(
@@ -123,12 +123,12 @@ fn clients_outlive_a_secret() {
     restart(&mut cluster);
     make(&cluster, &["root", "root.access"]);
     let access = read(cluster.directory().join("root.access"));
-    assert_eq!(access.matches("sha256//").count(), 1, "nobody trusts the old secret: {access}");
+    assert_eq!(access.matches("sha256//").count(), 1, "the old pin must be gone: {access}");
 }
 
-// Whoever has another secret, or none, reads it on both sides.
+// If a node has another secret or none, both sides log that.
 #[test]
-fn another_secret_is_named() {
+fn a_wrong_secret_is_reported() {
     let mut cluster = cluster(&ClusterOptions::new(3).settings(SETTINGS));
     assert!(keva(&cluster, &["secret", "other.secret"]).status.success());
     for (settings, word) in [("secret_file = 'other.secret'\n", "has secret"), ("", "has no secret")] {
@@ -157,9 +157,9 @@ fn flood(address: SocketAddr, bytes: &[u8], is_over: &AtomicBool, count: &Atomic
     }
 }
 
-// Strangers in masses at both ports of the leader neither depose it nor keep its followers out.
+// A flood of connections to both ports of the leader neither deposes it nor locks its followers out.
 #[test]
-fn strangers_in_masses_do_not_disturb() {
+fn a_flood_of_strangers_does_not_disturb() {
     let mut cluster = cluster(&ClusterOptions::new(3).settings(SETTINGS).wait_time(LONG_WAIT_TIME).relayed());
     let leader = cluster.leader();
     let term = term(&cluster, leader);
@@ -177,7 +177,7 @@ fn strangers_in_masses_do_not_disturb() {
             let (is_over, count) = (&is_over, &count);
             scope.spawn(move || flood(address, bytes, is_over, count));
         }
-        // Links between nodes must come back, too, while strangers wait at the door.
+        // Links between nodes must reconnect during the flood, too.
         for _ in 0..4 {
             std::thread::sleep(Duration::from_millis(500));
             cluster.relays().break_links(leader);
@@ -243,10 +243,10 @@ fn secrets_are_in_their_files_only() {
     assert!(looked > 5, "{looked} files");
 }
 
-// Whoever has a token finds room, however many others begin requests and do not end them.
+// A client with a token gets a connection, however many strangers start requests and do not finish them.
 #[test]
-fn strangers_make_room() {
-    // Nobody goes by itself.
+fn strangers_are_closed_for_clients_with_tokens() {
+    // No connection times out during the test.
     let (cluster, token) =
         guarded_node("[limits]\nclient_connections = 8\nhead_timeout = '1h'\n[anonymous]\n");
     let endpoint = cluster.client_address(0).to_string();
@@ -280,9 +280,10 @@ fn strangers_make_room() {
     assert!(newcomers.iter_mut().all(ask));
 }
 
-/// What a browser shows that asks as `who`, and trusts nobody but the cluster's authority, or nobody at all.
+/// What a browser shows that logs in with `credentials`. It trusts the cluster's certificate authority if `trusts` is set,
+/// and no authority otherwise.
 #[cfg(feature = "tls")]
-fn browse(cluster: &Cluster, who: &str, home: &str, trusts: bool) -> String {
+fn browse(cluster: &Cluster, credentials: &str, home: &str, trusts: bool) -> String {
     // Without a password file, certutil asks for a password again and again.
     let script = r#"
         mkdir -p "$HOME/.pki/nssdb" && : > no-password
@@ -299,7 +300,7 @@ fn browse(cluster: &Cluster, who: &str, home: &str, trusts: bool) -> String {
         .env("KEVA", NodeProcess::program())
         .env("CERTUTIL", "timeout 20 certutil")
         .env("TRUSTS", trusts.to_string())
-        .env("URL", format!("https://{who}{}/v1/storage/key/page", cluster.client_address(0)))
+        .env("URL", format!("https://{credentials}{}/v1/storage/key/page", cluster.client_address(0)))
         .current_dir(directory)
         .output()
         .expect("there is a shell");
@@ -317,8 +318,8 @@ fn a_browser_is_let_in_with_a_token() {
     let me = format!("me:{token}@");
     let shown = browse(&cluster, &me, "knows", true);
     assert!(shown.contains(">hello<"), "{shown}");
-    let shown = browse(&cluster, "", "nobody", true);
+    let shown = browse(&cluster, "", "anonymous", true);
     assert!(!shown.contains("hello"), "{shown}");
-    let shown = browse(&cluster, &me, "trusts-nobody", false);
+    let shown = browse(&cluster, &me, "distrustful", false);
     assert!(!shown.contains("hello") && shown.contains("ERR_CERT_AUTHORITY_INVALID"), "{shown}");
 }

@@ -1,4 +1,4 @@
-//! Signals, and what else is in the way of those who keep a lock: process 1 of a container, terminals, and hosts that
+//! Signals, and special environments of commands that hold a lock: process 1 of a container, terminals, and hosts that
 //! sleep.
 
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -27,7 +27,7 @@ fn at_a_terminal(place: &Place, script: &str) -> Running {
     Running(command.spawn().expect("util-linux is there"))
 }
 
-/// A word on standard error, and the end that a shell expects.
+/// Each command prints one line and dies by the signal, as a shell expects.
 #[test]
 fn every_command_ends_at_signals() {
     let cluster = Cluster::start(1);
@@ -35,7 +35,7 @@ fn every_command_ends_at_signals() {
     assert_eq!(place.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
     let waiting: [&[&str]; 5] = [
         &["watch", "--prefix", ""],
-        &["get", "nobody", "--wait", "1h"],
+        &["get", "absent", "--wait", "1h"],
         &["lock", "busy", "--", "true"],
         &["put", "a", "b", "--endpoint", "127.0.0.1:1", "--timeout", "1h"],
         &["bench", "--seconds", "3600", "--connections", "1"],
@@ -51,14 +51,14 @@ fn every_command_ends_at_signals() {
     }
 }
 
-/// Whether a program has taken its signals over. SIGCHLD is the last of them.
+/// Whether a process has installed its signal handlers. It installs the one for SIGCHLD last.
 pub(crate) fn has_handlers(pid: u32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).unwrap_or("0");
     u64::from_str_radix(mask.trim(), 16).expect("bits") >> (Signal::CHILD.as_raw() - 1) & 1 == 1
 }
 
-/// A file that is not whole is of no use, and nobody else may read what a whole one has.
+/// An incomplete backup is deleted, and only its owner can read a complete one.
 #[test]
 fn a_backup_that_is_ended_leaves_nothing() {
     let cluster = Cluster::start(1);
@@ -80,7 +80,7 @@ fn a_backup_that_is_ended_leaves_nothing() {
     assert!(!draft.exists() && !place.directory.join("part").exists());
 }
 
-/// The kernel does nothing for process 1: neither end it by a signal, nor take away what others leave to it.
+/// Process 1 has no default action for signals, and must reap orphaned processes itself.
 #[test]
 fn as_process_1_of_a_container() {
     let container = ["--user", "--map-root-user", "--pid", "--fork", "--mount-proc"];
@@ -106,7 +106,7 @@ fn as_process_1_of_a_container() {
     for words in [
         &["lock", "busy", "--", "true"][..],
         &["watch", "--prefix", ""],
-        &["get", "nobody", "--wait", "1h"],
+        &["get", "absent", "--wait", "1h"],
         &["lock", "free", "--", "sleep", "60"],
     ] {
         for (signal, code) in [(Signal::TERM, 143), (Signal::INT, 130), (Signal::HUP, 129)] {
@@ -133,7 +133,7 @@ fn as_process_1_of_a_container() {
     assert_eq!(child.end().0, Some(0), "a node");
 }
 
-/// The shell of a script ends at once; what it has started must not work on beside the next holder.
+/// The shell of a script exits at once. Its children must not keep running beside the next holder of the lock.
 #[test]
 fn a_script_at_a_terminal_ends_as_a_whole() {
     let cluster = Cluster::start(1);
@@ -154,7 +154,7 @@ fn a_script_at_a_terminal_ends_as_a_whole() {
             std::fs::remove_file(place.directory.join(name)).expect("it is there");
         }
     }
-    // Ctrl-C reaches a job in the foreground, but not what a script has put into its background.
+    // Ctrl-C reaches a job in the foreground, but not the background processes of its script.
     write(place.directory.join("job.sh"), "sh -c 'echo $$ > inner; sleep 60' & wait");
     let mut terminal = at_a_terminal(&place, "\"$KEVA\" lock seat --ttl 10m -- sh job.sh; echo $? > code");
     let inner = place.wait_file("inner");
@@ -163,9 +163,9 @@ fn a_script_at_a_terminal_ends_as_a_whole() {
     place.check(&["lock", "seat", "--", "true"], 0, "", "");
 }
 
-/// Whoever looks at a terminal learns what is going on.
+/// At a terminal, a command says what it is waiting for.
 #[test]
-fn a_terminal_is_told_who_does_not_answer() {
+fn a_terminal_shows_why_a_command_waits() {
     let cluster = Cluster::start(1);
     let place = Place::new(&cluster, "silence");
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -173,8 +173,8 @@ fn a_terminal_is_told_who_does_not_answer() {
     let rows = [
         (&*address, "has not answered yet"),
         ("127.0.0.1:1", "Connection refused"),
-        // As long as the name server takes, nobody knows more.
-        ("nobody.invalid:8380", "nobody.invalid:8380"),
+        // The reason depends on how long the name server takes, so only the name is checked.
+        ("unknown.invalid:8380", "unknown.invalid:8380"),
     ];
     let first_line = |words: &str| {
         let mut terminal = at_a_terminal(&place, &format!("exec \"$KEVA\" {words}"));
@@ -184,7 +184,7 @@ fn a_terminal_is_told_who_does_not_answer() {
     };
     assert_eq!(place.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
     assert_eq!(first_line("lock busy -- true"), "keva: \"me\" has the lock \"busy\"; waiting for it\r\n");
-    // The value has no line end, but the prompt behind it needs one.
+    // The value has no line end, but the next prompt needs one.
     assert_eq!(first_line("get busy"), "me\r\n");
     for (endpoint, part) in rows {
         let line = first_line(&format!("get a --timeout 1h --endpoint {endpoint}"));
@@ -192,8 +192,8 @@ fn a_terminal_is_told_who_does_not_answer() {
     }
 }
 
-/// The system's clock for intervals stands still while a host sleeps. Here it does so from the beginning, and no node
-/// can be reached: the command ends all the same, before somebody else can have the lock.
+/// `CLOCK_MONOTONIC` stops while a host sleeps. Here it is stopped from the start, and no node is reachable. The command
+/// must still be ended before another client can get the lock.
 #[test]
 fn a_lock_does_not_last_longer_on_a_host_that_sleeps() {
     const CLOCK: &str = "#include <time.h>\n#include <unistd.h>\n#include <sys/syscall.h>\n\
@@ -218,11 +218,11 @@ fn a_lock_does_not_last_longer_on_a_host_that_sleeps() {
     assert!(!runs(&pid));
 }
 
-/// A node ends by no signal without a word, and by some not at all.
+/// A node logs each signal. Some signals stop it cleanly, and it ignores the others.
 #[test]
-fn a_node_knows_its_signals() {
+fn a_node_handles_signals() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1));
-    // Without a terminal, whoever runs the tests.
+    // The node has no terminal, even if the tests have one.
     cluster.node(0).set_launcher(vec![String::from("setsid")]);
     for (stop, name) in [(Signal::TERM, "SIGTERM"), (Signal::INT, "SIGINT"), (Signal::QUIT, "SIGQUIT")] {
         cluster.start_node(0);
@@ -245,7 +245,7 @@ fn a_node_knows_its_signals() {
     let pid = cluster.node(0).pid().to_string();
     assert!(std::process::Command::new("kill").args(["-37", &pid]).status().expect("kill").success());
     assert!(cluster.node(0).wait_exit().success());
-    // A terminal that is closed takes its nodes with it, in good order.
+    // Closing the terminal stops its node cleanly.
     let place = Place::new(&cluster, "terminal");
     let script = "\"$KEVA\" --config-file ../keva.toml --node-identity host1 --working-directory ../workdir1 2> log & \
                   echo $! > pid; wait $!; echo $? > code";

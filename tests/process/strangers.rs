@@ -1,5 +1,4 @@
-//! Nodes and people that meet by mistake: another cluster's directory or file, another port, another list of nodes.
-//! Nobody's data change, and whoever made the mistake reads what to do.
+//! Connections made by mistake: to another cluster, or to the wrong port. No data changes, and the message says what to do.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,9 +7,9 @@ use crate::program::{change_config, start_all};
 use support::cluster::{Cluster, ClusterOptions, PATIENCE};
 use support::disks::{get, stop, wait_said};
 
-// Two nodes that each began alone are told that one of them has to begin anew.
+// If two nodes have each created a cluster, the log says that one of them needs an empty directory.
 #[test]
-fn two_that_began_alone_are_told_apart() {
+fn two_single_nodes_do_not_merge() {
     let (ours, mut theirs) = (Cluster::start(1), Cluster::start(1));
     stop(&mut theirs, 0);
     let join = format!("KEVA_JOIN={}", ours.peer_address(0));
@@ -22,7 +21,7 @@ fn two_that_began_alone_are_told_apart() {
     assert!(status.contains("is not connected: refused by the other side: the working"), "{status}");
 }
 
-// What a node's own file says of it counts, also when the others have it elsewhere.
+// A node's own keva.toml decides its port, even if the files of the others differ.
 #[test]
 fn different_ports_in_two_files_do_no_harm() {
     let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.3"));
@@ -31,7 +30,7 @@ fn different_ports_in_two_files_do_no_harm() {
     start_all(&mut cluster);
 }
 
-// A browser or curl at the port for nodes reads where to go, and lines about nodes have names in them.
+// An HTTP client at the peer port is told the right port. Log lines call nodes by their names, not by their IDs.
 #[test]
 fn http_at_the_port_for_nodes_is_sent_to_the_other_one() {
     let mut cluster = Cluster::start(3);

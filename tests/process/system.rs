@@ -1,5 +1,5 @@
-//! Faults that only the system can cause: a sync that fails, packets that are lost. They need root and the right tools;
-//! without them each test says that it was skipped.
+//! What only the kernel shows: failed syncs, the order of system calls, and lost packets. Most of these tests need root and
+//! some tools, and report that they were skipped otherwise.
 
 use std::mem::MaybeUninit;
 use std::net::Ipv4Addr;
@@ -14,7 +14,7 @@ use support::cluster::{Cluster, ClusterOptions, report, wait_for};
 use support::failover::wait_acknowledged;
 use support::workload::{Writer, assert_all_there, assert_none_there, write_once};
 
-/// Set for the copy of this program that runs inside a network of its own.
+/// Set for the copy of this program that runs inside a network namespace.
 const INSIDE: &str = "NETWORK_TEST_INSIDE";
 
 /// Runs a command and says whether it succeeded.
@@ -37,7 +37,7 @@ fn skip(test: &str, why: &str) {
 
 // ---- a sync that fails --------------------------------------------------------------------------------------------
 
-/// `strace`, attached to a process, lets one of its syncs fail.
+/// `strace`, attached to a process, makes one of its syncs fail.
 struct FailingSync(Child);
 
 impl FailingSync {
@@ -60,8 +60,8 @@ impl Drop for FailingSync {
     }
 }
 
-// After a failed sync nobody knows what the disk holds. What needs no sync may still leave; that nothing else does
-// is the simulator's business.
+// After a failed sync, the contents of the disk are unknown. The simulator checks that no message which depends on that
+// sync is sent.
 #[test]
 fn failed_sync_ends_the_node() {
     if !succeeds(&["strace", "-o", "/dev/null", "-e", "inject=fdatasync:error=EIO:when=1", "true"]) {
@@ -86,7 +86,7 @@ fn failed_sync_ends_the_node() {
 
 // ---- a new working directory --------------------------------------------------------------------------------------
 
-// A directory whose name is not durable takes everything in it away with the next power cut.
+// If the name of a directory is not durable, a power cut can lose all its files.
 #[test]
 fn new_directories_have_durable_names_before_the_node_is_ready() {
     let name = "new_directories_have_durable_names_before_the_node_is_ready";
@@ -130,7 +130,7 @@ fn new_directories_have_durable_names_before_the_node_is_ready() {
     }
 }
 
-/// The directory is opened after the file got its name, to be synced: a sync of the file does not save its name.
+/// Syncing a file does not make its name durable. So the directory must be opened, for a sync, after the file got its name.
 #[test]
 fn new_files_have_durable_names() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1));
@@ -157,7 +157,7 @@ fn new_files_have_durable_names() {
     }
 }
 
-/// Some hosts have `bindv6only` set. A node that listens on `::` is there for both kinds of addresses all the same.
+/// A node that listens on `::` accepts IPv4, even on a host that has `bindv6only` set.
 #[test]
 fn the_wildcard_of_ipv6_takes_ipv4() {
     let name = "the_wildcard_of_ipv6_takes_ipv4";
@@ -188,7 +188,7 @@ fn ip(node: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 99, 0, 1 + u8::try_from(node).expect("few nodes"))
 }
 
-/// In a network of its own, which ends with the processes in it: nothing is changed on this machine.
+/// This runs in a network namespace that ends with its processes, so the network of this machine is not changed.
 #[test]
 fn lost_packets_and_one_way_links_lose_no_write() {
     let name = "lost_packets_and_one_way_links_lose_no_write";
@@ -252,7 +252,7 @@ fn network_cluster() -> Cluster {
     cluster
 }
 
-/// Adds a rule for what arrives at a node.
+/// Adds a firewall rule for packets that arrive at a node.
 fn add_rule(node: usize, rule: &str) {
     run(&["sh", "-ec", &format!("ip netns exec n{} nft 'add rule inet t c {rule}'", node + 1)]);
 }
@@ -279,7 +279,7 @@ fn lose_packets(cluster: &mut Cluster) {
     check_all(cluster, writers);
 }
 
-/// The leader hears nobody, or nobody hears the leader.
+/// Drops all packets from the other nodes to the leader, or all in the opposite direction.
 fn cut_one_way(cluster: &mut Cluster, leader_is_deaf: bool) {
     let leader = cluster.leader();
     let others = cluster.others(leader);

@@ -1,4 +1,4 @@
-//! HTTPS on the port for clients, as curl and the client commands use it, and what strangers can do with it.
+//! HTTPS on the client port: with curl, with the client commands, and with broken handshakes.
 
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -16,13 +16,13 @@ use support::cluster::{Cluster, ClusterOptions, PATIENCE};
 use support::node_process::NodeProcess;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\n";
-/// What every node with this secret has.
+/// The public key pin of every node that has this secret.
 const PIN: &str = "sha256//mTrmvLOw88ecjdk0RMJCkXLt9oVtN32QtD/TyG0vD8o=";
 const OWN_CERTIFICATE: &str = "certificate_file = 'own.pem'\nkey_file = 'own.key'\n";
 const VALUE_BYTES: usize = 1 << 20;
 
-/// A node with a secret, with these lines in the tables `[limits]` and `[access]`, and these files beside its own.
-/// `ca.pem` is there, too.
+/// Starts a node with a secret, with these lines in `[limits]` and `[access]`, and with these extra files. Also writes
+/// `ca.pem`.
 fn start(limits: &str, access: &str, files: &[(&str, &str)]) -> Cluster {
     let settings = format!("secret_file = 'keva.secret'\n[limits]\n{limits}");
     let mut cluster = Cluster::create(&ClusterOptions::new(1).settings(&settings));
@@ -39,7 +39,7 @@ fn start(limits: &str, access: &str, files: &[(&str, &str)]) -> Cluster {
     cluster
 }
 
-/// Whom curl trusts: whoever the file `ca.pem` in the cluster's directory vouches for.
+/// A curl command that trusts the certificate authority in the cluster's `ca.pem`.
 fn curl(cluster: &Cluster, words: &[&str]) -> Command {
     let mut command = Command::new("curl");
     command
@@ -49,7 +49,7 @@ fn curl(cluster: &Cluster, words: &[&str]) -> Command {
     command
 }
 
-/// What curl prints and how it ends.
+/// The output and the exit code of curl.
 fn run(mut command: Command) -> (Vec<u8>, i32) {
     let output = command.stderr(Stdio::inherit()).output().expect("curl is there");
     (output.stdout, output.status.code().expect("no signal ends it"))
@@ -69,7 +69,7 @@ fn both_protocols_on_one_port() {
     for words in [vec![&http[..]], vec![&https], vec!["-k", "--pinnedpubkey", PIN, &https]] {
         assert!(run(curl(&cluster, &words)) == (value.clone(), 0), "{words:?}");
     }
-    // A slow reader gets everything, also when nothing follows.
+    // A slow reader gets the whole body, even if the connection is closed after it.
     let slow = ["--limit-rate", "700K", "-H", "Connection: close", &https];
     assert!(run(curl(&cluster, &slow)) == (value.clone(), 0));
     let other = PIN.replace("mTrm", "AAAA");
@@ -100,7 +100,7 @@ fn one_connection_serves_many_requests() {
 }
 
 #[test]
-fn client_commands_check_whom_they_ask() {
+fn client_commands_verify_the_certificate() {
     let cluster = start("", "", &[]);
     cluster.client(0).ask("PUT", "/v1/storage/key/a", &[], b"hello");
     let endpoint = format!("https://{}", cluster.client_address(0));
@@ -116,7 +116,7 @@ fn client_commands_check_whom_they_ask() {
     assert!(reason.contains("SSL_CERT_FILE") && reason.contains("keva ca"), "{reason}");
 }
 
-/// Where a node would be, anybody may listen, also on this host.
+/// Any program could listen at the address of a node, even on this host.
 #[test]
 fn a_token_goes_only_to_the_node() {
     let cluster = start("", "", &[]);
@@ -126,7 +126,7 @@ fn a_token_goes_only_to_the_node() {
         command.output().expect("it runs")
     };
     assert!(keva(&["token", "--config-file", "keva.toml", "root", "root.access"]).status.success());
-    // With a certificate of the operator's own there is no key in the file.
+    // If the operator supplies the certificate, the access file has no pinned key.
     let access = read(cluster.directory().join("root.access"));
     let lines = access.lines().filter(|line| !line.starts_with("pinnedpubkey"));
     let unpinned = lines.map(|line| format!("{line}\n")).collect::<String>();
@@ -137,7 +137,10 @@ fn a_token_goes_only_to_the_node() {
         let endpoint = other.local_addr().expect("it has one").to_string();
         let heard = std::thread::spawn(move || {
             let mut first = [0];
-            other.accept().and_then(|(mut stream, _)| stream.read_exact(&mut first)).expect("somebody asks");
+            other
+                .accept()
+                .and_then(|(mut stream, _)| stream.read_exact(&mut first))
+                .expect("the client connects");
             first
         });
         keva(&["get", "a", "--timeout", "5s", "--access-file", file, "--endpoint", &endpoint]);
@@ -150,7 +153,7 @@ fn strangers_are_cut_off() {
     let mut cluster = start("head_timeout = '1s'\n", "", &[]);
     let connect = || TcpStream::connect(cluster.client_address(0)).expect("it listens");
     let alert = [0x15, 3, 3, 0, 2, 2];
-    // No handshake at all, one that has no end, and one that stops in the middle.
+    // Handshakes that are invalid, that are too long, or that stop in the middle.
     for (bytes, answer, at_least_ms) in [
         (vec![0x16, 3, 1, 0, 8, 1, 0, 0, 4, 0xff, 0xff, 0xff, 0xff], &alert[..], 0),
         ([&[0x16][..], &[0xff; 100_000]].concat(), &[], 0),
@@ -161,7 +164,7 @@ fn strangers_are_cut_off() {
         let mut stream = connect();
         stream.write_all(&bytes).expect("it reads");
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
-        // Whoever sends more than is read gets a reset.
+        // A client that sends more than the node reads gets a reset.
         let end = stream.read_to_end(&mut received).map_err(|error| error.kind());
         assert!(matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset)), "it is not cut off: {end:?}");
         assert!(received.starts_with(answer) && received.len() < 10, "{received:?}");
@@ -183,7 +186,7 @@ fn own_certificates_are_served() {
     assert_eq!(run(curl(&cluster, &[&format!("https://{address}/livez")])).1, 60, "it has no such name");
 }
 
-/// Clients only refuse it. The log, the summary and the metrics say why.
+/// Clients just refuse the certificate. The log, the summary and the metrics of the node give the reason.
 #[test]
 fn a_node_says_that_its_certificate_has_expired() {
     let pem = |label: &str, der: &[u8]| {

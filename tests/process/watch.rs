@@ -29,7 +29,7 @@ impl Watcher {
         watcher
     }
 
-    /// Takes everything up to and with the next `end`.
+    /// Takes everything up to and including the next `end`.
     fn read_until(&mut self, end: &str) -> String {
         let mut buffer = [0; 4096];
         loop {
@@ -89,7 +89,7 @@ fn an_unknown_revision_resets_streams_and_ends_waits() {
     assert_eq!((answer.status, answer.text().as_str()), (200, "b\n"));
 }
 
-/// A clean stop ends streams in good order. Those who wait are sent to another node: this one will not hear what they wait for.
+/// A clean stop ends streams properly. Waiting requests get 503, because this node will not see their change.
 #[test]
 fn a_clean_stop_ends_streams() {
     let mut cluster = Cluster::start(1);
@@ -101,7 +101,7 @@ fn a_clean_stop_ends_streams() {
     let tag = format!("\"{revision}\"");
     let wait = Request::new("GET", "/v1/storage/key/k?wait=5m", &[("If-None-Match", &tag)], b"");
     waiter.start(&wait).expect("sent");
-    // The request is there as soon as a later one of the same kind was answered.
+    // The node has read the first request once it has responded to a later one.
     let later = writer.request("GET", "/v1/storage/key/k?wait=50ms", &[("If-None-Match", &tag)], b"");
     assert_eq!(later.expect("an answer").status, 304);
     cluster.node(0).terminate();
@@ -144,23 +144,23 @@ fn a_client_that_does_not_read_is_cut_off() {
     let mut quick = Watcher::open(address, "/v1/storage/key/end?watch", "");
     let mut writer = cluster.client(0);
     let value = [b'x'; 60_000];
-    // The sockets' buffers take some megabytes.
+    // The buffers of the sockets hold some megabytes.
     for _ in 0..300 {
         put(&mut writer, "k", &value);
     }
     let revision = put(&mut writer, "end", b"v");
     expect_put(&quick.event(), "end", revision, "v");
     let mut text = Vec::new();
-    // It ends, with a reset or without.
+    // The connection ends, with or without a reset.
     let _ = slow.stream.read_to_end(&mut text);
     assert!(!text.ends_with(b"\r\n0\r\n\r\n"), "a stream that broke off does not look complete");
     assert!(text.len() < 300 * value.len(), "{} bytes", text.len());
     cluster.node(0).assert_running();
 }
 
-// Nobody hears that there is nothing new from a node that cannot know.
+// A node that is cut off must not tell a client that nothing has changed.
 #[test]
-fn an_isolated_node_sends_its_followers_away() {
+fn an_isolated_node_ends_watches_and_waits() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5").relayed());
     let leader = cluster.leader();
     let [isolated, other] = cluster.others(leader)[..] else { panic!("three nodes") };
@@ -180,7 +180,7 @@ fn an_isolated_node_sends_its_followers_away() {
         client.start(&request).expect("sent");
         (client, request, status)
     });
-    // What was sent first is there as soon as this is answered.
+    // The node has read the earlier requests once it has responded to this one.
     assert_eq!(cluster.client(isolated).ask("GET", "/v1/storage/key/k", &[], b"").text(), "old");
     cluster.relays().isolate(isolated);
     wait_for("a write of the others", || write_once(&mut cluster.client(other), "k", "new").ok());
@@ -189,7 +189,7 @@ fn an_isolated_node_sends_its_followers_away() {
         assert_eq!(answer.status, status, "{answer:?}");
         assert!(!answer.text().contains("new"), "{answer:?}");
     }
-    // An EventSource never comes back after an error.
+    // A browser's EventSource never reconnects after an error status.
     let mut client = cluster.client(isolated);
     let target = "/v1/storage/key/k?watch&timeout=100ms";
     assert_eq!(client.ask("GET", target, &[], b"").status, 503);
@@ -197,7 +197,7 @@ fn an_isolated_node_sends_its_followers_away() {
     let answer = client.ask("GET", target, &browser, b"");
     assert_eq!((answer.status, answer.text().as_str()), (200, "retry: 1000\n\n"));
     assert!(answer.header("Content-Type").is_some_and(|name| name.starts_with("text/event-stream")));
-    // Who is content with old answers is left alone.
+    // A request that accepts stale data still gets its response.
     let stale = "/v1/storage/key/k?consistency=stale&wait=50ms";
     assert_eq!(client.ask("GET", stale, &known, b"").status, 304);
 }

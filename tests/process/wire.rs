@@ -1,4 +1,4 @@
-//! HTTP/1.1 to the byte, spoken with a running node over real sockets.
+//! Raw HTTP/1.1 over real sockets. The rules of the protocol are tested in tests/http.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -9,7 +9,7 @@ use support::cluster::{Cluster, ClusterOptions, PATIENCE};
 use support::failover::make_leader;
 use support::http_message::{Answer, AnswerParser};
 
-/// A socket to the node, and what was received on it.
+/// A connection to the node, and the bytes received on it.
 struct Wire {
     stream: TcpStream,
     received: Vec<u8>,
@@ -37,7 +37,7 @@ impl Wire {
             }
             Err(error) if error.kind() == ErrorKind::ConnectionReset => false,
             Err(error) => {
-                panic!("no more bytes ({error}) behind {:?}", String::from_utf8_lossy(&self.received))
+                panic!("no more bytes ({error}) after {:?}", String::from_utf8_lossy(&self.received))
             }
         }
     }
@@ -112,9 +112,9 @@ fn half_closed_client_gets_all_its_answers() {
     wire.assert_closed();
 }
 
-/// Who sends all that it has before it reads gets its refusal, however much that is.
+/// A client that sends its whole body before it reads still gets the error response, however long the body is.
 #[test]
-fn refusals_arrive_behind_any_body() {
+fn refusals_arrive_after_any_body() {
     let cluster = Cluster::start(1);
     let chunk = vec![b'x'; 1 << 20];
     for (head, status) in [
@@ -140,9 +140,9 @@ fn refusals_arrive_behind_any_body() {
     }
 }
 
-// A client that does not read holds up nobody.
+// The node serves other clients while one does not read its responses.
 #[test]
-fn client_that_does_not_read_holds_up_nobody() {
+fn client_that_does_not_read_blocks_no_other() {
     let cluster = Cluster::start_with(&ClusterOptions::new(1).settings("[limits]\nstall_timeout = '1h'\n"));
     let mut writer = Wire::connect(&cluster);
     put(&mut writer, "big", &"x".repeat(1 << 20));
@@ -156,7 +156,7 @@ fn client_that_does_not_read_holds_up_nobody() {
     }
 }
 
-/// Only its own host reaches it: where other names lead, strangers may say (DNS rebinding).
+/// A node on loopback accepts no other names, because a stranger could point them at it (DNS rebinding).
 #[test]
 fn names_of_a_node() {
     let cluster = Cluster::start(1);

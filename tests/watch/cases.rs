@@ -1,4 +1,4 @@
-//! Single promises of the hub: what a stream looks like, what it costs, and how watchers share.
+//! Promises of the hub: the format of a stream, its cost, and what watchers share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl World {
 
 /// A stream from the beginning on, as it is on the wire.
 #[test]
-fn from_everything_to_changes() {
+fn a_stream_from_revision_0() {
     let mut world = World::new(100_000);
     world.apply(put("a/1", b"one\n\"two\""));
     world.apply(put("b", b"other"));
@@ -67,7 +67,7 @@ fn from_everything_to_changes() {
 }
 
 #[test]
-fn from_a_revision_on_as_lines() {
+fn json_lines_from_a_revision() {
     let mut world = World::new(100_000);
     world.apply(put("a", b"1"));
     world.apply(put_all(&["a", "b", "c"]));
@@ -89,7 +89,7 @@ fn from_a_revision_on_as_lines() {
     assert_eq!((world.text(one), world.text(none)), (format!("{line}{bookmark}"), bookmark.to_owned()));
 }
 
-/// An idle stream says every now and then how far it is, a busy one does not have to.
+/// An idle stream reports its revision periodically. A busy one does not need to.
 #[test]
 fn idle_streams_tell_the_revision() {
     let mut world = World::new(100_000);
@@ -110,8 +110,8 @@ fn idle_streams_tell_the_revision() {
     assert_eq!(world.text(id), ": 3\n\n");
 }
 
-/// A node that does not hear what happens says to nobody that nothing does: the stream ends when its comment is due,
-/// unless its client is content with that.
+/// A node that is cut off must not claim that nothing has changed. The stream ends when its next comment is due, unless the
+/// client accepts stale data.
 #[test]
 fn a_node_that_is_cut_off_says_nothing() {
     let mut world = World::new(100_000);
@@ -128,11 +128,12 @@ fn a_node_that_is_cut_off_says_nothing() {
     assert_eq!((world.fired.as_slice(), world.hub.count()), (&[(id, WaitOutcome::Unsure)][..], 1));
 }
 
-/// All who are due at about the same time share a question, and who comes while it is open shares its failure.
+/// Watchers that are due at about the same time share one read barrier. Those that become due while it is pending share its
+/// failure.
 #[test]
-fn questions_are_shared() {
+fn read_barriers_are_shared() {
     let mut world = World::new(100_000);
-    let mut taker = Taker::default();
+    let mut recorder = Recorder::default();
     for _ in 0..WATCH_COMMENT_MS {
         world.stream(KeyRange::prefix(""), Format::ServerSentEvents, None);
         world.now = world.now.after(1);
@@ -140,7 +141,7 @@ fn questions_are_shared() {
     let mut questions = 0;
     for _ in 0..WATCH_COMMENT_MS {
         world.now = world.now.after(1);
-        world.pump_to(&mut taker);
+        world.pump_to(&mut recorder);
         if world.hub.take_question(world.now) {
             questions += 1;
             world.hub.answer_question(true);
@@ -149,16 +150,16 @@ fn questions_are_shared() {
     assert!(questions <= WATCH_COMMENT_MS / WATCH_COMMENT_GRID_MS + 1, "{questions}");
     assert!(!world.hub.take_question(world.now));
     world.now = world.now.after(WATCH_COMMENT_MS / 2);
-    world.pump_to(&mut taker);
+    world.pump_to(&mut recorder);
     assert!(world.hub.take_question(world.now));
     world.now = world.now.after(WATCH_COMMENT_MS);
-    world.pump_to(&mut taker);
+    world.pump_to(&mut recorder);
     assert!(!world.hub.take_question(world.now), "one is open");
     world.hub.answer_question(false);
     assert!(world.hub.count() == 0, "all were due meanwhile");
 }
 
-/// An entry with more changes than are kept is a gap, also for those who had everything before it.
+/// An entry with more changes than the history holds is a gap, even for watchers that were up to date.
 #[test]
 fn too_many_changes_reset_streams() {
     let mut world = World::new(500);
@@ -177,7 +178,7 @@ fn too_many_changes_reset_streams() {
     );
 }
 
-/// A snapshot in the place of entries makes every stream begin again, without an end of the connection.
+/// Installing a snapshot resets every stream, without closing its connection.
 #[test]
 fn a_snapshot_resets_streams() {
     let mut world = World::new(100_000);
@@ -193,15 +194,15 @@ fn a_snapshot_resets_streams() {
     );
 }
 
-/// Keeps the events as they are handed over.
+/// Records the events that the hub sends.
 #[derive(Default)]
-struct Taker {
+struct Recorder {
     events: BTreeMap<Ticket, Vec<Arc<[u8]>>>,
     bytes: usize,
     asked: std::cell::Cell<usize>,
 }
 
-impl Outlets for Taker {
+impl Outlets for Recorder {
     fn unsent_bytes(&self, _id: Ticket) -> Option<usize> {
         self.asked.set(self.asked.get() + 1);
         Some(0)
@@ -222,8 +223,8 @@ impl Outlets for Taker {
 }
 
 impl World {
-    fn pump_to(&mut self, taker: &mut Taker) {
-        self.hub.pump(self.now, &self.history, &self.store, taker);
+    fn pump_to(&mut self, recorder: &mut Recorder) {
+        self.hub.pump(self.now, &self.history, &self.store, recorder);
     }
 
     fn add(&mut self, range: KeyRange, format: Format) -> Ticket {
@@ -234,7 +235,7 @@ impl World {
     }
 }
 
-/// A change is encoded once for all who get it the same way, and nobody else is looked at.
+/// A change is encoded once for all watchers with the same format. Watchers of other keys are not visited.
 #[test]
 fn events_are_shared_and_others_left_alone() {
     let mut world = World::new(100_000);
@@ -244,87 +245,92 @@ fn events_are_shared_and_others_left_alone() {
     let one = world.add(KeyRange::key("a/1"), Format::ServerSentEvents);
     let two = world.add(KeyRange::prefix("a/"), Format::ServerSentEvents);
     let three = world.add(KeyRange::prefix(""), Format::ServerSentEvents);
-    let mut taker = Taker::default();
-    world.pump_to(&mut taker);
-    taker = Taker::default();
+    let mut recorder = Recorder::default();
+    world.pump_to(&mut recorder);
+    recorder = Recorder::default();
     world.apply(put("a/1", &[b'x'; 100]));
-    world.pump_to(&mut taker);
-    assert_eq!(taker.asked.get(), 3);
-    let event = |id| &taker.events[&id][0];
+    world.pump_to(&mut recorder);
+    assert_eq!(recorder.asked.get(), 3);
+    let event = |id| &recorder.events[&id][0];
     assert!(Arc::ptr_eq(event(one), event(two)) && Arc::ptr_eq(event(two), event(three)));
     assert!(!world.hub.has_work(&world.history));
 }
 
-/// A turn hands out a bounded number of bytes, everybody gets a share, and nobody loses anything.
+/// A turn sends a bounded number of bytes, every watcher gets a share, and no event is lost.
 #[test]
 fn turns_are_bounded_and_fair() {
     let mut world = World::new(64 << 20);
     let watchers: Vec<Ticket> =
         (0..50).map(|_| world.add(KeyRange::prefix("k/"), Format::ServerSentEvents)).collect();
-    let mut taker = Taker::default();
-    world.pump_to(&mut taker);
-    taker = Taker::default();
+    let mut recorder = Recorder::default();
+    world.pump_to(&mut recorder);
+    recorder = Recorder::default();
     for _ in 0..20 {
         world.apply(put("k/1", &[b'x'; 20_000]));
     }
     let mut turns = 0;
     while world.hub.has_work(&world.history) {
-        let before = taker.bytes;
-        world.pump_to(&mut taker);
+        let before = recorder.bytes;
+        world.pump_to(&mut recorder);
         turns += 1;
-        assert!(taker.bytes - before <= WATCH_BYTES_PER_TURN_MAX + 40_000, "{} bytes", taker.bytes - before);
-        let counts: Vec<usize> = watchers.iter().map(|id| taker.events.get(id).map_or(0, Vec::len)).collect();
+        assert!(
+            recorder.bytes - before <= WATCH_BYTES_PER_TURN_MAX + 40_000,
+            "{} bytes",
+            recorder.bytes - before
+        );
+        let counts: Vec<usize> =
+            watchers.iter().map(|id| recorder.events.get(id).map_or(0, Vec::len)).collect();
         let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
         assert!(turns < 3 || *least > 0, "some get nothing: {least} to {most}");
         assert!(turns < 100, "it comes to an end");
     }
     assert!(turns >= 4, "{turns}");
     for id in watchers {
-        assert_eq!(taker.events[&id].len(), 20);
+        assert_eq!(recorder.events[&id].len(), 20);
     }
 }
 
-/// Those that wait for their turn do not fall behind what is written meanwhile.
+/// Watchers that wait for their turn do not lose their position because of writes in the meantime.
 #[test]
 fn one_change_for_very_many_takes_several_turns() {
     let mut world = World::new(400_000);
     (0..10_000).for_each(|_| _ = world.add(KeyRange::key("k"), Format::ServerSentEvents));
     while world.hub.has_work(&world.history) {
-        world.pump_to(&mut Taker::default());
+        world.pump_to(&mut Recorder::default());
     }
     world.apply(put("k", b"v"));
     let served = [(); 4].map(|()| {
-        let mut taker = Taker::default();
+        let mut recorder = Recorder::default();
         (0..1_000).for_each(|_| world.apply(put("other", b"")));
-        world.pump_to(&mut taker);
-        taker.events.len()
+        world.pump_to(&mut recorder);
+        recorder.events.len()
     });
     assert!(served.iter().all(|count| *count <= 4_096), "{served:?}");
     assert_eq!(served.iter().sum::<usize>(), 10_000);
     assert!(!world.hub.has_work(&world.history));
 }
 
-/// What a watcher that nothing happens to costs in the hub.
+/// The memory that an idle watcher takes in the hub.
 #[test]
 fn idle_watchers_are_small() {
     const COUNT: usize = 10_000;
     let mut world = World::new(100_000);
-    let mut taker = Taker::default();
+    let mut recorder = Recorder::default();
     let info = allocation_counter::measure(|| {
         for number in 0..COUNT {
             world.add(KeyRange::key(&format!("application/service/{number}")), Format::ServerSentEvents);
         }
         while world.hub.has_work(&world.history) {
-            world.pump_to(&mut taker);
+            world.pump_to(&mut recorder);
         }
-        taker = Taker::default();
+        recorder = Recorder::default();
     });
     let bytes = info.bytes_current / COUNT as i64;
     println!("{bytes} bytes in the hub for each watcher");
     assert!(bytes <= 700, "{bytes}");
-    // And nothing in a turn.
+    // An idle watcher costs nothing in a turn.
     world.apply(put("something", b""));
-    let info = allocation_counter::measure(|| world.pump_to(&mut taker));
-    assert_eq!((taker.asked.get(), info.bytes_total), (0, 0));
+    let info = allocation_counter::measure(|| world.pump_to(&mut recorder));
+    assert_eq!((recorder.asked.get(), info.bytes_total), (0, 0));
     assert_eq!(world.hub.revision, Index(1));
 }

@@ -123,7 +123,7 @@ fn until_the_end_for_http_10() {
 }
 
 #[test]
-fn head_has_no_stream_behind_it() {
+fn head_gets_no_stream() {
     let client = Client::watching(&WATCH.replace("GET", "HEAD"));
     assert_eq!(client.connection.stream_unsent_bytes(), None);
     let text = wire(std::str::from_utf8(&client.sent).unwrap());
@@ -131,13 +131,13 @@ fn head_has_no_stream_behind_it() {
     assert!(client.connection.wants_shutdown_write());
 }
 
-/// A stream waits for its turn, and nothing behind it is read.
+/// A stream starts after the earlier responses. No request after it is read.
 #[test]
 fn pipelines_end_with_a_stream() {
     let mut client = Client::new();
     let get = "GET /v1/storage/key/a HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let calls = client.feed(&(get.to_owned() + WATCH + get));
-    assert_eq!(calls.len(), 2, "nothing behind the watch is read");
+    assert_eq!(calls.len(), 2, "nothing after the watch is read");
     client.connection.respond(client.now, calls[1].id, stream(&calls[1]));
     assert_eq!(client.drain(), "", "not its turn yet");
     assert_eq!(client.connection.stream_unsent_bytes(), None);
@@ -152,10 +152,10 @@ fn pipelines_end_with_a_stream() {
     assert!(client.connection.wants_input(), "only to see its end");
     assert!(client.feed(get).is_empty());
     client.connection.receive_end(client.now);
-    assert!(client.connection.is_finished(), "nobody watches any more");
+    assert!(client.connection.is_finished(), "the client has gone");
 }
 
-/// A long event is lent out, not copied, whatever the socket takes at once.
+/// A long event is shared, not copied, however little the socket takes at once.
 #[test]
 fn long_pieces() {
     let piece: Arc<[u8]> = (0..100_000u32).map(|number| b'a' + (number % 26) as u8).collect();
@@ -175,7 +175,7 @@ fn long_pieces() {
         expected.extend_from_slice(b"\r\n3\r\nend\r\n");
         assert!(client.sent == expected, "in steps of {step}");
     }
-    // The end comes behind it.
+    // The last chunk comes after the event.
     let mut client = Client::watching(WATCH);
     client.connection.send_piece(client.now, &piece);
     client.connection.start_shutdown(client.now);
@@ -183,7 +183,7 @@ fn long_pieces() {
     assert!(client.drain().ends_with("\r\n0\r\n\r\n"));
 }
 
-/// An idle stream lives for ever, one that is not read does not.
+/// An idle stream has no timeout. A stream that is not read has one.
 #[test]
 fn only_unsent_bytes_have_a_deadline() {
     let mut client = Client::watching(WATCH);
@@ -221,7 +221,7 @@ fn an_aborted_stream_does_not_look_complete() {
     assert!(client.connection.is_finished() && !client.drain().ends_with("0\r\n\r\n"));
 }
 
-/// What a request for a stream says.
+/// The parameters and headers of a request for a stream.
 #[test]
 fn parameters() {
     let ask = |target: &str, headers: &str| {
@@ -240,7 +240,7 @@ fn parameters() {
     assert_eq!((plain.kind, plain.since), (Kind::Stream(Format::ServerSentEvents), None));
     assert_eq!(watch("k?watch&since=0", "").since, Some(Index(0)));
     assert_eq!(watch("k?watch&since=7", "").since, Some(Index(7)));
-    // A browser repeats the first address; the header says where it was.
+    // A browser reconnects with the original URL, and gives its position in the header.
     assert_eq!(watch("k?watch&since=7", "Last-Event-ID: 9\r\n").since, Some(Index(9)));
     assert_eq!(watch("k?watch&since=7", "Last-Event-ID:\r\n").since, Some(Index(7)));
     for (accept, format) in [
@@ -284,7 +284,7 @@ fn parameters() {
     }
 }
 
-/// Who closes one side behind a request for something that has an end gets all of it.
+/// A backup has an end, unlike a stream of changes. So a client that half-closes after its request gets all of it.
 #[test]
 fn half_closed_clients_get_their_backup() {
     for closes_first in [true, false] {

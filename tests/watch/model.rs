@@ -19,11 +19,11 @@ enum Step {
     Expire(u64),
     Install(Vec<Command>),
     Pump,
-    /// A reader takes so many bytes.
+    /// A reader takes this many bytes.
     Read(usize, usize),
-    /// A reader's connection breaks after so many bytes more, and it comes back.
+    /// A reader's connection breaks after this many more bytes, and it reconnects.
     Break(usize, usize),
-    /// A connection takes nothing, or takes again.
+    /// A connection stops accepting bytes, or starts again.
     Toggle(usize),
     Sleep(u64),
 }
@@ -106,7 +106,7 @@ impl Run {
         if reader.is_exact { KeyRange::key(&reader.prefix) } else { KeyRange::prefix(&reader.prefix) }
     }
 
-    /// Everybody may be told that it does not know what has happened.
+    /// After a gap in the history, each reader may get one reset.
     fn note_gap(&mut self) {
         if self.world.has_gap() {
             self.readers.iter_mut().for_each(|(_, reader)| reader.resets_allowed += 1);
@@ -167,7 +167,7 @@ impl Run {
         }
     }
 
-    /// Everybody reads all that there is.
+    /// Runs until every reader has read everything.
     fn settle(&mut self) {
         for _ in 0..2_000 {
             self.pump();

@@ -1,19 +1,19 @@
-//! A client that follows keys, and holds what it gets against what has really happened.
+//! A client that watches keys, and compares its events with what has really happened.
 
 use keva::watch::Format;
 
 use crate::world::{Kind, Record, Truth};
 use support::watch_event::{Event, parse};
 
-/// Where a reader is: behind this change. `None`: behind all of that revision.
-type Place = (u64, Option<String>);
+/// A reader's position: after the change of this key in this revision. With `None`, after the whole revision.
+type Position = (u64, Option<String>);
 
 /// What a reader expects.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Phase {
-    /// The next change behind this place.
-    Live(Place),
-    /// Keys, as they are, and their changes: what it knows of them.
+    /// The next change after this position.
+    Live(Position),
+    /// The dump after a reset, with the keys that the reader has got so far.
     Shown(std::collections::BTreeMap<String, (u64, Vec<u8>)>),
 }
 
@@ -22,14 +22,14 @@ pub(crate) struct Reader {
     pub(crate) prefix: String,
     pub(crate) is_exact: bool,
     pub(crate) format: Format,
-    /// Where it goes on after its connection broke. `Some(0)`: shows it all keys.
+    /// The revision after which it resumes when its connection breaks. `Some(0)` asks for all keys.
     pub(crate) resume: Option<u64>,
     phase: Phase,
-    /// Resets that have a reason.
+    /// How many resets are justified.
     pub(crate) resets_allowed: usize,
-    /// The last revision that it was told to have everything of.
+    /// The last revision up to which the stream claimed to be complete.
     pub(crate) told: u64,
-    /// Bytes without the end of their event.
+    /// The bytes of an incomplete event.
     rest: Vec<u8>,
     pub(crate) resets: usize,
 }
@@ -53,7 +53,7 @@ impl Reader {
         if self.is_exact { key == self.prefix } else { key.starts_with(&self.prefix) }
     }
 
-    /// A new connection: whatever has a higher revision is to come.
+    /// Starts a new connection, on which all changes after the revision `above` must come.
     pub(crate) fn connected(&mut self, above: u64, may_be_reset: bool) {
         self.phase = Phase::Live((above, None));
         self.resets_allowed = usize::from(may_be_reset);
@@ -78,7 +78,7 @@ impl Reader {
             "bookmark" => self.on_bookmark(event.revision, truth),
             "reset" => {
                 assert!(self.resets_allowed > 0, "a reset without a reason");
-                assert!(!event.is_resumable, "nobody can go on from a reset");
+                assert!(!event.is_resumable, "a reset is not resumable");
                 self.resets_allowed -= 1;
                 self.resets += 1;
                 self.phase = Phase::Shown(std::collections::BTreeMap::new());
@@ -89,11 +89,11 @@ impl Reader {
     }
 
     fn on_bookmark(&mut self, revision: u64, truth: &Truth) {
-        let Phase::Live(place) = &self.phase else { panic!("a bookmark while keys are shown") };
-        if let Some(next) = self.next_after(place, truth) {
+        let Phase::Live(position) = &self.phase else { panic!("a bookmark while keys are shown") };
+        if let Some(next) = self.next_after(position, truth) {
             assert!(next.revision > revision, "{next:?} was not sent, but {revision} was said");
         }
-        assert!(revision >= place.0, "a bookmark went back from {place:?} to {revision}");
+        assert!(revision >= position.0, "a bookmark went back from {position:?} to {revision}");
         self.told = revision;
         self.phase = Phase::Live((revision, None));
     }
@@ -104,7 +104,7 @@ impl Reader {
         let expected: Vec<_> = state.iter().filter(|(key, _)| self.follows(key)).collect();
         let shown: Vec<_> = shown.iter().collect();
         assert!(shown == expected, "at {} the keys are {expected:?}, shown were {shown:?}", event.revision);
-        assert!(event.is_resumable, "who has all can go on");
+        assert!(event.is_resumable, "a sync is resumable");
         self.resume = Some(event.revision);
         self.told = event.revision;
         self.phase = Phase::Live((event.revision, None));
@@ -113,7 +113,7 @@ impl Reader {
     fn on_change(&mut self, event: Event, truth: &Truth) {
         let key = event.key.clone().expect("a change has a key");
         if let Phase::Shown(shown) = &mut self.phase {
-            assert!(!event.is_resumable, "who goes on from {event:?} misses the rest of the keys");
+            assert!(!event.is_resumable, "resuming at {event:?} would miss the rest of the keys");
             let known = shown.get(&key).map_or(0, |(revision, _)| *revision);
             assert!(event.revision > known, "{key:?} goes from {known} to {}", event.revision);
             truth.check(&event);
@@ -123,10 +123,10 @@ impl Reader {
             };
             return;
         }
-        let Phase::Live(place) = &self.phase else { unreachable!("looked at above") };
-        let next = self.next_after(place, truth);
-        let next = next.unwrap_or_else(|| panic!("{event:?} behind {place:?}, where nothing is"));
-        assert_eq!((event.revision, &key), (next.revision, &next.key), "behind {place:?}, not {event:?}");
+        let Phase::Live(position) = &self.phase else { unreachable!("looked at above") };
+        let next = self.next_after(position, truth);
+        let next = next.unwrap_or_else(|| panic!("{event:?} after {position:?}, where nothing is"));
+        assert_eq!((event.revision, &key), (next.revision, &next.key), "after {position:?}, not {event:?}");
         truth.check(&event);
         let is_last = self
             .next_after(&(next.revision, Some(key.clone())), truth)
@@ -138,25 +138,25 @@ impl Reader {
         }
     }
 
-    fn next_after<'a>(&self, place: &Place, truth: &'a Truth) -> Option<&'a Record> {
-        let is_behind = |record: &Record| match &place.1 {
-            _ if record.revision > place.0 => true,
-            Some(key) => record.revision == place.0 && record.key > *key,
+    fn next_after<'a>(&self, position: &Position, truth: &'a Truth) -> Option<&'a Record> {
+        let is_after = |record: &Record| match &position.1 {
+            _ if record.revision > position.0 => true,
+            Some(key) => record.revision == position.0 && record.key > *key,
             None => false,
         };
-        truth.from(place.0).find(|record| is_behind(record) && self.follows(&record.key))
+        truth.from(position.0).find(|record| is_after(record) && self.follows(&record.key))
     }
 
-    /// Everything is here, and that was said.
+    /// Checks that all changes have arrived, and that the stream has said so.
     pub(crate) fn check_complete(&self, truth: &Truth) {
-        let Phase::Live(place) = &self.phase else { panic!("{self:?} never got a sync") };
-        assert_eq!(self.next_after(place, truth), None, "missing behind {place:?}");
+        let Phase::Live(position) = &self.phase else { panic!("{self:?} never got a sync") };
+        assert_eq!(self.next_after(position, truth), None, "missing after {position:?}");
         assert_eq!(self.told, truth.revision(), "an idle stream says how far it is");
     }
 }
 
 impl Truth {
-    /// That an event tells what has happened.
+    /// Checks that an event matches what has happened.
     fn check(&self, event: &Event) {
         let record = self.from(event.revision).find(|record| Some(&record.key) == event.key.as_ref());
         let record = record.filter(|record| record.revision == event.revision);

@@ -24,7 +24,7 @@ impl World {
         id
     }
 
-    /// Who waits no more, and the revision of the news.
+    /// The waits that have ended, each with the revision of its change.
     fn ended(&mut self) -> Vec<(Ticket, u64)> {
         self.pump();
         let news = |(id, fired)| match fired {
@@ -36,11 +36,11 @@ impl World {
 }
 
 #[test]
-fn a_change_ends_those_who_wait_for_it() {
+fn a_change_ends_the_waits_for_it() {
     let mut world = World::new(100_000);
     world.apply(put("a", b"x"));
     let change = world.wait(KeyRange::key("a"), WaitFor::Change, Some(1), 99_000);
-    let peer_health = world.wait(KeyRange::key("b"), WaitFor::PeerHealth, Some(1), 99_000);
+    let presence = world.wait(KeyRange::key("b"), WaitFor::PeerHealth, Some(1), 99_000);
     let absence = world.wait(KeyRange::key("a"), WaitFor::Absence, Some(1), 99_000);
     let range = world.wait(KeyRange::prefix("b"), WaitFor::Change, Some(1), 99_000);
     assert_eq!(world.ended(), []);
@@ -48,7 +48,7 @@ fn a_change_ends_those_who_wait_for_it() {
     world.apply(delete("b"));
     assert_eq!(world.ended(), [], "the deletion of an absent key is no change");
     world.apply(put("b", b"x"));
-    assert_eq!(world.ended(), [(range, 4), (peer_health, 4)]);
+    assert_eq!(world.ended(), [(range, 4), (presence, 4)]);
     world.apply(put("a", b"x"));
     assert_eq!(world.ended(), [(change, 5)]);
     world.apply(delete("a"));
@@ -56,7 +56,7 @@ fn a_change_ends_those_who_wait_for_it() {
     assert!(world.hub.count() == 0);
 }
 
-/// One change may end very many of them. What their answers have is spread over several turns.
+/// One change may end very many waits. Their responses are spread over several turns.
 #[test]
 fn a_long_value_is_not_given_to_all_in_one_turn() {
     let mut world = World::new(10_000_000);
@@ -82,7 +82,7 @@ fn many_waits_end_in_several_turns() {
     assert_eq!([world.ended().len(), world.ended().len()], [256, 44]);
 }
 
-/// What happened before the request was taken counts, and only what its client does not know.
+/// A change before the request ends the wait, unless the client knows it already.
 #[test]
 fn changes_since_a_revision_count() {
     let mut world = World::new(100_000);
@@ -110,14 +110,14 @@ fn a_wait_has_an_end() {
     world.pump();
     assert_eq!(std::mem::take(&mut world.fired), [(id, WaitOutcome::TimeUp { seen: Some(Index(2)) })]);
     assert_eq!(world.hub.next_deadline(), None);
-    // A node that stops will not hear of anything any more.
+    // A node that stops will see no further changes.
     let id = world.wait(KeyRange::key("a"), WaitFor::Change, None, 50_000);
     world.hub.end_waits();
     world.pump();
     assert_eq!(world.fired, [(id, WaitOutcome::Unsure)]);
 }
 
-/// However short the wait, what happened before it is seen.
+/// Even the shortest wait sees changes that came before it.
 #[test]
 fn a_short_wait_sees_what_has_happened() {
     let mut world = World::new(100_000);
@@ -130,7 +130,7 @@ fn a_short_wait_sees_what_has_happened() {
     assert_eq!(std::mem::take(&mut world.fired), [(id, WaitOutcome::TimeUp { seen: Some(Index(2)) })]);
 }
 
-/// Only a node that hears what happens can say that nothing has. Whoever waits for long learns early that it does not.
+/// A node that is cut off cannot say that nothing has changed. A long wait ends early in that case.
 #[test]
 fn a_node_that_is_cut_off_ends_waits() {
     for until in [5_000, 5_000_000] {
@@ -144,7 +144,7 @@ fn a_node_that_is_cut_off_ends_waits() {
     }
 }
 
-/// Whoever waits is not left waiting for what may have happened.
+/// A wait ends if its change may have been in a gap of the history.
 #[test]
 fn a_gap_ends_the_wait() {
     let mut world = World::new(1);
@@ -160,10 +160,9 @@ fn a_gap_ends_the_wait() {
     assert!(world.hub.count() == 0);
 }
 
-/// A request that begins to wait anew, as after a snapshot, while the node finds out for it whether there is anything
-/// new.
+/// A request starts to wait again, as after a snapshot, while a read barrier is pending for it.
 #[test]
-fn who_waits_anew_is_not_remembered_twice() {
+fn a_restarted_wait_is_registered_once() {
     let mut world = World::new(100_000);
     world.apply(put("a", b"x"));
     let id = world.wait(KeyRange::key("a"), WaitFor::Change, None, 5_000);
@@ -178,6 +177,6 @@ fn who_waits_anew_is_not_remembered_twice() {
     hub.answer_question(true);
     hub.pump(*now, history, store, pipes);
     hub.remove(id);
-    assert_eq!(hub.next_deadline(), None, "nobody is left");
+    assert_eq!(hub.next_deadline(), None, "no wait is left");
     hub.pump(Millis(900_000), history, store, pipes);
 }

@@ -79,12 +79,12 @@ impl Truth {
     }
 }
 
-/// What lies between the hub and a reader.
+/// The connection between the hub and a reader.
 #[derive(Default, Debug)]
 pub(crate) struct Pipe {
     pub(crate) unsent: Vec<u8>,
     pub(crate) is_open: bool,
-    /// The hub is told when there is room.
+    /// The hub must be told when the pipe has space again.
     pub(crate) is_full: bool,
     pub(crate) is_closed: bool,
     pub(crate) events: usize,
@@ -127,7 +127,7 @@ pub(crate) struct World {
     pub(crate) truth: Truth,
     pub(crate) now: Millis,
     pub(crate) fired: Vec<(Ticket, WaitOutcome)>,
-    /// The node does not hear of what happens.
+    /// The node is cut off from the majority.
     pub(crate) is_cut_off: bool,
     next_id: u64,
 }
@@ -174,7 +174,7 @@ impl World {
         self.truth.note(&self.store, false);
     }
 
-    /// The leader's snapshot comes instead of the entries.
+    /// Applies commands as if they had come in a snapshot from the leader.
     pub(crate) fn install(&mut self, commands: Vec<Command>) {
         for command in commands {
             self.apply_one(command);
@@ -183,7 +183,7 @@ impl World {
         self.history.clear(self.store.applied_index());
     }
 
-    /// The keys whose life is over.
+    /// Removes the keys whose TTL is over.
     pub(crate) fn expire(&mut self) {
         let keys = self.store.expired(LogicalTime(self.now.0), 100);
         if !keys.is_empty() {
@@ -196,7 +196,7 @@ impl World {
         Ticket(self.next_id)
     }
 
-    /// Watchers do not know what has happened.
+    /// Whether the history lacks changes that the hub has not seen.
     pub(crate) fn has_gap(&self) -> bool {
         self.history.floor() > self.hub.revision
     }
@@ -214,7 +214,7 @@ impl World {
         id
     }
 
-    /// A turn, and another one if the hub had to ask first.
+    /// Runs a turn, and a second one if the hub needed a read barrier.
     pub(crate) fn pump(&mut self) {
         self.hub.pump(self.now, &self.history, &self.store, &mut self.pipes);
         if self.hub.take_question(self.now) {
