@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use keva::limits::CLIENT_IDLE_MS_MIN;
 
 use crate::metrics::metrics;
-use crate::program::{append_config, change_config, read, start_all, write};
+use crate::program::{change_config, read, start_all, write};
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, PATIENCE, report, wait_for};
 use support::disks::{stop, wait_said};
 use support::node_process::NodeProcess;
@@ -94,7 +94,7 @@ fn clients_outlive_a_secret() {
     assert!(keva(&cluster, &words).status.success());
     assert!(keva(&cluster, &["ca", "--secret-file", "keva.secret"]).stdout.starts_with(b"-----BEGIN"));
     let table = make(&cluster, &["web", "web.access", "--write", "a"]);
-    append_config(&cluster, &String::from_utf8_lossy(&table));
+    crate::program::append_config(&cluster, &String::from_utf8_lossy(&table));
     let put = |cluster: &Cluster, file: &str| {
         keva(cluster, &["put", "a", "1", "--endpoint", &endpoint, "--access-file", file]).status.success()
     };
