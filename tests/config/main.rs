@@ -1,4 +1,4 @@
-//! Configuration files: what loads, what every broken rule says, and that the sample file tells the truth.
+//! Configuration files: what is accepted, the message for each broken rule, and the accuracy of the sample file.
 
 mod sample;
 mod units;
@@ -13,7 +13,7 @@ use keva::secrets::Keyring;
 
 /// The configuration file of the original Keva's manual.
 const ORIGINAL: &str = include_str!("../support/original.toml");
-/// Two good nodes, to be spoiled by replacing a part.
+/// Two valid nodes. Tests break the file by replacing a part.
 const GOOD: &str = "\
 cluster = 'test'
 [[node]]
@@ -57,16 +57,16 @@ fn original_file_loads_verbatim() {
     assert!(config.nodes.iter().all(|node| node.bind_addresses == [IpAddr::V4(Ipv4Addr::LOCALHOST)]));
 }
 
-/// The most likely slip in TOML.
+/// The most likely mistake in TOML.
 #[test]
 fn a_node_table_in_single_brackets_is_explained() {
     let error = parse("\n[node]\nidentity = 'host1'\n").expect_err("it is no list of nodes");
     assert!(error.contains("keva.toml:2:") && error.contains("[[node]], with two brackets"), "{error}");
 }
 
-/// A file that was written in a hurry: what the line should be, where that can be told.
+/// For a common mistake, the message shows the correct line where it can.
 #[test]
-fn frequent_slips_are_explained() {
+fn common_mistakes_are_explained() {
     let address = "address = '10.0.0.1'";
     let cases: &[(&str, &str, &str)] = &[
         (address, "address = 10.0.0.1", ":4: write address = '10.0.0.1'"),
@@ -111,216 +111,12 @@ fn frequent_slips_are_explained() {
     assert!(all.contains("two brackets on each side"), "{all}");
 }
 
-#[test]
-fn each_broken_rule_says_where_and_what_to_do() {
-    let long_name = "x".repeat(256);
-    let long_identity = format!("identity = '{long_name}'");
-    let id = "identity = 'host1'";
-    let address = "address = '10.0.0.1'";
-    let keva_port = "keva_port = 8370";
-    let wait = "wait_time = 3";
-    let cases: &[(&str, &str, &[&str])] = &[
-        (id, "identity = ''", &["keva.toml:3: node 1 in the file: identity is empty; give"]),
-        (id, &long_identity, &["keva.toml:3:", "256 bytes", "to 255 at most"]),
-        (id, "identity = 'a b'", &["keva.toml:3:", "'a b' contains ' '", "use letters, digits"]),
-        (id, "identity = 'a\\tb'", &["keva.toml:3:", "contains '\\\\'"]),
-        (id, "identity = 'hôst'", &["'hôst' contains 'ô'"]),
-        (id, "identity = 7", &["keva.toml:3:", "expected a string"]),
-        (
-            id,
-            "",
-            &["keva.toml:2: node 1 in the file: identity is missing; add a line such as identity = 'host1'"],
-        ),
-        (id, "identity = 'host2'", &["keva.toml:9: node host2:", "line 3 has the same identity", "its own"]),
-        (address, "", &["keva.toml:2: node host1: address is missing; add a line"]),
-        (
-            address,
-            "address = '0.0.0.0'",
-            &["keva.toml:4: node host1:", "'0.0.0.0' is a wildcard", "bind_address"],
-        ),
-        (address, "address = '::'", &["is a wildcard", "bind_address"]),
-        (address, "address = '*'", &["is a wildcard", "bind_address"]),
-        (address, "address = '::ffff:0.0.0.0'", &["is a wildcard"]),
-        (address, "address = '0.0.0.1'", &["is a wildcard"]),
-        (address, "address = '224.0.0.1'", &["means many hosts"]),
-        (address, "address = 'ff02::1'", &["means many hosts"]),
-        (address, "address = '255.255.255.255'", &["means many hosts"]),
-        (address, "address = '10.0.0.1:8370'", &["port or brackets; ports go into keva_port and user_port"]),
-        (address, "address = 'http://box'", &["ports go into keva_port"]),
-        (address, "address = '[::1]'", &["port or brackets"]),
-        (address, "address = ''", &["'' is neither an IP address nor a host name"]),
-        (address, "address = '10.0.0.256'", &["'10.0.0.256' is neither"]),
-        (address, "address = 'a..b'", &["is neither"]),
-        (address, "address = 'my host'", &["is neither"]),
-        (address, "address = '-box'", &["is neither"]),
-        (
-            address,
-            &format!("{address}\nbind_address = 'eth0'"),
-            &["keva.toml:5: node host1: bind_address 'eth0' is not an IP", "0.0.0.0"],
-        ),
-        (keva_port, "", &["node host1: keva_port is missing; add a line such as keva_port = 8370"]),
-        (
-            keva_port,
-            "keva_port = 0",
-            &["keva.toml:5: node host1: keva_port '0' is out of range; use 1 to 65535"],
-        ),
-        (keva_port, "keva_port = 65536", &["'65536' is out of range; use 1 to 65535"]),
-        (keva_port, "keva_port = -1", &["'-1' is out of range; use 1 to 65535"]),
-        (keva_port, "keva_port = '99999999999999999999999'", &["is out of range; use 1 to 65535"]),
-        (keva_port, "keva_port = 'http'", &["'http' is not a number", "use 1 to 65535"]),
-        (keva_port, "keva_port = ''", &["'' is not a number"]),
-        (keva_port, "keva_port = '+80'", &["'+80' is not a number"]),
-        (keva_port, "keva_port = 80.5", &["'80.5' is not a number"]),
-        (
-            keva_port,
-            "keva_port = true",
-            &["keva.toml:5:", "boolean", "expected a number or a number in quotes"],
-        ),
-        (keva_port, "keva_port = [1]", &["keva.toml:5:", "expected a number"]),
-        (
-            keva_port,
-            "keva_port = 8380",
-            &[
-                "keva.toml:6: node host1: user_port 8380 is already the keva_port of host1 at 10.0.0.1; use another",
-            ],
-        ),
-        (
-            keva_port,
-            "keva_prot = 8370",
-            &["keva.toml:5: unknown setting 'keva_prot'; did you mean keva_port?"],
-        ),
-        (keva_port, "keva-port = 8370", &["did you mean keva_port?"]),
-        (keva_port, "KEVA_PORT = 8370", &["did you mean keva_port?"]),
-        (
-            keva_port,
-            "colour = 'red'",
-            &["keva.toml:5: unknown setting 'colour'; there are identity, address"],
-        ),
-        (keva_port, "keva_port = 1\nkeva_port = 2", &["keva.toml:6:", "duplicate key"]),
-        ("user_port = 8380", "", &["node host1: user_port is missing"]),
-        (wait, "wait_time = 0", &["keva.toml:7: node host1: wait_time '0' is out of range; use 50ms to 5m"]),
-        (wait, "wait_time = '0.049'", &["'0.049' is out of range; use 50ms to 5m"]),
-        (wait, "wait_time = 300.001", &["is out of range; use 50ms to 5m"]),
-        (wait, "wait_time = -3", &["'-3' is out of range"]),
-        (wait, "wait_time = -0.5", &["'-0.5' is out of range"]),
-        (wait, "wait_time = '1.0005'", &["'1.0005' is finer than", "use 50ms to 5m"]),
-        (wait, "wait_time = 'soon'", &["'soon' is not a number with a known unit; use 50ms to 5m"]),
-        (wait, "wait_time = nan", &["'NaN' is not a number"]),
-        (wait, "wait_time = inf", &["is not a number"]),
-        (wait, "wait_time = '5 parsecs'", &["'5 parsecs' is not a number with a known unit"]),
-        ("cluster = 'test'", "cluster = ''", &["keva.toml:1: cluster is empty"]),
-        ("cluster = 'test'", "cluster = 'a/b'", &["keva.toml:1: cluster 'a/b' contains '/'"]),
-        (
-            "cluster = 'test'",
-            "trusted_network = true\nsecret_file = 'x'",
-            &["keva.toml:1: trusted_network is for clusters without a secret"],
-        ),
-        #[cfg(feature = "tls")]
-        (
-            "cluster = 'test'",
-            "[access]\nkey_file = 'a'",
-            &["keva.toml:2: certificate_file and key_file belong together"],
-        ),
-        ("cluster = 'test'", "[[token]]\nname = 'a'", &["keva.toml:1: a [[token]] needs name and sha256"]),
-        (
-            "cluster = 'test'",
-            "[[token]]\nname = 'a'\nsha256 = 'keva_a'",
-            &["keva.toml:3: sha256 must be 64 hexadecimal digits"],
-        ),
-        (
-            "cluster = 'test'",
-            "[[token]]\nname = 'root'\nsha256 = ''",
-            &["keva.toml:2: there is another token root"],
-        ),
-        (
-            "cluster = 'test'",
-            "[[token]]\nname = 'a b'\nsha256 = ''",
-            &["keva.toml:2: name 'a b' contains ' '"],
-        ),
-        (
-            "cluster = 'test'",
-            "[anonymous]\nraed = ['a']",
-            &["keva.toml:2: unknown setting 'raed'; there are read, write"],
-        ),
-        (
-            "cluster = 'test'",
-            "clustre = 'test'",
-            &["keva.toml:1: unknown setting 'clustre'; did you mean cluster?"],
-        ),
-        (
-            "cluster = 'test'",
-            "[access]\nhost_names = ['keva.lan', 'http://keva.lan']",
-            &["keva.toml:2: 'http://keva.lan' in host_names is not a host name", "without http:// and port"],
-        ),
-        ("cluster = 'test'", "[limit]", &["keva.toml:1: unknown setting 'limit'; did you mean limits?"]),
-        ("cluster = 'test'", "[limits]\nmax_value = '1MiB'", &["keva.toml:2: unknown setting 'max_value'"]),
-        (
-            "cluster = 'test'",
-            "[limits]\nmax_value_size = 0",
-            &["keva.toml:2: max_value_size '0' is out of range; use 1B to 16MiB"],
-        ),
-        ("cluster = 'test'", "[limits]\nmax_value_size = '17MiB'", &["use 1B to 16MiB"]),
-        (
-            "cluster = 'test'",
-            "[limits]\nmax_value_size = '1MB'",
-            &["'1MB' has an ambiguous unit: write KiB, MiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[limits]\nclient_connections = 0",
-            &["client_connections '0' is out of range; use 1 to 65536"],
-        ),
-        (
-            "cluster = 'test'",
-            "[limits]\nrequest_timeout = 0",
-            &["request_timeout '0' is out of range; use 10ms to 5m"],
-        ),
-        (
-            "cluster = 'test'",
-            "[limits]\nidle_timeout = '2h'",
-            &["idle_timeout '2h' is out of range; use 100ms to 1h"],
-        ),
-        ("cluster = 'test'", "[limits]\nhead_timeout = 0", &["head_timeout '0' is out of range"]),
-        ("cluster = 'test'", "[limits]\nstall_timeout = 0", &["stall_timeout '0' is out of range"]),
-        (
-            "cluster = 'test'",
-            "[limits]\nhistory_size = '63KiB'",
-            &["keva.toml:2: history_size '63KiB' is out of range; use 64KiB to 1GiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[limits]\nhistory_size = '2GiB'",
-            &["history_size '2GiB' is out of range; use 64KiB to 1GiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[storage]\nsegment_size = '1KiB'",
-            &["keva.toml:2: segment_size '1KiB' is out of range; use 1MiB to 256MiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[storage]\nsegment_size = 1048577",
-            &["segment_size '1048577' is out of range; use a multiple of 4KiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[storage]\nsnapshot_log_size = '1000KiB'",
-            &["keva.toml:2: snapshot_log_size '1000KiB' is out of range; use 1MiB to 64GiB"],
-        ),
-        (
-            "cluster = 'test'",
-            "[storage]\nsnapshot_log_size = '65GiB'",
-            &["snapshot_log_size '65GiB' is out of range"],
-        ),
-        (
-            "cluster = 'test'",
-            "[storage]\nsnapshot_log_size = '8M'",
-            &["snapshot_log_size '8M'", "ambiguous unit", "use 1MiB to 64GiB"],
-        ),
-        ("cluster = 'test'", "cluster = ", &["keva.toml:1:"]),
-        ("[[node]]", "[node]", &["keva.toml:"]),
-    ];
-    for (from, to, parts) in cases {
+/// Pairs of a text and the parts that the message about it must have.
+type Cases<'a> = &'a [(&'a str, &'a [&'a str])];
+
+/// Puts each text in the place of `from` in a valid file.
+fn check_messages(from: &str, cases: Cases) {
+    for (to, parts) in cases {
         let message = spoiled(from, to);
         assert!(!message.contains('\n'), "more than one line: {message}");
         for part in *parts {
@@ -330,11 +126,171 @@ fn each_broken_rule_says_where_and_what_to_do() {
 }
 
 #[test]
+fn wrong_identities_are_explained() {
+    let long_identity = format!("identity = '{}'", "x".repeat(256));
+    let cases: Cases = &[
+        ("identity = ''", &["keva.toml:3: node 1 in the file: identity is empty; give"]),
+        (&long_identity, &["keva.toml:3:", "256 bytes", "to 255 at most"]),
+        ("identity = 'a b'", &["keva.toml:3:", "'a b' contains ' '", "use letters, digits"]),
+        ("identity = 'a\\tb'", &["keva.toml:3:", "contains '\\\\'"]),
+        ("identity = 'hôst'", &["'hôst' contains 'ô'"]),
+        ("identity = 7", &["keva.toml:3:", "expected a string"]),
+        (
+            "",
+            &["keva.toml:2: node 1 in the file: identity is missing; add a line such as identity = 'host1'"],
+        ),
+        ("identity = 'host2'", &["keva.toml:9: node host2:", "line 3 has the same identity", "its own"]),
+    ];
+    check_messages("identity = 'host1'", cases);
+}
+
+#[test]
+fn wrong_addresses_are_explained() {
+    let address = "address = '10.0.0.1'";
+    let cases: Cases = &[
+        ("", &["keva.toml:2: node host1: address is missing; add a line"]),
+        (
+            "address = '0.0.0.0'",
+            &["keva.toml:4: node host1:", "'0.0.0.0' is no address to reach", "bind_address"],
+        ),
+        ("address = '::'", &["no address to reach", "bind_address"]),
+        ("address = '*'", &["no address to reach", "bind_address"]),
+        ("address = '::ffff:0.0.0.0'", &["no address to reach"]),
+        ("address = '0.0.0.1'", &["no address to reach"]),
+        ("address = '224.0.0.1'", &["means many hosts"]),
+        ("address = 'ff02::1'", &["means many hosts"]),
+        ("address = '255.255.255.255'", &["means many hosts"]),
+        ("address = '10.0.0.1:8370'", &["without brackets; ports go into keva_port and user_port"]),
+        ("address = 'http://box'", &["ports go into keva_port"]),
+        ("address = '[::1]'", &["without brackets"]),
+        ("address = ''", &["'' is neither an IP address nor a host name"]),
+        ("address = '10.0.0.256'", &["'10.0.0.256' is neither"]),
+        ("address = 'a..b'", &["is neither"]),
+        ("address = 'my host'", &["is neither"]),
+        ("address = '-box'", &["is neither"]),
+        (
+            &format!("{address}\nbind_address = 'eth0'"),
+            &["keva.toml:5: node host1: bind_address 'eth0' is not an IP", "0.0.0.0"],
+        ),
+    ];
+    check_messages(address, cases);
+}
+
+#[test]
+fn wrong_ports_are_explained() {
+    let cases: Cases = &[
+        ("", &["node host1: keva_port is missing; add a line such as keva_port = 8370"]),
+        ("keva_port = 0", &["keva.toml:5: node host1: keva_port '0' is out of range; use 1 to 65535"]),
+        ("keva_port = 65536", &["'65536' is out of range; use 1 to 65535"]),
+        ("keva_port = -1", &["'-1' is out of range; use 1 to 65535"]),
+        ("keva_port = '99999999999999999999999'", &["is out of range; use 1 to 65535"]),
+        ("keva_port = 'http'", &["'http' is not a number", "use 1 to 65535"]),
+        ("keva_port = ''", &["'' is not a number"]),
+        ("keva_port = '+80'", &["'+80' is not a number"]),
+        ("keva_port = 80.5", &["'80.5' is not a number"]),
+        ("keva_port = true", &["keva.toml:5:", "boolean", "expected a number or a number in quotes"]),
+        ("keva_port = [1]", &["keva.toml:5:", "expected a number"]),
+        (
+            "keva_port = 8380",
+            &[
+                "keva.toml:6: node host1: user_port 8380 is already the keva_port of host1 at 10.0.0.1; use another",
+            ],
+        ),
+        ("keva_prot = 8370", &["keva.toml:5: unknown setting 'keva_prot'; did you mean keva_port?"]),
+        ("keva-port = 8370", &["did you mean keva_port?"]),
+        ("KEVA_PORT = 8370", &["did you mean keva_port?"]),
+        ("colour = 'red'", &["keva.toml:5: unknown setting 'colour'; there are identity, address"]),
+        ("keva_port = 1\nkeva_port = 2", &["keva.toml:6:", "duplicate key"]),
+    ];
+    check_messages("keva_port = 8370", cases);
+    check_messages("user_port = 8380", &[("", &["node host1: user_port is missing"])]);
+}
+
+#[test]
+fn wrong_wait_times_are_explained() {
+    let cases: Cases = &[
+        ("wait_time = 0", &["keva.toml:7: node host1: wait_time '0' is out of range; use 50ms to 5m"]),
+        ("wait_time = '0.049'", &["'0.049' is out of range; use 50ms to 5m"]),
+        ("wait_time = 300.001", &["is out of range; use 50ms to 5m"]),
+        ("wait_time = -3", &["'-3' is out of range"]),
+        ("wait_time = -0.5", &["'-0.5' is out of range"]),
+        ("wait_time = '1.0005'", &["'1.0005' is finer than", "use 50ms to 5m"]),
+        ("wait_time = 'soon'", &["'soon' is not a number with a known unit; use 50ms to 5m"]),
+        ("wait_time = nan", &["'NaN' is not a number"]),
+        ("wait_time = inf", &["is not a number"]),
+        ("wait_time = '5 parsecs'", &["'5 parsecs' is not a number with a known unit"]),
+    ];
+    check_messages("wait_time = 3", cases);
+}
+
+#[test]
+fn other_wrong_settings_are_explained() {
+    let cases: Cases = &[
+        ("cluster = ''", &["keva.toml:1: cluster is empty"]),
+        ("cluster = 'a/b'", &["keva.toml:1: cluster 'a/b' contains '/'"]),
+        (
+            "trusted_network = true\nsecret_file = 'x'",
+            &["keva.toml:1: trusted_network is for clusters without a secret"],
+        ),
+        #[cfg(feature = "tls")]
+        ("[access]\nkey_file = 'a'", &["keva.toml:2: certificate_file and key_file belong together"]),
+        ("[[token]]\nname = 'a'", &["keva.toml:1: a [[token]] needs name and sha256"]),
+        ("[[token]]\nname = 'a'\nsha256 = 'keva_a'", &["keva.toml:3: sha256 is not the hash"]),
+        ("[[token]]\nname = 'root'\nsha256 = ''", &["keva.toml:2: there is another token root"]),
+        ("[[token]]\nname = 'a b'\nsha256 = ''", &["keva.toml:2: name 'a b' contains ' '"]),
+        ("[anonymous]\nraed = ['a']", &["keva.toml:2: unknown setting 'raed'; there are read, write"]),
+        ("clustre = 'test'", &["keva.toml:1: unknown setting 'clustre'; did you mean cluster?"]),
+        (
+            "[access]\nhost_names = ['keva.lan', 'http://keva.lan']",
+            &["keva.toml:2: 'http://keva.lan' in host_names is no host name", "without http:// and port"],
+        ),
+        ("[limit]", &["keva.toml:1: unknown setting 'limit'; did you mean limits?"]),
+        ("[limits]\nmax_value = '1MiB'", &["keva.toml:2: unknown setting 'max_value'"]),
+        (
+            "[limits]\nmax_value_size = 0",
+            &["keva.toml:2: max_value_size '0' is out of range; use 1B to 16MiB"],
+        ),
+        ("[limits]\nmax_value_size = '17MiB'", &["use 1B to 16MiB"]),
+        ("[limits]\nmax_value_size = '1MB'", &["'1MB' has an ambiguous unit: write KiB, MiB"]),
+        ("[limits]\nclient_connections = 0", &["client_connections '0' is out of range; use 1 to 65536"]),
+        ("[limits]\nrequest_timeout = 0", &["request_timeout '0' is out of range; use 10ms to 5m"]),
+        ("[limits]\nidle_timeout = '2h'", &["idle_timeout '2h' is out of range; use 100ms to 1h"]),
+        ("[limits]\nhead_timeout = 0", &["head_timeout '0' is out of range"]),
+        ("[limits]\nstall_timeout = 0", &["stall_timeout '0' is out of range"]),
+        (
+            "[limits]\nhistory_size = '63KiB'",
+            &["keva.toml:2: history_size '63KiB' is out of range; use 64KiB to 1GiB"],
+        ),
+        ("[limits]\nhistory_size = '2GiB'", &["history_size '2GiB' is out of range; use 64KiB to 1GiB"]),
+        (
+            "[storage]\nsegment_size = '1KiB'",
+            &["keva.toml:2: segment_size '1KiB' is out of range; use 1MiB to 256MiB"],
+        ),
+        (
+            "[storage]\nsegment_size = 1048577",
+            &["segment_size '1048577' is out of range; use a multiple of 4KiB"],
+        ),
+        (
+            "[storage]\nsnapshot_log_size = '1000KiB'",
+            &["keva.toml:2: snapshot_log_size '1000KiB' is out of range; use 1MiB to 64GiB"],
+        ),
+        ("[storage]\nsnapshot_log_size = '65GiB'", &["snapshot_log_size '65GiB' is out of range"]),
+        (
+            "[storage]\nsnapshot_log_size = '8M'",
+            &["snapshot_log_size '8M'", "ambiguous unit", "use 1MiB to 64GiB"],
+        ),
+        ("cluster = ", &["keva.toml:1:"]),
+    ];
+    check_messages("cluster = 'test'", cases);
+    check_messages("[[node]]", &[("[node]", &["keva.toml:"])]);
+}
+
+#[test]
 fn node_list_is_neither_empty_nor_too_long() {
     let message = started(&["cluster = 'x'"], &[]).expect_err("no nodes");
     assert!(message.contains("keva.toml: no nodes; add a [[node]] table"), "{message}");
     let copies = GOOD.replace("wait_time = 3", "votes = false");
-    let message = started(&[&copies], &[]).expect_err("nobody votes");
+    let message = started(&[&copies], &[]).expect_err("no voter");
     assert!(message.contains("keva.toml: no node votes"), "{message}");
     let nodes = |count: usize| -> String {
         (0..count)
@@ -433,7 +389,7 @@ fn settings_are_read() {
     assert_eq!(config.cluster.as_deref(), Some("test"));
 }
 
-// A node that others can reach does not start in the open, and says what to type.
+// A node that other hosts can reach does not start unprotected, and says what to do.
 #[test]
 fn open_nodes_need_a_secret() {
     let settings = |change: &dyn Fn(String) -> String| started(&[&change(GOOD.to_owned())], &[]);
@@ -469,7 +425,7 @@ fn open_nodes_need_a_secret() {
     assert!(guards(&open));
 }
 
-/// What host1 is started with: a file, if there is one, with keva.secret beside it, and what to join.
+/// The settings of host1: from a file, if there is one, with keva.secret beside it, and with these hosts to join.
 fn started(file: &[&str], join: &[&str]) -> Result<Settings, String> {
     let scratch = tempfile::tempdir().expect("there is space");
     let (path, secret) = (scratch.path().join("keva.toml"), scratch.path().join("keva.secret"));
@@ -486,9 +442,9 @@ fn started(file: &[&str], join: &[&str]) -> Result<Settings, String> {
     Settings::from_arguments(&arguments, None)
 }
 
-/// A node that was to join, and found that there was no cluster yet, begins alone under the same name.
+/// A node that tried to join, and found no cluster yet, keeps its name when it starts alone.
 #[test]
-fn a_node_alone_is_called_as_its_directory() {
+fn a_single_node_takes_the_name_in_its_directory() {
     let Arguments { node: alone, .. } = Arguments::read(["keva".into()]).expect("nothing is asked for");
     let name = |owner: Option<&str>| {
         Settings::from_arguments(&alone, owner.map(Into::into)).map(|it| it.node.identity)
@@ -496,7 +452,7 @@ fn a_node_alone_is_called_as_its_directory() {
     assert_eq!([name(None), name(Some("pi1"))], [Ok("host1".into()), Ok("pi1".into())]);
 }
 
-/// An open node is nobody's wish who gives it a secret, wherever.
+/// An operator who gives a node a secret, in the file or by a flag, does not want it unprotected.
 #[test]
 fn a_trusted_network_has_no_secret() {
     let scratch = tempfile::tempdir().expect("there is space");
@@ -504,7 +460,7 @@ fn a_trusted_network_has_no_secret() {
     Keyring::write_new(&secret, false).expect("there is space");
     std::fs::write(&path, ["trusted_network = true\n", GOOD].concat()).expect("there is space");
     assert!(Config::from_files(Some(&path), None).is_ok());
-    // The one on the command line takes the place of the file's, which need not be there.
+    // The flag overrides the secret file in keva.toml, which need not exist.
     let other = scratch.path().join("other.toml");
     std::fs::write(&other, ["secret_file = 'missing.secret'\n", GOOD].concat()).expect("there is space");
     let config = Config::from_files(Some(&other), Some(&secret)).expect("it has a secret");
@@ -526,7 +482,11 @@ fn a_node_that_joins() {
         let Settings { node, config, .. } = started(file, &hosts).expect("all is there");
         assert_eq!((node.identity.as_str(), node.address.as_str()), ("host1", address));
         assert_eq!((node.keva_port, node.user_port), ports);
-        assert_eq!((config.contacts, config.nodes), (contacts.to_vec(), vec![node]), "nobody else counts");
+        assert_eq!(
+            (config.contacts, config.nodes),
+            (contacts.to_vec(), vec![node]),
+            "the other tables are ignored"
+        );
     }
     let of_others = GOOD.replace("'host1'", "'host7'");
     let slip = started(&["trusted_network = true\n", &of_others], &hosts).expect("it may be meant").hints;

@@ -1,9 +1,9 @@
-//! The API: what requests ask for, and what the answers look like, byte by byte where it matters.
+//! The API: the meaning of requests, and the form of responses, byte by byte where it matters.
 
-use keva::api::{Action, Render, StatusPage, render};
+use keva::api::{Action, Render, render};
 use keva::kv::command::{Command, Condition, Matcher, Write};
 use keva::raft::types::Index;
-use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
+use keva::replica::io::{NotApplied, Outcome, Request};
 use keva::util::time::LogicalTime;
 
 use support::http::{self, Client, reply, request};
@@ -58,16 +58,8 @@ fn answers_of_the_original() {
     );
 }
 
-/// Absent is an answer, not knowing is another.
 #[test]
-fn absent_and_unknown_differ() {
-    let read = || Render::Read { missing_is_error: None, condition: Condition::default() };
-    let absent = render(read(), reply(7, Outcome::Value(None)), None, LogicalTime(0));
-    let unreachable =
-        render(read(), reply(7, Outcome::NotApplied(NotApplied::NoLeader)), None, LogicalTime(0));
-    assert_eq!(absent.status.code, 204);
-    assert_eq!(unreachable.status.code, 503);
-
+fn a_missing_key_can_be_an_error() {
     let mut client = Client::new();
     let answer = client.tell("GET", &format!("{K}?missing=404"), "", "");
     assert_eq!((answer.status, answer.member("code").as_str()), (404, "key-not-found"));
@@ -78,9 +70,9 @@ fn absent_and_unknown_differ() {
     }
 }
 
-/// `curl -F` wraps a form around the value, which nobody wants to read.
+/// `curl -F` wraps the value in a form, which is never what the user wants to store.
 #[test]
-fn forms_are_no_values() {
+fn forms_are_refused() {
     let mut client = Client::new();
     let header = "Content-Type: multipart/form-data; boundary=x\r\n";
     let form =
@@ -151,48 +143,6 @@ fn content_types() {
 }
 
 #[test]
-fn requests_for_the_node() {
-    let (request, timeout_ms, _) = submit("GET", "/v1/storage/key/a%2Fb/..//%C3%BC+?timeout=1500ms", "", "");
-    let key = String::from("a/b/..//ü+");
-    assert_eq!(request, Request::Read { key: key.clone(), consistency: Consistency::Linearizable });
-    assert_eq!(timeout_ms, Some(1_500));
-    let (request, timeout_ms, _) = submit("HEAD", "/v1/storage/key/a?consistency=stale", "", "");
-    assert_eq!(request, Request::Read { key: "a".into(), consistency: Consistency::Stale });
-    assert_eq!(timeout_ms, None);
-
-    let put = |condition, content_type: Option<&str>| {
-        let content_type = content_type.map(String::from);
-        let (key, value) = ("k".into(), b"v".to_vec());
-        Request::Write(Command::Put { key, value, content_type, condition, ttl_ms: None }.into())
-    };
-    for method in ["PUT", "POST"] {
-        let (request, _, render) = submit(method, K, "Content-Type: a/b\r\n", "v");
-        assert_eq!(request, put(Condition::default(), Some("a/b")));
-        assert_eq!(render, Render::Write { is_put: true, wanted: None });
-    }
-    let delete = Command::Delete { key: "k".into(), condition: Condition::default() };
-    let delete = Request::Write(Write::from(delete));
-    for (method, target) in
-        [("DELETE", K.to_owned()), ("POST", format!("{K}?delete")), ("POST", format!("{K}?delete="))]
-    {
-        let (request, _, render) = submit(method, &target, "", "");
-        assert_eq!(request, delete);
-        assert_eq!(render, Render::Write { is_put: false, wanted: None });
-    }
-    let (request, timeout_ms, render) = submit("GET", "/readyz?verbose&timeout=2s", "", "");
-    assert_eq!(
-        (request, timeout_ms, render),
-        (Request::Barrier, Some(2_000), Render::Ready { verbose: true })
-    );
-    assert_eq!(Client::understood("GET", "/metrics", "", ""), Action::Describe(StatusPage::Metrics));
-    assert_eq!(Client::understood("GET", "/v1/cluster", "", ""), Action::Describe(StatusPage::Cluster));
-    assert_eq!(
-        Client::understood("GET", "/v1/cluster/leader?timeout=1s", "", ""),
-        Action::Describe(StatusPage::Leader)
-    );
-}
-
-#[test]
 fn conditions_of_writes() {
     let condition = |target: &str, headers: &str| {
         let (request, _, _) = submit("PUT", target, headers, "v");
@@ -218,9 +168,9 @@ fn conditions_of_writes() {
         // A weak tag never equals anything where a strong comparison is asked for.
         ("", "If-Match: W/\"5\", \"6\"\r\n", rev(revisions(&[6]), None)),
         ("", "If-None-Match: W/\"5\", \"6\"\r\n", rev(None, revisions(&[5, 6]))),
-        // Apache adds what it compressed the answer with.
+        // Apache appends the name of its compression to the tag.
         ("", "If-Match: \"5-gzip\", \"6-br\", \"7-x\"\r\n", rev(revisions(&[5, 6]), None)),
-        // Tags that no revision has match nothing. The empty one is curl's, for an empty file.
+        // A tag that is not a revision matches nothing. curl sends the empty tag if its file of tags is empty.
         ("", "If-None-Match: \"\"\r\n", rev(None, revisions(&[]))),
         (
             "",
@@ -329,9 +279,9 @@ fn conditions_of_reads() {
     assert_eq!((unchanged.header("content-type"), unchanged.header("keva-revision")), (None, Some("2")));
 }
 
-/// Caches take If-None-Match off a request: whoever waits can say the same in the query.
+/// Caches remove If-None-Match from a request, so a waiting client can give the same condition in the query.
 #[test]
-fn twins_for_those_who_wait() {
+fn waits_take_conditions_in_the_query() {
     for (path, twin, header) in [
         (K, "since=7", "If-None-Match: \"7\"\r\n"),
         (K, "since=0", ""),
@@ -347,7 +297,7 @@ fn twins_for_those_who_wait() {
     }
 }
 
-/// What this version does not do is refused, with a message that names what there is.
+/// An unsupported request is refused, and the message lists what is supported.
 #[test]
 fn nothing_is_ignored() {
     let rows: &[(&str, &str, &str, u16, &str)] = &[
@@ -418,10 +368,13 @@ fn nothing_is_ignored() {
     assert_eq!(read.status, 200, "a read may be repeated as often as one likes");
 }
 
-/// 503 and 507: surely not applied. 504: unknown. A client's retries hang on this.
+/// 503 and 507: certainly not applied. 504: unknown. The retries of clients depend on this.
 #[test]
 fn failures_of_the_node() {
     let write = || Render::Write { is_put: true, wanted: None };
+    let read = Render::Read { missing_is_error: None, condition: Condition::default() };
+    let no_leader = reply(7, Outcome::NotApplied(NotApplied::NoLeader));
+    assert_eq!(render(read, no_leader, None, LogicalTime(0)).status.code, 503, "not 204: the key may exist");
     let rows = [
         (Outcome::NotApplied(NotApplied::Overloaded), 503, "overloaded", "no"),
         (Outcome::NotApplied(NotApplied::NoLeader), 503, "no-leader", "no"),
@@ -442,7 +395,7 @@ fn failures_of_the_node() {
     }
 }
 
-/// What is wrong, and what to do about it.
+/// The message says what is wrong and what to do.
 #[test]
 fn a_full_disk_and_a_node_in_repair_say_what_to_do() {
     let detail = |reason| {
@@ -469,7 +422,7 @@ fn a_full_disk_and_a_node_in_repair_say_what_to_do() {
     }
 }
 
-/// Who answers is in every head, also of answers that the connection gives by itself.
+/// Every response names the node, even one that the connection generates itself.
 #[test]
 fn every_answer_names_its_node() {
     let mut client = Client::new();

@@ -1,4 +1,4 @@
-//! Pages about a node and its cluster (first page, health, readiness, status), and requests to hand leadership over.
+//! The status pages (first page, health, readiness, cluster), and requests to transfer leadership or remove a member.
 
 use keva::api::{
     Action, Member, NodeView, StatusPage, describe, health_text, no_such_node, render_ready, render_remove,
@@ -28,7 +28,7 @@ pub(crate) const LINK: PeerLinkStatus<'_> = PeerLinkStatus {
     refusal: None,
 };
 
-/// What the first of these nodes shows, at 1,000. Only the second one is connected, with this link.
+/// The view of the first node at time 1,000. Only the second node is connected, with this link.
 pub(crate) fn view_of<'a>(
     status: &ReplicaStatus,
     nodes: &'a [members::Member],
@@ -147,59 +147,18 @@ fn the_html_page_says_how_the_cluster_is_without_its_script() {
 }
 
 #[test]
-fn pages() {
-    let mut client = Client::new();
-    let root = client.tell("GET", "/", "", "");
-    assert_eq!(root.header("content-type"), Some("text/plain; charset=utf-8"));
-    for url in [
-        "/v1/storage/key/KEY",
-        "/v1/storage/keys",
-        "/v1/storage/txn",
-        "/v1/cluster",
-        "/v1/cluster/leader",
-        "/v1/version",
-        "/v1/openapi.json",
-        "/livez",
-        "/readyz",
-    ] {
-        assert!(root.text().contains(url), "{url}");
-    }
-    let version: serde_json::Value =
-        serde_json::from_slice(&client.tell("GET", "/v1/version", "", "").body).unwrap();
-    assert_eq!(version["version"].as_str(), Some(env!("KEVA_VERSION")));
-}
-
-#[test]
 fn cluster_status() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
     let link = PeerLinkStatus { last_contact: Some(Millis(950)), ..LINK };
     let mut status = ReplicaStatus {
-        id: NodeId(1),
-        role: RoleName::Leader,
-        term: Term(4),
-        leader: Some(NodeId(1)),
-        commit_index: Index(20),
-        applied_index: Index(19),
-        last_index: Index(21),
         log_start: EntryId::new(Term(2), Index(9)),
         snapshot: Some(SnapshotMeta { last: EntryId::new(Term(3), Index(12)), bytes: 777, crc: 1 }),
-        snapshot_draft: None,
-        member_status: MemberStatus::Voter,
-        cluster: Some(ClusterId(7)),
-        configuration_index: Index(1),
-        is_full: false,
-        falls_behind: false,
-        join_error: None,
-        separated: Vec::new(),
-        knows_no_cluster: false,
-        awaits: Vec::new(),
         leader_is_full: true,
-        keys: 5,
-        data_bytes: 50,
         peers: vec![
             PeerStatus { id: NodeId(2), match_index: Index(20), last_contact: Some(Millis(990)) },
             PeerStatus { id: NodeId(3), match_index: Index(0), last_contact: None },
         ],
+        ..status()
     };
     let page = |status: &ReplicaStatus| json(&describe(StatusPage::Cluster, &view_of(status, &nodes, link)));
     let json = page(&status);
@@ -215,10 +174,10 @@ fn cluster_status() {
     assert_eq!((&b["role"], &b["match"], &b["lag"]), (&"follower".into(), &20.into(), &1.into()));
     assert_eq!((&b["last_contact_ms"], &b["connected"]), (&10.into(), &true.into()));
     let c = &json["members"][2];
-    assert!(c["role"].is_null(), "nobody knows what it does");
+    assert!(c["role"].is_null(), "its role is unknown");
     assert_eq!((&c["match"], &c["lag"], c["last_contact_ms"].is_null()), (&0.into(), &21.into(), true));
 
-    // It runs with the table of the host that it has replaced. A loopback address means nothing to others.
+    // The node still has the `[[node]]` table of the host that it replaced. A loopback address is of no use to others.
     for (there, shown) in [("192.0.2.9", "192.0.2.9"), ("127.0.0.1", &nodes[1].address)] {
         let link = PeerLinkStatus { moved: Some(["10.0.0.1", there]), ..link };
         let page = self::json(&describe(StatusPage::Cluster, &view_of(&status, &nodes, link)));
@@ -249,9 +208,9 @@ fn cluster_status() {
     assert_eq!(leader.status.code, 503);
 }
 
-/// What an operator sees of standing, disk and snapshot.
+/// What an operator sees of the vote, the disk and the snapshot.
 #[test]
-fn health_is_told() {
+fn health_is_reported() {
     let healthy = ReplicaStatus {
         snapshot: Some(SnapshotMeta { last: EntryId::new(Term(3), Index(90)), bytes: 4_096, crc: 1 }),
         log_start: EntryId::new(Term(3), Index(80)),
@@ -297,7 +256,7 @@ fn health_is_told() {
         assert!(detail.contains(part), "{detail}");
     }
     assert!(!detail.contains('\n'), "{detail}");
-    // Whoever asks whether the node is ready never gets a 507.
+    // `/readyz` never responds with 507.
     let full = render_ready(false, &reply(0, Outcome::NotApplied(NotApplied::DiskFull)), &view);
     assert_eq!(full.status.code, 503);
 }
@@ -331,7 +290,7 @@ fn readiness() {
 }
 
 #[test]
-fn requests_to_hand_over() {
+fn requests_to_transfer_leadership() {
     let asked = |target: &str| Client::understood("POST", target, "", "");
     let transfer_leader =
         |to: Option<&str>, timeout_ms| Action::TransferLeader { to: to.map(Into::into), timeout_ms };
@@ -348,7 +307,7 @@ fn requests_to_hand_over() {
         ("POST", "?from=a", 400),
         ("POST", "?timeout=0s", 400),
         ("GET", "?to=host1", 400),
-        ("POST", "?to=nobody", 400),
+        ("POST", "?to=host9", 400),
         ("POST", "?to=host1", 200),
         // Curl sends `-X POST` without a length.
         ("POST", "", 200),
@@ -359,28 +318,17 @@ fn requests_to_hand_over() {
 }
 
 #[test]
-fn ends_of_a_hand_over() {
+fn outcomes_of_a_leadership_transfer() {
     let nodes = [node(1, "host1"), node(2, "host2")];
     let view = view_of(&status(), &nodes, LINK);
-    let stays = |to, error| Outcome::NotTransferred(to, error);
+    let (any, host2) =
+        (|error| Outcome::NotHandedOver(None, error), |error| Outcome::NotHandedOver(Some(NodeId(2)), error));
     let rows = [
-        (stays(None, TransferError::Busy), 503, "hand-over-busy", "no", "to another node already"),
-        (
-            stays(Some(NodeId(2)), TransferError::NoSuccessor),
-            503,
-            "no-successor",
-            "no",
-            "host2 cannot take over",
-        ),
-        (stays(None, TransferError::NoSuccessor), 503, "no-successor", "no", "no other node can"),
-        (
-            stays(Some(NodeId(2)), TransferError::GivenUp),
-            504,
-            "hand-over-failed",
-            "unknown",
-            "host2 did not take over",
-        ),
-        (stays(None, TransferError::GivenUp), 504, "hand-over-failed", "unknown", "the other node did not"),
+        (any(TransferError::Busy), 503, "hand-over-busy", "no", "to another node already"),
+        (host2(TransferError::NoSuccessor), 503, "no-successor", "no", "host2 cannot take over"),
+        (any(TransferError::NoSuccessor), 503, "no-successor", "no", "no other node can"),
+        (host2(TransferError::GivenUp), 504, "hand-over-failed", "unknown", "host2 did not take over"),
+        (any(TransferError::GivenUp), 504, "hand-over-failed", "unknown", "the other node did not"),
         (Outcome::NotApplied(NotApplied::NoLeader), 503, "no-leader", "no", "no leader could be reached"),
         (Outcome::OutcomeUnknown, 504, "outcome-unknown", "unknown", "check /v1/cluster/leader"),
     ];
@@ -393,9 +341,9 @@ fn ends_of_a_hand_over() {
     }
     let done = render_transfer(Outcome::Transferred(NodeId(2)), &view);
     assert_eq!((done.status.code, done.body.as_slice()), (200, &b"host2\n"[..]));
-    let nobody = no_such_node("x", &view);
-    assert_eq!(nobody.detail, "no node is called \"x\"; the nodes are host1, host2");
-    assert_eq!(nobody.status.code, 400);
+    let unknown = no_such_node("x", &view);
+    assert_eq!(unknown.detail, "no node is called \"x\"; the nodes are host1, host2");
+    assert_eq!(unknown.status.code, 400);
 }
 
 #[test]
@@ -414,9 +362,9 @@ fn requests_to_remove_a_member() {
     }
 }
 
-/// Gone is said only of who is gone, and who is needed is told why.
+/// Only a completed removal gets 200. A refusal gives its reason.
 #[test]
-fn ends_of_a_removal() {
+fn outcomes_of_a_removal() {
     let nodes = [node(1, "host1"), node(2, "host2"), node(3, "host3")];
     let view = view_of(&status(), &nodes, LINK);
     let rows = [

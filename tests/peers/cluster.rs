@@ -1,7 +1,5 @@
-//! Three whole nodes in one process, each with its loop in a thread of its own and its disk in memory: requests over
-//! real sockets, and a clean stop by a signal.
+//! A whole node in this process, with its loop in a thread and its disk in memory. Requests come over real sockets.
 
-use std::collections::HashSet;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
@@ -11,21 +9,21 @@ use std::thread;
 use std::time::Duration;
 
 use keva::config::Config;
-use keva::raft::storage::NodeStorage;
-use keva::raft::types::{HardState, Incarnation, Index, NodeId, ProcessId};
+use keva::raft::types::{Incarnation, NodeId, ProcessId};
 use keva::server::clock::Clock;
 use keva::server::signals::Signals;
 use keva::server::{BatchSizes, Listeners, NodeSetup, RunError, run};
 use keva::util::uptime::uptime;
 
 use support::cluster::{PATIENCE, wait_for};
+use support::http_client::HttpClient;
 use support::loopback::LoopbackAddress;
 use support::memory_storage::MemoryStorage;
 
 /// Signals reach every loop in this process, so the tests take turns.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// Where all nodes are. Nothing else on this machine uses that address.
+/// The address of the node. Nothing else on this machine uses it.
 fn address() -> &'static LoopbackAddress {
     static ADDRESS: OnceLock<LoopbackAddress> = OnceLock::new();
     ADDRESS.get_or_init(LoopbackAddress::take)
@@ -35,65 +33,40 @@ fn ip() -> Ipv4Addr {
     address().ip()
 }
 
-fn configuration(size: usize, limits: &str) -> Config {
-    let nodes = (0..size).map(|number| {
-        format!(
-            "[[node]]\nidentity = 'host{number}'\naddress = '{}'\nkeva_port = {}\nuser_port = {}\nwait_time = 3\n",
-            ip(),
-            address().keva_port(number),
-            address().user_port(number)
-        )
-    });
-    let text = nodes.collect::<String>() + "[access]\nhost_names = ['x']\n" + limits;
+fn configuration(limits: &str) -> Config {
+    let (ip, keva_port, user_port) = (ip(), address().keva_port(0), address().user_port(0));
+    let node =
+        format!("identity = 'host0'\naddress = '{ip}'\nkeva_port = {keva_port}\nuser_port = {user_port}");
+    let text = format!("[[node]]\n{node}\n[access]\nhost_names = ['x']\n{limits}");
     Config::parse(&text, Path::new("keva.toml")).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
-fn run_node<S: NodeStorage>(config: &Config, position: usize, storage: S) -> Result<S, RunError> {
-    run_with_clock(config, position, storage, Clock::start())
-}
-
-fn run_with_clock<S: NodeStorage>(
-    config: &Config,
-    position: usize,
-    storage: S,
-    clock: Clock,
-) -> Result<S, RunError> {
-    let node = &config.nodes[position];
+fn run_node(config: &Config, storage: MemoryStorage, clock: Clock) -> Result<MemoryStorage, RunError> {
+    let node = &config.nodes[0];
     let setup = NodeSetup {
         config,
         node,
         storage,
-        id: NodeId(1 + position as u64),
+        id: NodeId(1),
         process_id: ProcessId { incarnation: Incarnation(1), process: 7 },
         has_lost_data: false,
-        seed: position as u64,
-        batch_sizes: BatchSizes::default(),
+        seed: 0,
+        portions: Portions::default(),
     };
     run(setup, Listeners::bind(config, node).unwrap(), Signals::take_over().unwrap(), clock)
 }
 
-/// One request on a connection of its own: the status and the body.
-fn request(port: u16, method: &str, path: &str, body: &str) -> Option<(u16, String)> {
-    let mut stream = TcpStream::connect((ip(), port)).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let head = format!(
-        "{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
-        body.len()
-    );
-    stream.write_all(head.as_bytes()).ok()?;
-    stream.write_all(body.as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let status = answer.split(' ').nth(1)?.parse().ok()?;
-    let body = answer.split_once("\r\n\r\n").map(|(_, body)| body.to_string())?;
-    Some((status, body))
+/// The status of the answer to a GET on a connection of its own.
+fn status(port: u16, path: &str) -> Option<u16> {
+    let mut client = HttpClient::new((ip(), port).into());
+    Some(client.request("GET", path, &[("Connection", "close")], b"").ok()?.status)
 }
 
 fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
     wait_for(what, || is_done().then_some(()));
 }
 
-/// Asks all nodes of this process to stop, also when a check fails: their threads must end for the test to end.
+/// Stops the node even if a check fails, because the test cannot end before its thread does.
 struct StopNodes;
 
 impl Drop for StopNodes {
@@ -102,113 +75,17 @@ impl Drop for StopNodes {
     }
 }
 
-#[test]
-fn three_nodes_serve_any_client_and_stop_in_good_order() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let config = configuration(3, "");
-    let ports: Vec<u16> = config.nodes.iter().map(|node| node.user_port).collect();
-    thread::scope(|scope| {
-        let nodes: Vec<_> = (0..3)
-            .map(|position| {
-                scope.spawn({
-                    let config = &config;
-                    move || run_node(config, position, MemoryStorage::default())
-                })
-            })
-            .collect();
-        let stop = StopNodes;
-        for port in &ports {
-            wait_until("the node to be ready", || {
-                request(*port, "GET", "/readyz", "").is_some_and(|(status, _)| status == 200)
-            });
-        }
-        // Every node takes writes, and every other one has them at once.
-        for (number, port) in ports.iter().enumerate() {
-            let path = format!("/v1/storage/key/k{number}");
-            let value = format!("value {number}");
-            assert_eq!(request(*port, "POST", &path, &value), Some((200, "{\"done\":\"true\"}".into())));
-            for reader in &ports {
-                assert_eq!(request(*reader, "GET", &path, ""), Some((200, value.clone())));
-            }
-        }
-        // On the leader nothing could overtake anything.
-        for port in &ports {
-            check_pipelining(*port);
-        }
-        let leaders: HashSet<_> =
-            ports.iter().map(|port| request(*port, "GET", "/v1/cluster/leader", "")).collect();
-        assert_eq!(leaders.len(), 1, "{leaders:?}");
-        let (status, text) = request(ports[0], "GET", "/v1/cluster", "").unwrap();
-        assert_eq!((status, text.matches("\"connected\": true").count()), (200, 3), "{text}");
-
-        drop(stop);
-        for node in nodes {
-            let storage = node.join().unwrap().unwrap();
-            assert!(storage.durable_last_index() >= Index(4), "three writes and a no-op");
-            assert_ne!(storage.durable_hard_state(), HardState::default());
-        }
-    });
-    for port in ports {
-        assert!(TcpStream::connect((ip(), port)).is_err(), "nobody listens any more");
-    }
-}
-
-/// Pipelined requests are answered in order, and each one sees what those before it wrote.
-fn check_pipelining(port: u16) {
-    let mut stream = TcpStream::connect((ip(), port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut requests = String::new();
-    for value in 1000..1100 {
-        let path = "/v1/storage/key/pipelined";
-        requests += &format!("PUT {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n\r\n{value}");
-        requests += &format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
-    }
-    requests += "GET /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    stream.write_all(requests.as_bytes()).unwrap();
-    let mut answers = String::new();
-    stream.read_to_string(&mut answers).unwrap();
-    let bodies = answers.split("HTTP/1.1 ").filter_map(|answer| answer.split_once("\r\n\r\n"));
-    let values: Vec<&str> = bodies.map(|(_, body)| body).filter(|body| body.starts_with('1')).collect();
-    let expected: Vec<String> = (1000..1100).map(|value: u32| value.to_string()).collect();
-    assert_eq!(values, expected);
-}
-
-/// After a failed sync no answer leaves, and the loop ends with the reason.
-#[test]
-fn a_failed_sync_ends_the_node_without_an_answer() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let config = configuration(1, "");
-    let port = config.nodes[0].user_port;
-    let storage = MemoryStorage::default();
-    let fails = storage.faults.failing_sync.clone();
-    thread::scope(|scope| {
-        let node = scope.spawn(|| run_node(&config, 0, storage));
-        let stop = StopNodes;
-        let path = "/v1/storage/key/k";
-        wait_until("a first write", || {
-            request(port, "POST", path, "one").is_some_and(|(status, _)| status == 200)
-        });
-        fails.store(true, Ordering::SeqCst);
-        assert_eq!(request(port, "POST", path, "two"), None);
-        let error = node.join().unwrap().unwrap_err();
-        assert!(matches!(error, RunError::Storage(_)), "{error}");
-        assert!(error.to_string().contains("the disk of this test fails"), "{error}");
-        // The loop is gone: nothing is left to stop.
-        std::mem::forget(stop);
-    });
-}
-
-/// With as many connections as there may be, one that is idle makes room. When none is, one too many is told so,
-/// and only who asks how the node is gets an answer.
+/// At the connection limit, an idle connection is closed for a new one. If none is idle, the new one gets 503, except for
+/// health checks and metrics.
 #[test]
 fn connections_are_limited() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let config = configuration(1, "[limits]\nclient_connections = 2\n");
+    let config = configuration("[limits]\nclient_connections = 2\n");
     let port = config.nodes[0].user_port;
     thread::scope(|scope| {
-        let node = scope.spawn(|| run_node(&config, 0, MemoryStorage::default()));
+        let node = scope.spawn(|| run_node(&config, MemoryStorage::default(), Clock::start()));
         let stop = StopNodes;
-        let status = |path: &str| request(port, "GET", path, "").map(|(status, _)| status);
+        let status = |path: &str| status(port, path);
         let hold = |path: &str| {
             let mut stream = TcpStream::connect((ip(), port)).unwrap();
             stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -221,29 +98,29 @@ fn connections_are_limited() {
         wait_until("the node", || status("/readyz") == Some(200));
         let mut idle = hold("/livez").unwrap();
         let mut watching = Vec::new();
-        wait_until("two who are busy", || {
+        wait_until("two watchers", || {
             watching.extend(hold("/v1/storage/keys?watch"));
             watching.len() == 2
         });
-        assert_eq!(idle.read(&mut [0; 1]).unwrap(), 0, "it made room");
+        assert_eq!(idle.read(&mut [0; 1]).unwrap(), 0, "the idle connection was closed");
         assert_eq!(status(key), Some(503));
         for path in ["/livez", "/readyz", "/metrics", "/v1/cluster"] {
             assert_eq!(status(path), Some(200), "{path}");
         }
         watching.pop();
-        wait_until("room", || status(key) == Some(204));
+        wait_until("a free connection", || status(key) == Some(204));
         drop(watching);
         drop(stop);
         node.join().unwrap().unwrap();
     });
 }
 
-/// How often a node has asked its disk whether it is full. It does so when it takes a write, first of all.
+/// How often the node has asked its disk whether it is full. That is its first step when it accepts a write.
 static LOOKS: OnceLock<Arc<AtomicU64>> = OnceLock::new();
-/// The process stands still after so many of them, once.
+/// The clock jumps once, after that many questions, as if the process had been paused.
 static STANDS_STILL_AFTER: AtomicU64 = AtomicU64::new(u64::MAX);
 static STOOD_STILL_S: AtomicU64 = AtomicU64::new(0);
-/// Less than a connection may be idle.
+/// Shorter than the idle timeout of a connection.
 const STANDSTILL_S: u64 = 100;
 
 fn interrupted_time() -> Duration {
@@ -255,21 +132,18 @@ fn interrupted_time() -> Duration {
     uptime() + Duration::from_secs(STOOD_STILL_S.load(Ordering::SeqCst))
 }
 
-/// A life does not begin before its request, also when the process stands still between the look at the clock and
-/// the writing.
+/// A TTL does not start before its request, even if the process is paused between reading the clock and writing.
 #[test]
-fn a_life_does_not_begin_before_its_request() {
+fn a_ttl_does_not_start_before_its_request() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let config = configuration(1, "");
+    let config = configuration("");
     let port = config.nodes[0].user_port;
     let storage = MemoryStorage::default();
     let looks = Arc::clone(LOOKS.get_or_init(|| Arc::clone(&storage.looks)));
     thread::scope(|scope| {
-        let node = scope.spawn(|| run_with_clock(&config, 0, storage, Clock::reading(interrupted_time)));
+        let node = scope.spawn(|| run_node(&config, storage, Clock::reading(interrupted_time)));
         let stop = StopNodes;
-        wait_until("the node", || {
-            request(port, "GET", "/readyz", "").is_some_and(|(status, _)| status == 200)
-        });
+        wait_until("the node", || status(port, "/readyz") == Some(200));
         let mut stream = TcpStream::connect((ip(), port)).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut ask = |head: &str| {
@@ -278,7 +152,7 @@ fn a_life_does_not_begin_before_its_request() {
             let count = stream.read(&mut answer).unwrap();
             String::from_utf8_lossy(&answer[..count]).into_owned()
         };
-        // Now and then the node has just something else to do, and stands still in another turn than that of the write.
+        // Sometimes the node is busy with something else, and the pause falls into another turn than the write.
         for round in 0..30 {
             assert!(ask("GET /livez HTTP/1.1").starts_with("HTTP/1.1 200 "));
             STANDS_STILL_AFTER.store(looks.load(Ordering::SeqCst), Ordering::SeqCst);

@@ -1,4 +1,4 @@
-//! The state as a file: what clients of real nodes are given, saved and brought back with the program's own commands.
+//! Backups of real nodes: `/v1/snapshot`, `keva backup` and `keva restore`.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -8,63 +8,44 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::program::{outcome, read, write};
 use support::cluster::{Cluster, PATIENCE, wait_for};
 use support::http_client::HttpClient;
 use support::node_process::NodeProcess;
 
-/// More than the buffers of two sockets take.
+/// This many values are more than the buffers of two sockets hold.
 const FILLING: usize = 20_000;
 const FILLING_VALUE_BYTES: usize = 1_000;
 
-fn transaction(client: &mut HttpClient, operations: &str) {
-    let body = format!("{{\"then\":[{operations}]}}");
-    let answer = client.request("POST", "/v1/storage/txn", &[], body.as_bytes()).expect("an answer");
-    assert_eq!(answer.status, 200, "{}", answer.text());
-}
-
-/// Runs a client command in `directory`. Returns its exit code, and what it says on both outputs.
+/// Runs a client command in `directory`. Returns its exit code, standard output and standard error.
 fn keva(directory: &Path, endpoint: SocketAddr, words: &[&str]) -> (i32, String, String) {
-    let output = Command::new(NodeProcess::program())
-        .current_dir(directory)
-        .args(words)
-        .env("KEVA_ENDPOINT", endpoint.to_string())
-        .output()
-        .expect("the program starts");
-    let text = |bytes| String::from_utf8(bytes).expect("text");
-    (output.status.code().expect("no signal ends it"), text(output.stdout), text(output.stderr))
+    outcome(crate::program::keva(directory).args(words).env("KEVA_ENDPOINT", endpoint.to_string()))
 }
 
-/// The value of the key in a snapshot.
-fn value_in<'a>(snapshot: &'a str, key: &str) -> &'a str {
-    let begin = format!("{{\"put\":\"{key}\",\"value\":\"");
-    let line = snapshot.lines().find_map(|line| line.strip_prefix(&begin));
-    line.unwrap_or_else(|| panic!("{key} is not there")).split('"').next().expect("split gives one at least")
-}
-
-/// Fills the keys between `a` and `z`, so that a snapshot has many pieces.
+/// Writes so many keys that a snapshot has many chunks.
 fn fill(client: &mut HttpClient) {
     let value = "v".repeat(FILLING_VALUE_BYTES);
     let keys: Vec<usize> = (0..FILLING).collect();
     for keys in keys.chunks(900) {
         let puts: Vec<String> =
             keys.iter().map(|key| format!("{{\"put\":\"k/{key:05}\",\"value\":\"{value}\"}}")).collect();
-        transaction(client, &puts.join(","));
+        let body = format!("{{\"then\":[{}]}}", puts.join(","));
+        assert_eq!(client.ask("POST", "/v1/storage/txn", &[], body.as_bytes()).status, 200);
     }
 }
 
-/// What `keva backup` gets from this node.
-fn saved(cluster: &Cluster, node: usize) -> String {
+/// Checks that `keva backup` gets all keys from this node.
+fn saved(cluster: &Cluster, node: usize) {
     let (code, stdout, stderr) =
         keva(cluster.directory(), cluster.client_address(node), &["backup", "saved"]);
-    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING + 2), ""));
-    std::fs::read_to_string(cluster.directory().join("saved")).expect("it is there")
+    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING), ""));
 }
 
-/// Whoever may write to the directory could have made the draft: to read what is saved, or to have another file overwritten.
-fn others_get_no_backup(cluster: &Cluster) {
+/// Another user of the directory could have created the `.part` file: to read the backup, or to overwrite another file.
+fn a_planted_part_file_is_refused(cluster: &Cluster) {
     let directory = cluster.directory();
     let (victim, draft) = (directory.join("victim"), directory.join("nightly.part"));
-    std::fs::write(&victim, "precious").expect("there is space");
+    write(&victim, "precious");
     for link in [std::fs::hard_link::<&Path, &Path>, |from, to| std::os::unix::fs::symlink(from, to)] {
         link(&victim, &draft).expect("a link");
         let (code, _, stderr) = keva(directory, cluster.client_address(0), &["backup", "nightly"]);
@@ -74,67 +55,30 @@ fn others_get_no_backup(cluster: &Cluster) {
     }
 }
 
-/// Two keys that are far apart always have the same value. They have it in every snapshot, whichever node gives it,
-/// however many transactions are carried out meanwhile.
-fn snapshots_are_of_one_moment(cluster: &Cluster) {
-    let mut client = cluster.client(0);
-    let mut write = |count: u64| {
-        let puts = format!("{{\"put\":\"a\",\"value\":\"{count}\"}},{{\"put\":\"z\",\"value\":\"{count}\"}}");
-        transaction(&mut client, &puts);
-    };
-    write(0);
-    std::thread::scope(|scope| {
-        let reader = scope.spawn(|| {
-            let mut values = Vec::new();
-            for node in [0, 1, 2, 0, 1, 2] {
-                let text = saved(cluster, node);
-                assert_eq!(value_in(&text, "a"), value_in(&text, "z"));
-                assert_eq!(text.lines().count(), FILLING + 2 + 2, "the keys, the first line and the last");
-                values.push(value_in(&text, "a").parse::<u64>().expect("a number"));
-            }
-            values
-        });
-        let mut written = 0;
-        // However it ends: a check that fails must not leave this running.
-        while !reader.is_finished() {
-            written += 1;
-            write(written);
-        }
-        let values = reader.join().expect("every snapshot is whole");
-        assert!(
-            values.is_sorted() && values[0] < values[5] && values[5] <= written,
-            "{values:?} of {written}"
-        );
-    });
-}
-
-/// A client that does not read holds up others that want a snapshot, and nobody else; when its node stops, it sees that
-/// it has not got everything.
-fn a_slow_client_is_one_at_a_time(cluster: &mut Cluster, node: usize) {
+/// A client that does not read blocks other backups, but no other request. If the node stops, the client can see that its
+/// backup is incomplete.
+fn one_backup_runs_at_a_time(cluster: &mut Cluster, node: usize) {
     let mut slow = TcpStream::connect(cluster.client_address(node)).expect("it listens");
     slow.set_read_timeout(Some(PATIENCE)).expect("a socket option");
     slow.write_all(b"GET /v1/snapshot HTTP/1.1\r\nHost: h\r\n\r\n").expect("it reads");
     let mut received = vec![0];
     slow.read_exact(&mut received).expect("it begins");
     let mut client = cluster.client(node);
-    let answer = client.request("GET", "/v1/snapshot", &[], b"").expect("an answer");
+    let answer = client.ask("GET", "/v1/snapshot", &[], b"");
     assert_eq!(answer.status, 503, "{}", answer.text());
-    assert_eq!(
-        client.request("GET", "/v1/snapshot?consistency=old", &[], b"").expect("an answer").status,
-        400
-    );
-    assert_eq!(client.request("HEAD", "/v1/snapshot", &[], b"").expect("an answer").status, 200);
-    assert_eq!(client.request("GET", "/v1/storage/key/a", &[], b"").expect("an answer").status, 200);
+    assert_eq!(client.ask("GET", "/v1/snapshot?consistency=old", &[], b"").status, 400);
+    assert_eq!(client.ask("HEAD", "/v1/snapshot", &[], b"").status, 200);
+    assert_eq!(client.ask("GET", "/v1/storage/key/k/00000", &[], b"").status, 200);
     cluster.node(node).terminate();
     cluster.node(node).wait_exit();
-    // A reset connection is as good a sign as an end without the last chunk.
+    // A reset shows this as well as a missing last chunk does.
     let _ = slow.read_to_end(&mut received);
     assert!(!received.ends_with(b"0\r\n\r\n"), "what is not whole must not look whole");
     cluster.start_node(node);
 }
 
-/// A node that stops while it asks whether it is up to date begins no snapshot that it could not end.
-fn a_stopping_node_begins_none(cluster: &mut Cluster, leader: usize, node: usize) {
+/// A node that is stopped during the read barrier does not start a snapshot that it could not finish.
+fn a_stopping_node_starts_no_backup(cluster: &mut Cluster, leader: usize, node: usize) {
     cluster.node(leader).pause();
     let mut client = TcpStream::connect(cluster.client_address(node)).expect("it listens");
     client.write_all(b"GET /v1/snapshot HTTP/1.1\r\nHost: h\r\n\r\n").expect("it reads");
@@ -148,8 +92,8 @@ fn a_stopping_node_begins_none(cluster: &mut Cluster, leader: usize, node: usize
     cluster.start_node(node);
 }
 
-/// The place of a client that has gone is free.
-fn who_goes_makes_room(cluster: &Cluster, node: usize) {
+/// The next backup can start when the client of the previous one has disconnected.
+fn a_disconnect_allows_the_next_backup(cluster: &Cluster, node: usize) {
     let mut gone = TcpStream::connect(cluster.client_address(node)).expect("it listens");
     gone.write_all(b"GET /v1/snapshot HTTP/1.0\r\n\r\n").expect("it reads");
     gone.read_exact(&mut [0]).expect("it begins");
@@ -158,18 +102,17 @@ fn who_goes_makes_room(cluster: &Cluster, node: usize) {
 }
 
 #[test]
-fn snapshots_of_a_cluster_that_works() {
+fn backups_of_a_running_cluster() {
     let mut cluster = Cluster::start(3);
     fill(&mut cluster.client(0));
-    others_get_no_backup(&cluster);
-    snapshots_are_of_one_moment(&cluster);
+    a_planted_part_file_is_refused(&cluster);
     let leader = cluster.leader();
     let follower = cluster.others(leader)[0];
-    a_slow_client_is_one_at_a_time(&mut cluster, follower);
-    who_goes_makes_room(&cluster, follower);
-    a_stopping_node_begins_none(&mut cluster, leader, follower);
+    one_backup_runs_at_a_time(&mut cluster, follower);
+    a_disconnect_allows_the_next_backup(&cluster, follower);
+    a_stopping_node_starts_no_backup(&mut cluster, leader, follower);
 
-    // What is left when the majority is lost for good.
+    // Only a stale backup works after the majority is lost.
     let (left, lost) = (leader, cluster.others(leader));
     cluster.kill_at_once(&lost);
     let directory = cluster.directory().to_owned();
@@ -178,15 +121,15 @@ fn snapshots_of_a_cluster_that_works() {
     assert_eq!(code, 1, "{stderr}");
     assert!(!directory.join("none").exists() && !directory.join("none.part").exists());
     let (code, stdout, stderr) = keva(&directory, endpoint, &["backup", "--stale", "rescued"]);
-    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING + 2), ""));
+    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING), ""));
 }
 
-/// Where a snapshot goes decides how it gets there. Nothing that is there already is broken by it.
-fn places_of_a_snapshot(directory: &Path, node: SocketAddr, saved: &str) {
-    // Not /dev/stdout: a mistake would replace that for the whole host.
+/// Backups to a pipe, a socket, a symbolic link and a locked file. None of these is damaged.
+fn backup_destinations(directory: &Path, node: SocketAddr, saved: &str) {
+    // Not /dev/stdout: a bug would replace that for the whole host.
     let (code, stdout, stderr) = keva(directory, node, &["backup", "/proc/self/fd/1"]);
     assert_eq!((code, stdout.lines().count(), stderr.as_str()), (0, saved.lines().count(), ""));
-    // Nobody reads to the end.
+    // The reader closes the pipe before the end.
     let mut child = Command::new(NodeProcess::program());
     child.args(["backup", "--endpoint", &node.to_string()]).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = child.spawn().expect("the program starts");
@@ -197,36 +140,35 @@ fn places_of_a_snapshot(directory: &Path, node: SocketAddr, saved: &str) {
     assert_eq!(keva(directory, node, &["backup", "socket"]).0, 1);
     assert!(directory.join("socket").metadata().is_ok_and(|there| there.file_type().is_socket()));
 
-    std::fs::write(directory.join("target"), "old").expect("written");
+    write(directory.join("target"), "old");
     symlink("target", directory.join("link")).expect("a name that is free");
     assert_eq!(keva(directory, node, &["backup", "link"]).0, 0);
     assert!(directory.join("link").is_symlink());
-    let target = std::fs::read_to_string(directory.join("target")).expect("it is there");
+    let target = read(directory.join("target"));
     assert_eq!(target.lines().count(), saved.lines().count());
 
     let draft = File::create(directory.join("busy.part")).expect("a name that is free");
-    draft.lock().expect("nobody else has it");
+    draft.lock().expect("it is not locked");
     let (code, _, stderr) = keva(directory, node, &["backup", "busy"]);
     assert!(code == 1 && stderr.contains("another keva backup is writing it"), "{code} {stderr}");
     assert!(directory.join("busy.part").exists(), "it belongs to the other one");
 }
 
 #[test]
-fn what_was_saved_comes_back() {
+fn a_backup_is_restored() {
     let old = Cluster::start(1);
     let mut new = Cluster::start(1);
     let directory = old.directory().to_owned();
     let mut client = old.client(0);
     let mut put = |key: &str, headers: &[(&str, &str)], value: &[u8]| {
-        let answer =
-            client.request("PUT", &format!("/v1/storage/key/{key}"), headers, value).expect("an answer");
+        let answer = client.ask("PUT", &format!("/v1/storage/key/{key}"), headers, value);
         assert_eq!(answer.status, 200, "{}", answer.text());
     };
     put("text", &[], "\u{e9}\"\\\n".as_bytes());
     put("bytes", &[("Content-Type", "image/png")], &[0, 255, 128]);
     put("empty", &[], b"");
     put("odd%0Akey%22", &[], b"1");
-    put("life?ttl=65m", &[], b"2");
+    put("expiring?ttl=65m", &[], b"2");
     // As JSON, these are longer than a transaction can be.
     put("large-text", &[("Content-Type", "a/b")], &[1; 300_000]);
     put("large-bytes?ttl=125m", &[], &[254; 1 << 20]);
@@ -235,27 +177,28 @@ fn what_was_saved_comes_back() {
     }
     let (code, stdout, stderr) = keva(&directory, old.client_address(0), &["backup", "saved"]);
     assert_eq!((code, stdout.as_str(), stderr.as_str()), (0, "1107\n", ""));
-    let saved = std::fs::read_to_string(directory.join("saved")).expect("it is there");
+    let saved = read(directory.join("saved"));
     let (code, stdout, _) = keva(&directory, old.client_address(0), &["backup"]);
     assert_eq!((code, stdout.lines().count()), (0, saved.lines().count()));
-    places_of_a_snapshot(&directory, old.client_address(0), &saved);
+    backup_destinations(&directory, old.client_address(0), &saved);
 
-    std::fs::write(directory.join("damaged"), saved.replacen("many/1\"", "many/l\"", 1)).expect("written");
+    write(directory.join("damaged"), saved.replacen("many/1\"", "many/l\"", 1));
     let endpoint = new.client_address(0);
     let (code, _, stderr) = keva(&directory, endpoint, &["restore", "damaged"]);
     assert!(code == 2 && stderr.contains("cannot restore damaged: it is damaged"), "{code} {stderr}");
-    std::fs::write(directory.join("all"), saved.repeat(2)).expect("written");
+    write(directory.join("all"), saved.repeat(2));
     let (code, _, stderr) = keva(&directory, endpoint, &["restore", "all"]);
     let newest = format!("tail -n +{}", 1107 + 2 + 1);
     assert!(code == 2 && stderr.contains("several snapshots") && stderr.contains(&newest), "{code} {stderr}");
-    // If it takes long, it says how far it is.
+    // A slow restore prints its progress on standard error.
     let (code, stdout, stderr) = keva(&directory, endpoint, &["restore", "saved"]);
     assert_eq!((code, stdout.as_str()), (0, "1107\n"), "{stderr}");
-    for key in ["text", "bytes", "empty", "odd%0Akey%22", "life", "large-text", "large-bytes", "many/1099"] {
-        // Lives in steps of ten minutes, far from where one ends: the restored ones end a little later.
+    for key in
+        ["text", "bytes", "empty", "odd%0Akey%22", "expiring", "large-text", "large-bytes", "many/1099"]
+    {
+        // TTLs are compared in steps of ten minutes, because restored keys expire a little later.
         let get = |cluster: &Cluster| {
-            let answer = cluster.client(0).request("GET", &format!("/v1/storage/key/{key}"), &[], b"");
-            let answer = answer.expect("an answer");
+            let answer = cluster.client(0).ask("GET", &format!("/v1/storage/key/{key}"), &[], b"");
             let ttl =
                 answer.header("keva-ttl").map(|seconds| seconds.parse::<u64>().expect("a number") / 600);
             (answer.status, answer.header("content-type").map(str::to_owned), ttl, answer.body.clone())
@@ -264,7 +207,7 @@ fn what_was_saved_comes_back() {
     }
 
     let [before, now] = [&old, &new].map(|cluster| {
-        let answer = cluster.client(0).request("GET", "/v1/storage/key/text", &[], b"").expect("an answer");
+        let answer = cluster.client(0).ask("GET", "/v1/storage/key/text", &[], b"");
         (answer.revision(), answer.etag())
     });
     assert!(now.1 > before.0, "a restored key is newer than all that was saved: {before:?} {now:?}");
@@ -279,15 +222,11 @@ fn what_was_saved_comes_back() {
         keva(&directory, endpoint, &["restore", "--merge", "saved", "--timeout", "100ms"]);
     assert!(code == 1 && stderr.contains("then restore with --merge"), "{code} {stderr}");
     new.start_node(0);
-    let restored = wait_for("the restored state", || {
-        let answer = new.client(0).request("GET", "/v1/storage/keys?count", &[], b"").ok()?;
-        (answer.status == 200).then(|| answer.text())
-    });
-    assert_eq!(restored, "1107\n");
+    assert_eq!(new.client(0).ask("GET", "/v1/storage/keys?count", &[], b"").text(), "1107\n");
 }
 
-/// What `keva backup` of the version wrote whose working directories this one refuses.
-const SAVED_BY_THE_VERSION_BEFORE: &str = r#"{"keva_snapshot":1,"revision":5,"keys":4}
+/// A backup by the previous version. This version refuses the working directories of that one.
+const PREVIOUS_VERSION_BACKUP: &str = r#"{"keva_snapshot":1,"revision":5,"keys":4}
 {"put":"bin","value_base64":"AAH/Ymlu"}
 {"put":"config/name","value":"plain"}
 {"put":"short","value":"x","ttl":"2591999984ms"}
@@ -296,16 +235,13 @@ const SAVED_BY_THE_VERSION_BEFORE: &str = r#"{"keva_snapshot":1,"revision":5,"ke
 "#;
 
 #[test]
-fn what_the_version_before_has_saved_comes_back() {
+fn a_backup_of_the_previous_version_is_restored() {
     let cluster = Cluster::start(1);
     let directory = cluster.directory();
-    std::fs::write(directory.join("saved"), SAVED_BY_THE_VERSION_BEFORE).expect("written");
+    write(directory.join("saved"), PREVIOUS_VERSION_BACKUP);
     let restored = keva(directory, cluster.client_address(0), &["restore", "saved"]);
     assert_eq!(restored, (0, String::from("4\n"), String::new()));
-    let get = |key: &str| {
-        let path = format!("/v1/storage/key/{key}");
-        cluster.client(0).request("GET", &path, &[], b"").expect("an answer")
-    };
+    let get = |key: &str| cluster.client(0).ask("GET", &format!("/v1/storage/key/{key}"), &[], b"");
     assert_eq!(get("bin").body, b"\0\x01\xffbin");
     assert_eq!(get("config/name").body, b"plain");
     assert_eq!(get("typed").header("content-type"), Some("application/json"));

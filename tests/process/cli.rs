@@ -1,10 +1,10 @@
-//! The program from outside: flags, environment, exit codes and what it says on standard error.
+//! The command line of the program: flags, environment variables, exit codes and error messages.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use crate::program::{keva, outcome, write};
 use support::cluster::{PATIENCE, wait_for};
 use support::loopback::LoopbackAddress;
 
@@ -21,28 +21,11 @@ keva_port = 28371
 user_port = 28381
 ";
 
-/// The program in `directory`, without the variables of whoever runs the tests.
-fn keva(directory: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_keva"));
-    command.current_dir(directory).stdin(Stdio::null());
-    for variable in ["KEVA_CONFIG_FILE", "KEVA_NODE_IDENTITY", "KEVA_WORKING_DIRECTORY", "KEVA_LOG"] {
-        command.env_remove(variable);
-    }
-    command
-}
-
 /// A scratch directory with a configuration in `cluster.toml`.
 fn scratch() -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a scratch directory");
-    std::fs::write(directory.path().join("cluster.toml"), CONFIG).expect("the file is written");
+    write(directory.path().join("cluster.toml"), CONFIG);
     directory
-}
-
-/// Exit code, standard output and standard error of a program that ends by itself.
-fn outcome(command: &mut Command) -> (i32, String, String) {
-    let output = command.output().expect("the program starts");
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("the program writes text");
-    (output.status.code().expect("no signal ends it"), text(output.stdout), text(output.stderr))
 }
 
 /// Checks that the program refuses to start, with one line that has all of `parts`.
@@ -57,7 +40,7 @@ fn assert_refused(command: &mut Command, parts: &[&str]) {
     }
 }
 
-/// A program that is ended with the test.
+/// A process that is killed when the test ends.
 struct Running(Child);
 
 impl Drop for Running {
@@ -68,7 +51,7 @@ impl Drop for Running {
     }
 }
 
-/// Starts the program and gives its first `count` lines on standard error.
+/// Starts the program and returns its first `count` lines on standard error.
 fn first_lines(command: &mut Command, count: usize) -> Vec<String> {
     let mut child = Running(command.stderr(Stdio::piped()).stdout(Stdio::null()).spawn().expect("it starts"));
     let stderr = child.0.stderr.take().expect("it is piped");
@@ -124,7 +107,7 @@ fn manual_and_completions() {
 }
 
 #[test]
-fn help_on_what_has_no_text() {
+fn unknown_help_topics() {
     let directory = scratch();
     let ask = |topic: &str| outcome(keva(directory.path()).args(["help", topic]));
     let line = "keva: there is no help page about lock; see keva lock --help\n";
@@ -137,7 +120,7 @@ fn help_on_what_has_no_text() {
     assert!(stderr.contains("\n  recipes   locks, counters"), "{stderr}");
 }
 
-/// Whoever asked for help may stop reading: that is no panic.
+/// The program does not panic if the reader of the help closes the pipe.
 #[test]
 fn help_into_a_closed_pipe() {
     let directory = scratch();
@@ -148,7 +131,7 @@ fn help_into_a_closed_pipe() {
     assert_eq!((code, stderr.as_str()), (0, ""));
 }
 
-/// A pipe without room for another byte, whose reader never reads.
+/// A full pipe whose reader never reads.
 fn full_pipe() -> (std::io::PipeReader, std::io::PipeWriter) {
     let (reader, writer) = std::io::pipe().expect("a pipe");
     let flags = rustix::fs::fcntl_getfl(&writer).expect("the pipe's flags");
@@ -158,7 +141,7 @@ fn full_pipe() -> (std::io::PipeReader, std::io::PipeWriter) {
     (reader, writer)
 }
 
-/// A process that has failed ends although nobody reads why: otherwise nobody starts it again.
+/// A failed process must exit even if it cannot print the reason. Otherwise it would never be restarted.
 #[test]
 fn a_failure_ends_the_program_although_standard_error_is_full() {
     let directory = scratch();
@@ -171,7 +154,7 @@ fn a_failure_ends_the_program_although_standard_error_is_full() {
     }
 }
 
-/// What a node answers to a request that ends the connection. `None` when it does not listen yet.
+/// The response to a request that closes the connection. `None` if the node does not listen yet.
 fn ask(address: (Ipv4Addr, u16), request: &str) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
@@ -181,7 +164,7 @@ fn ask(address: (Ipv4Addr, u16), request: &str) -> Option<String> {
     Some(answer)
 }
 
-/// A node whose standard error is a pipe that nobody reads serves, stops when asked to, and says nothing.
+/// A node serves requests and stops cleanly even if it cannot write its log.
 #[test]
 fn a_node_works_although_standard_error_is_full() {
     let directory = scratch();
@@ -191,10 +174,10 @@ fn a_node_works_although_standard_error_is_full() {
         "[[node]]\nidentity = 'one'\naddress = '{ip}'\nkeva_port = {keva_port}\nuser_port = {user_port}\n\
          wait_time = '0.1'\n"
     );
-    std::fs::write(directory.path().join("one.toml"), node).expect("the file is written");
+    write(directory.path().join("one.toml"), node);
     let (_reader, writer) = full_pipe();
     let mut command = keva(directory.path());
-    // At this level every turn says something.
+    // At this level, every turn logs a line.
     command.args(["--config-file", "one.toml", "--node-identity", "one", "--log-level", "trace"]);
     let mut child = Running(command.stderr(writer).spawn().expect("it starts"));
     let user = (ip, user_port);
@@ -223,13 +206,13 @@ fn wrong_usage_is_one_line_and_exit_code_2() {
     assert_refused(keva(path).arg("surplus"), &["unrecognized subcommand 'surplus'", "see keva --help"]);
     assert_refused(keva(path).args(["--log-level", "loud"]), &["log level \"loud\"", "use off, error, warn"]);
     assert_refused(keva(path).env("KEVA_LOG", "raft=loud"), &["log level \"raft=loud\""]);
-    // Help that nobody has asked for would be taken for success.
+    // If these printed the help, a script would take its exit code 0 for success.
     for words in [&["put", "k", "-hello"][..], &["edit", "-hourly", "--", "ls", "-h"], &["delete", "-h2"]] {
         assert_refused(keva(path).args(words), &["put -- before keys and values that begin with a dash"]);
     }
 }
 
-/// Whoever says which node it is means a cluster that is in a file.
+/// A node identity makes sense only together with a configuration file.
 #[test]
 fn an_identity_without_a_file_is_refused() {
     let directory = scratch();
@@ -240,9 +223,9 @@ fn an_identity_without_a_file_is_refused() {
     assert!(!path.join("keva-data").exists(), "nothing is made");
 }
 
-/// Habits of other tools.
+/// Users bring command names and flag positions from other tools.
 #[test]
-fn other_names_and_places_are_understood() {
+fn habits_from_other_tools_get_hints() {
     let directory = scratch();
     let path = directory.path();
     for (word, meant) in [
@@ -277,7 +260,7 @@ fn other_names_and_places_are_understood() {
     }
 }
 
-/// `keva check` has flags of its own; those of a node do not fit it.
+/// `keva check` has its own flags, and refuses those of a node.
 #[test]
 fn check_has_its_own_usage() {
     let directory = scratch();
@@ -294,34 +277,27 @@ fn check_has_its_own_usage() {
     std::fs::create_dir(path.join("empty")).expect("made");
     assert_refused(keva(path).args(["check", "--working-directory", "empty"]), &["empty"]);
     assert_refused(keva(path).arg("check").env("KEVA_WORKING_DIRECTORY", "elsewhere"), &["elsewhere"]);
-    // Variables for the node that the same shell runs are no reason to refuse.
-    assert_refused(
-        keva(path)
-            .args(["check", "--working-directory", "empty"])
-            .env("KEVA_CONFIG_FILE", "x")
-            .env("KEVA_LOG", "info"),
-        &["empty"],
-    );
+    // Variables that are meant for a node in the same shell are ignored.
+    let variables = [("KEVA_CONFIG_FILE", "x"), ("KEVA_LOG", "info")];
+    assert_refused(keva(path).args(["check", "--working-directory", "empty"]).envs(variables), &["empty"]);
 }
 
 #[test]
 fn wrong_configuration_is_one_line_and_exit_code_2() {
     let directory = scratch();
     let path = directory.path();
-    assert_refused(
-        keva(path).args(["--config-file", "missing.toml"]),
-        &["missing.toml: cannot read", "No such file", "check --config-file"],
-    );
-    assert_refused(keva(path).args(["--config-file", "."]), &["cannot read", "directory"]);
-    std::fs::write(path.join("bad.toml"), CONFIG.replace("28381", "0")).expect("written");
-    assert_refused(
-        keva(path).env("KEVA_CONFIG_FILE", "bad.toml"),
-        &["bad.toml:10: node host2: user_port '0' is out of range; use 1 to 65535"],
-    );
-    std::fs::write(path.join("long.toml"), "#".repeat((1 << 20) + 1)).expect("written");
-    assert_refused(keva(path).args(["--config-file", "long.toml"]), &["longer than 1048576 bytes"]);
-    std::fs::write(path.join("binary.toml"), [0xff, 0xfe]).expect("written");
-    assert_refused(keva(path).args(["--config-file", "binary.toml"]), &["cannot read", "UTF-8"]);
+    write(path.join("bad.toml"), CONFIG.replace("28381", "0"));
+    write(path.join("long.toml"), "#".repeat((1 << 20) + 1));
+    write(path.join("binary.toml"), [0xff, 0xfe]);
+    for (file, parts) in [
+        ("missing.toml", &["missing.toml: cannot read", "No such file", "check --config-file"][..]),
+        (".", &["cannot read", "directory"]),
+        ("bad.toml", &["bad.toml:10: node host2: user_port '0' is out of range; use 1 to 65535"]),
+        ("long.toml", &["longer than 1048576 bytes"]),
+        ("binary.toml", &["cannot read", "UTF-8"]),
+    ] {
+        assert_refused(keva(path).args(["--config-file", file]), parts);
+    }
 }
 
 #[test]
@@ -332,12 +308,12 @@ fn unknown_identity_lists_the_known_ones() {
         keva(directory.path()).args(config).args(["--node-identity", "host7"]),
         &["cluster.toml: there is no node 'host7'", "choose one of host1, host2", "--node-identity"],
     );
-    // The test's host is hardly called host1 or host2.
+    // This assumes that the test machine is not called host1 or host2.
     assert_refused(
         keva(directory.path()).args(config),
         &["(the name of this host)", "choose one of host1, host2", "KEVA_NODE_IDENTITY"],
     );
-    // A flag goes before its variable.
+    // A flag overrides its variable.
     assert_refused(
         keva(directory.path()).args(config).args(["--node-identity", "x"]).env("KEVA_NODE_IDENTITY", "host1"),
         &["there is no node 'x'"],
@@ -352,19 +328,19 @@ fn flags_and_variables_choose_the_node() {
             .env("KEVA_CONFIG_FILE", "cluster.toml")
             .env("KEVA_NODE_IDENTITY", "host2")
             .env("KEVA_WORKING_DIRECTORY", "data2"),
-        // The second one says that the directory was made.
+        // The second line says that the directory was created.
         2,
     );
     for part in [" INFO  keva: ", "node host2,", "clients on 127.0.0.1:28381", "data in data2"] {
         assert!(lines[0].contains(part), "{lines:?} lacks {part}");
     }
-    // An empty variable says nothing, also about what a command does not take.
+    // An empty variable counts as unset, even if the command does not use it.
     for name in ["KEVA_ACCESS_FILE", "KEVA_CONFIG_FILE", "KEVA_WORKING_DIRECTORY"] {
         let words = ["get", "a", "--endpoint", "127.0.0.1:1", "--timeout", "1s"];
         let (code, _, stderr) = outcome(keva(directory.path()).args(words).env(name, ""));
         assert!(code == 1 && stderr.contains("Connection refused"), "{name}: {stderr}");
     }
-    // The directory knows whose it is, whatever this host is called.
+    // The identity in the working directory overrides the host name.
     let words = ["--config-file", "cluster.toml", "--working-directory", "data2"];
     let lines = first_lines(keva(directory.path()).args(words), 1);
     assert!(lines[0].contains("node host2,"), "{lines:?}");
@@ -377,7 +353,7 @@ fn without_a_file_one_node_starts_and_a_file_nearby_is_pointed_out() {
     for part in ["node host1,", "clients on 127.0.0.1:8380", "data in ./keva-data"] {
         assert!(lines[0].contains(part), "{lines:?} lacks {part}");
     }
-    std::fs::write(directory.path().join("keva.toml"), CONFIG).expect("written");
+    write(directory.path().join("keva.toml"), CONFIG);
     let lines = first_lines(&mut keva(directory.path()), 2);
     assert!(lines[1].contains("WARN"), "{lines:?}");
     assert!(lines[1].contains("./keva.toml is not used: give --config-file keva.toml"), "{lines:?}");
@@ -387,7 +363,7 @@ fn without_a_file_one_node_starts_and_a_file_nearby_is_pointed_out() {
 fn a_loopback_address_among_others_is_pointed_out() {
     let directory = scratch();
     let mixed = CONFIG.replacen("localhost", "192.0.2.1", 1);
-    std::fs::write(directory.path().join("mixed.toml"), mixed).expect("written");
+    write(directory.path().join("mixed.toml"), mixed);
     let arguments = ["--config-file", "mixed.toml", "--node-identity", "host2"];
     let lines = first_lines(keva(directory.path()).args(arguments), 2);
     assert!(lines[1].contains("host2 has a loopback address, which other hosts cannot reach"), "{lines:?}");

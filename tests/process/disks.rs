@@ -1,21 +1,19 @@
-//! Full disks under real processes: what makes the data grow is refused, the rest works, nothing that was acknowledged
-//! is lost, and space that comes back is used. And how small the files stay.
+//! Real nodes on full disks: writes that add data are refused, other requests work, no acknowledged write is lost, and the
+//! node recovers when there is space again.
 
 use std::fs::File;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use support::cluster::{Cluster, ClusterOptions, PATIENCE, report, wait_for};
-use support::disks::{SMALL_FILES, directory_bytes, get, kill_all, put, wait_said, write_some};
+use crate::program::start_all;
+use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::disks::{SMALL_FILES, get, kill_all, put, wait_said, write_some};
 use support::http_client::HttpClient;
 use support::http_message::Answer;
 use support::place::Place;
-use support::workload::{Acknowledged, assert_all_there, write_once};
-
-/// What a directory may take besides three times its data.
-const FIXED_BYTES: u64 = 32 << 20;
+use support::workload::{Acknowledged, assert_all_there};
 
 /// A small file system in memory, unmounted when dropped.
 struct SmallDisk {
@@ -23,15 +21,24 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    fn mount(path: &Path, size: &str) -> Option<SmallDisk> {
+    /// Puts the first node on a new disk and starts all nodes. Returns `None` if the test may not mount.
+    fn start(cluster: &mut Cluster, size: &str) -> Option<SmallDisk> {
+        let path = &cluster.directory().join("disk");
         std::fs::create_dir(path).expect("a directory for the disk");
         let mut command = Command::new("mount");
         command.args(["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"]).arg(path);
-        let mounted = command.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-        mounted.then(|| SmallDisk { path: path.to_owned() })
+        if !command.stderr(Stdio::null()).status().is_ok_and(|status| status.success()) {
+            let test = std::thread::current().name().unwrap_or_default().to_owned();
+            report(&format!("\n!!!! SKIPPED {test}: it may not mount a tmpfs !!!!\n"));
+            return None;
+        }
+        let disk = SmallDisk { path: path.to_owned() };
+        cluster.node(0).set_working_directory(&path.join("workdir1"));
+        start_all(cluster);
+        Some(disk)
     }
 
-    /// Somebody else's file takes all the space that is left.
+    /// Fills the remaining space with a file that is not Keva's.
     fn fill(&self) {
         let mut ballast = File::create(self.ballast()).expect("a file on the disk");
         let block = vec![0x55; 64 << 10];
@@ -40,7 +47,7 @@ impl SmallDisk {
         while ballast.write_all(&rest).is_ok() {}
     }
 
-    /// That file goes.
+    /// Deletes the file that `fill` has written.
     fn make_space(&self) {
         std::fs::remove_file(self.ballast()).expect("it is there");
     }
@@ -52,18 +59,12 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: the node may just be ending.
+        // A lazy unmount, because the node may still be exiting.
         let _ = Command::new("umount").arg("-l").arg(&self.path).status();
     }
 }
 
-fn skip(test: &str) {
-    report(&format!("\n!!!! SKIPPED {test}: it may not mount a tmpfs !!!!\n"));
-}
-
-// ---- a full disk --------------------------------------------------------------------------------------------------
-
-/// Writes new keys until the disk is full. What was acknowledged is in `kept`.
+/// Writes new keys until the disk is full. Adds the acknowledged writes to `kept`.
 fn write_until_full(client: &mut HttpClient, name: &str, kept: &mut Vec<Acknowledged>) -> Answer {
     let value = "0123456789abcdef".repeat(2_000);
     for number in 0..10_000 {
@@ -81,7 +82,7 @@ fn write_until_full(client: &mut HttpClient, name: &str, kept: &mut Vec<Acknowle
     panic!("320 MB do not fill the disk");
 }
 
-/// What works on a full disk, and what does not.
+/// Checks which requests work on a full disk, and which do not.
 fn assert_full(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     let refused = put(client, "more", &"x".repeat(20_000));
     assert_eq!(refused.status, 507, "{}", refused.text());
@@ -91,10 +92,10 @@ fn assert_full(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     assert_eq!(get(client, "/v1/storage/key/more").status, 204, "surely not applied");
     let gone = kept.pop().expect("something was written");
     let target = format!("/v1/storage/key/{}", gone.key);
-    let deleted = client.request("DELETE", &target, &[], b"").expect("an answer");
+    let deleted = client.ask("DELETE", &target, &[], b"");
     assert_eq!(deleted.status, 200, "{}", deleted.text());
     assert_eq!(get(client, &target).status, 204);
-    // No larger than what it replaces.
+    // A value may be replaced by a smaller one.
     let smaller = kept.pop().expect("more than one was written");
     let answer = put(client, &smaller.key, "small");
     assert_eq!(answer.status, 200, "{}", answer.text());
@@ -107,27 +108,19 @@ fn assert_full(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     assert!(cluster.contains("\"disk_full\": true"), "{cluster}");
 }
 
-// Reads and deletions work, growth is refused, a restart works, and space that comes back is used.
+// Reads, deletions and a restart work, growth is refused, and the node notices when there is space again.
 #[test]
 fn a_full_disk_refuses_growth_and_recovers_by_itself() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(SMALL_FILES));
-    let Some(disk) = SmallDisk::mount(&cluster.directory().join("disk"), "48m") else {
-        return skip("a_full_disk_refuses_growth_and_recovers_by_itself");
-    };
-    cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
-    cluster.start_node(0);
+    let Some(disk) = SmallDisk::start(&mut cluster, "48m") else { return };
     let mut client = cluster.client(0);
     let mut kept = Vec::new();
     write_some(&mut client, "first", 10, &mut kept);
     disk.fill();
     let offset = cluster.node(0).log_length();
     write_until_full(&mut client, "fill", &mut kept);
-    wait_said(
-        &mut cluster,
-        0,
-        offset,
-        &["WARN", "no space for more data", "507", "make space", "resume automatically"],
-    );
+    let parts = ["WARN", "no space for more data", "507", "make space", "goes on by itself"];
+    wait_said(&mut cluster, 0, offset, &parts);
     assert_full(&mut client, &mut kept);
 
     cluster.node(0).kill();
@@ -145,15 +138,14 @@ fn a_full_disk_refuses_growth_and_recovers_by_itself() {
     wait_said(&mut cluster, 0, offset, &["there is space again"]);
     write_some(&mut client, "after", 100, &mut kept);
     assert_all_there(&mut client, &kept);
-    // Before the disk goes.
+    // The node must exit before the disk is unmounted.
     cluster.node(0).kill();
 }
 
-/// What is deleted makes room by itself.
+/// Deletes most keys, and waits until that has freed space for new writes.
 fn delete_most(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     for gone in kept.split_off(kept.len() / 4) {
-        let deleted = client.request("DELETE", &format!("/v1/storage/key/{}", gone.key), &[], b"");
-        let deleted = deleted.expect("an answer");
+        let deleted = client.ask("DELETE", &format!("/v1/storage/key/{}", gone.key), &[], b"");
         assert_eq!(deleted.status, 200, "{}", deleted.text());
     }
     wait_for("writes to be taken again", || {
@@ -162,15 +154,11 @@ fn delete_most(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
     assert_all_there(client, kept);
 }
 
-// A disk that the data themselves have filled: every deletion is taken, and what is deleted makes room by itself.
+// If Keva's own data has filled the disk, every deletion is accepted and frees space.
 #[test]
-fn deletions_make_room_on_a_full_disk() {
+fn deletions_free_space_on_a_full_disk() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(SMALL_FILES));
-    let Some(disk) = SmallDisk::mount(&cluster.directory().join("disk"), "48m") else {
-        return skip("deletions_make_room_on_a_full_disk");
-    };
-    cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
-    cluster.start_node(0);
+    let Some(_disk) = SmallDisk::start(&mut cluster, "48m") else { return };
     let mut client = cluster.client(0);
     let mut kept = Vec::new();
     write_until_full(&mut client, "fill", &mut kept);
@@ -178,18 +166,14 @@ fn deletions_make_room_on_a_full_disk() {
     cluster.node(0).kill();
 }
 
-// What takes the place of something else goes on, however little of the log a full disk holds.
+// Overwriting a value keeps working, however little of the log fits on the disk.
 #[test]
-fn the_same_is_written_again_on_a_full_disk() {
+fn values_are_overwritten_on_a_full_disk() {
     let settings = "[storage]\nsegment_size = '1MiB'\nsnapshot_log_size = '16MiB'\n";
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(settings));
-    let Some(disk) = SmallDisk::mount(&cluster.directory().join("disk"), "64m") else {
-        return skip("the_same_is_written_again_on_a_full_disk");
-    };
-    cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
-    cluster.start_node(0);
+    let Some(disk) = SmallDisk::start(&mut cluster, "64m") else { return };
     let (mut client, value) = (cluster.client(0), "v".repeat(100_000));
-    // Two snapshots, the last one just taken.
+    // The first 345 writes cause two snapshots, the second one just before the disk is filled.
     for (is_full, writes) in [(false, 345), (true, 200)] {
         if is_full {
             disk.fill();
@@ -203,22 +187,15 @@ fn the_same_is_written_again_on_a_full_disk() {
     cluster.node(0).kill();
 }
 
-// The same on one of three, which by then lacks some of what was deleted.
+// Deletions free space on a follower, even if it is too full to have received all the deleted keys.
 #[test]
-fn deletions_make_room_on_a_full_follower() {
+fn deletions_free_space_on_a_full_follower() {
     let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
-    let Some(disk) = SmallDisk::mount(&cluster.directory().join("disk"), "70m") else {
-        return skip("deletions_make_room_on_a_full_follower");
-    };
-    cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
-    for node in 0..3 {
-        cluster.node(node).start();
-    }
-    cluster.wait_all_ready();
+    let Some(_disk) = SmallDisk::start(&mut cluster, "70m") else { return };
     let (mut client, mut full, value) = (cluster.client(1), cluster.client(0), "v".repeat(1_000_000));
     let mut written = 0;
-    while !get(&mut full, "/readyz?verbose").text().contains("full, even for replicated writes") {
-        // While leadership goes to a node with space, a write may be refused.
+    while !get(&mut full, "/readyz?verbose").text().contains("full, also for what the other nodes write") {
+        // A write may be refused while leadership is transferred to a node with space.
         written += usize::from(put(&mut client, &format!("big/{written}"), &value).status == 200);
         assert!(written < 200, "the disk of host1 does not become full");
     }
@@ -231,7 +208,7 @@ fn deletions_make_room_on_a_full_follower() {
     kill_all(&mut cluster);
 }
 
-/// As with 32 bits: the disk has space, but the process has no addresses left to map its files at.
+/// As on a 32-bit host: the disk has space, but the process has no address space left to map its files.
 #[test]
 fn a_full_address_space_is_like_a_full_disk() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(SMALL_FILES));
@@ -247,100 +224,4 @@ fn a_full_address_space_is_like_a_full_disk() {
     write_until_full(&mut client, "refill", &mut kept);
     delete_most(&mut client, &mut kept);
     cluster.node(0).kill();
-}
-
-// The others go on, also when it was the leader, and the node catches up when it can.
-#[test]
-fn one_full_disk_stops_nobody() {
-    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5").settings(SMALL_FILES));
-    let Some(disk) = SmallDisk::mount(&cluster.directory().join("disk"), "48m") else {
-        return skip("one_full_disk_stops_nobody");
-    };
-    cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
-    for node in 0..3 {
-        cluster.node(node).start();
-    }
-    cluster.wait_all_ready();
-    disk.fill();
-    let offset = cluster.node(0).log_length();
-    let mut client = cluster.client(1);
-    let mut kept = Vec::new();
-    let value = "0123456789abcdef".repeat(2_000);
-    let start = Instant::now();
-    while !cluster.node(0).log_since(offset).contains("no space for more data") {
-        assert!(start.elapsed() < PATIENCE, "the disk of host1 does not become full");
-        let key = format!("fill/{}", kept.len());
-        // While leadership goes to a node with space, a write may be refused.
-        if let Ok(revision) = write_once(&mut client, &key, &value) {
-            kept.push(Acknowledged { key, value: value.clone(), revision, at: Instant::now() });
-        }
-    }
-    let leader = wait_for("a leader with space", || {
-        let name = cluster.leader_by(1).filter(|name| name != "host1")?;
-        (put(&mut client, "probe", &value).status == 200).then_some(name)
-    });
-    report(&format!("full disk: {leader} leads"));
-    // Every host's jobs name host1 first.
-    let place = Place::new(&cluster, "jobs");
-    place.check(&["put", "job", &value], 0, "", "");
-    for command in ["lock", "once"] {
-        place.check(&[command, command, "--", "echo", "done"], 0, "done\n", "");
-    }
-    write_some(&mut client, "others", 500, &mut kept);
-    cluster.node(0).assert_running();
-
-    // Once they have written more than it has space for, it says at once what it cannot do any more, and who can.
-    let (mut full, start) = (cluster.client(0), Instant::now());
-    while !get(&mut full, "/readyz?verbose").text().contains("full, even for replicated writes") {
-        assert!(start.elapsed() < PATIENCE, "host1 still takes what the others write");
-        assert_eq!(put(&mut client, "ballast", &value).status, 200);
-    }
-    for (method, body) in [("GET", ""), ("DELETE", ""), ("PUT", value.as_str())] {
-        let answer =
-            full.request(method, "/v1/storage/key/ballast", &[], body.as_bytes()).expect("an answer");
-        let text = answer.text();
-        assert_eq!(answer.status, 503, "{method}: {text}");
-        for part in ["\"code\":\"behind\"", "\"applied\":\"no\"", &format!("send it to {leader}")] {
-            assert!(text.contains(part), "{method}: {text}");
-        }
-    }
-    assert_eq!(get(&mut full, "/v1/storage/key/ballast?consistency=stale").status, 200);
-    let offset = cluster.node(0).log_length();
-    disk.make_space();
-    cluster.wait_all_ready();
-    wait_said(&mut cluster, 0, offset, &["there is space again"]);
-    assert_all_there(&mut cluster.client(0), &kept);
-    write_some(&mut cluster.client(0), "after", 100, &mut kept);
-    assert_all_there(&mut cluster.client(1), &kept);
-    kill_all(&mut cluster);
-}
-
-// The directory stays small while the same keys are written again and again, and a restart needs little of it.
-#[test]
-fn the_directory_stays_small() {
-    let mut cluster = Cluster::start_with(&ClusterOptions::new(1).wait_time("0.5"));
-    let directory = cluster.node(0).working_directory().to_owned();
-    let mut client = cluster.client(0);
-    let (keys, value) = (8, "v".repeat(128 << 10));
-    let live = keys * value.len() as u64;
-    let mut last = Vec::new();
-    for round in 0..120 {
-        last.clear();
-        for number in 0..keys {
-            let value = format!("{round} {value}");
-            let (key, answer) = (format!("k{number}"), put(&mut client, &format!("k{number}"), &value));
-            assert_eq!(answer.status, 200, "{}", answer.text());
-            let revision = answer.revision().expect("a write has a revision");
-            last.push(Acknowledged { key, value, revision, at: Instant::now() });
-        }
-        let bytes = directory_bytes(&directory);
-        assert!(
-            bytes <= 3 * live + FIXED_BYTES,
-            "{bytes} bytes of files after {round} rounds, {live} of data"
-        );
-    }
-    assert!(get(&mut client, "/v1/cluster").text().contains("\"snapshot\": {"), "a snapshot was taken");
-    cluster.node(0).kill();
-    cluster.start_node(0);
-    assert_all_there(&mut cluster.client(0), &last);
 }

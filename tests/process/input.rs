@@ -1,5 +1,5 @@
-//! What people write for Keva, in the forms in which editors, systems and other languages have it: the result is that of the
-//! clean file, or a message that names the cause, and whose advice works.
+//! Files and settings as editors, other systems and other languages write them. Keva either reads them like the clean file,
+//! or names the cause and gives advice that works.
 
 use std::fs;
 use std::path::Path;
@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use keva::secrets::Secret;
 use keva::secrets::certificate::server_certificate;
 
+use crate::program::{read, write};
 use support::cluster::{Cluster, ClusterOptions, report};
 use support::disks::stop;
 
@@ -33,7 +34,7 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     ["\u{feff}", text].concat().encode_utf16().flat_map(bytes).collect()
 }
 
-/// Whether the program is content, and what it prints.
+/// Standard output if the program succeeds, and standard error if it fails.
 fn keva(directory: &Path, words: &str) -> Result<String, String> {
     run(Command::new(env!("CARGO_BIN_EXE_keva")).args(words.split(' ')), directory)
 }
@@ -47,7 +48,7 @@ fn run(command: &mut Command, directory: &Path) -> Result<String, String> {
     if output.status.success() { Ok(text) } else { Err(errors) }
 }
 
-/// A directory with a configuration, and everything that it names.
+/// A directory with a configuration and all files that it names.
 fn scratch() -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a scratch directory");
     let secret = Secret::random();
@@ -56,19 +57,19 @@ fn scratch() -> tempfile::TempDir {
     for (name, text) in
         [("keva.toml", CONFIG), ("keva.secret", &secret), ("own.pem", &certificate), ("own.key", &key)]
     {
-        fs::write(directory.path().join(name), text).expect("there is space");
+        write(directory.path().join(name), text);
     }
     directory
 }
 
-/// Checks that all forms of a file do as the clean one, or say what to do. Revisions may be others.
+/// Checks that every form of a file works like the clean one, or gets advice that works. Revisions may differ.
 fn check_forms(directory: &Path, name: &str, words: &str) {
     let path = directory.join(name);
-    let clean = fs::read_to_string(&path).expect("text");
+    let clean = read(&path);
     let expected = keva(directory, words).expect("the clean file is right");
     let expected = expected.replace(|sign: char| sign.is_ascii_digit(), "");
     for (form, change) in FORMS {
-        fs::write(&path, change(&clean)).expect("there is space");
+        write(&path, change(&clean));
         let result = keva(directory, words).or_else(|message| {
             let command = advised(&message, "with ").unwrap_or_else(|| panic!("{name}, {form}: {message}"));
             let command = format!("{command} < {name} > changed && mv changed {name}");
@@ -78,10 +79,10 @@ fn check_forms(directory: &Path, name: &str, words: &str) {
         let result = result.map(|text| text.replace(|sign: char| sign.is_ascii_digit(), ""));
         assert_eq!(result.as_ref(), Ok(&expected), "{name}, {form}");
     }
-    fs::write(path, clean).expect("there is space");
+    write(path, clean);
 }
 
-/// What a message says behind `word`, up to the end of the line or the next thought.
+/// The part of a message after `word`, up to the next comma or the end of the line.
 fn advised<'a>(message: &'a str, word: &str) -> Option<&'a str> {
     Some(message.split_once(word)?.1.split(['\n', ',']).next().unwrap_or_default())
 }
@@ -93,8 +94,7 @@ fn files_are_read_however_they_were_saved() {
         check_forms(scratch.path(), name, CHECK_CONFIG);
     }
     let pem = scratch.path().join("own.pem");
-    fs::write(&pem, format!("\n{}", fs::read_to_string(&pem).expect("text")).replace('\n', "\n  "))
-        .expect("there is space");
+    write(&pem, format!("\n{}", read(&pem)).replace('\n', "\n  "));
     keva(scratch.path(), CHECK_CONFIG).expect("it may be indented");
     let mut cluster =
         Cluster::create(&ClusterOptions::new(1).settings("secret_file = 'keva.secret'\n[anonymous]\n"));
@@ -106,14 +106,13 @@ fn files_are_read_however_they_were_saved() {
     let access = format!("--access-file root.access --endpoint {endpoint}");
     keva(&directory, &format!("put a ü {access}")).expect("it works");
     check_forms(&directory, "root.access", &format!("get a {access}"));
-    fs::write(directory.join("txn"), "{\"if\":[{\"key\":\"a\",\"value\":\"ü\"}],\n\"then\":[]}\n")
-        .expect("there is space");
+    write(directory.join("txn"), "{\"if\":[{\"key\":\"a\",\"value\":\"ü\"}],\n\"then\":[]}\n");
     check_forms(&directory, "txn", &format!("txn txn {access}"));
     keva(&directory, &format!("backup saved {access}")).expect("it works");
     check_forms(&directory, "saved", &format!("restore saved --merge {access}"));
 }
 
-/// A right to `app/*` is none to the keys that begin with `app/`.
+/// A right to `app/*` does not cover the keys that begin with `app/`.
 #[test]
 fn patterns_in_rights_get_a_hint() {
     let scratch = scratch();
@@ -122,13 +121,12 @@ fn patterns_in_rights_get_a_hint() {
     let script = "\"$0\" token --config-file keva.toml web web.access --read 'app/*' 2>&1";
     let said = run(Command::new("sh").args(["-c", script, env!("CARGO_BIN_EXE_keva")]), directory);
     assert!(said.as_ref().is_ok_and(|text| text.contains(hint)), "{said:?}");
-    fs::write(directory.join("keva.toml"), format!("{CONFIG}[anonymous]\nread = ['app/*']\n"))
-        .expect("there is space");
+    write(directory.join("keva.toml"), format!("{CONFIG}[anonymous]\nread = ['app/*']\n"));
     let said = keva(directory, CHECK_CONFIG);
     assert!(said.as_ref().is_ok_and(|text| text.contains(hint)), "{said:?}");
 }
 
-/// Everything behind "write" in a message is put into the line that it names.
+/// The text after "write" in a message is put into the line that the message names.
 #[test]
 fn advice_for_a_line_works() {
     let scratch = scratch();
@@ -159,7 +157,7 @@ fn advice_for_a_line_works() {
     ] {
         let mut lines: Vec<String> = CONFIG.lines().map(str::to_owned).collect();
         lines.splice(line - 1..line, slip.split('\n').map(str::to_owned));
-        fs::write(&path, lines.join("\n")).expect("there is space");
+        write(&path, lines.join("\n"));
         let message = keva(scratch.path(), CHECK_CONFIG).expect_err(slip);
         let (place, advice) =
             message.trim_end().split_once("write ").unwrap_or_else(|| panic!("{slip}: {message}"));
@@ -169,21 +167,20 @@ fn advice_for_a_line_works() {
         if line == 1 {
             lines.insert(0, "secret_file = 'keva.secret'".to_owned());
         }
-        fs::write(&path, lines.join("\n")).expect("there is space");
+        write(&path, lines.join("\n"));
         assert!(keva(scratch.path(), CHECK_CONFIG).is_ok(), "{message}");
     }
-    fs::write(&path, b"secret_file = 'keva.secret'\n# f\xfcr alle\n").expect("there is space");
+    write(&path, b"secret_file = 'keva.secret'\n# f\xfcr alle\n");
     let message = keva(scratch.path(), CHECK_CONFIG).expect_err("it is no UTF-8");
     assert!(message.contains("keva.toml:2: cannot read this line: it is not UTF-8"), "{message}");
 }
 
-/// What `check-config` passes, the node does not refuse.
+/// `check-config` finds everything that would stop the node from starting.
 #[test]
 fn certificates_and_keys_are_checked_before_the_start() {
     let scratch = scratch();
     let directory = scratch.path();
-    let [certificate, key] =
-        ["own.pem", "own.key"].map(|name| fs::read_to_string(directory.join(name)).expect("text"));
+    let [certificate, key] = ["own.pem", "own.key"].map(|name| read(directory.join(name)));
     let der = |pem: &str| {
         let lines = pem.lines().filter(|line| !line.starts_with('-'));
         BASE64.decode(lines.collect::<String>()).expect("it is base64")
@@ -213,7 +210,7 @@ fn certificates_and_keys_are_checked_before_the_start() {
     }
     for (name, bytes, problem) in rows {
         let good = fs::read(directory.join(name)).expect("it is there");
-        fs::write(directory.join(name), bytes).expect("there is space");
+        write(directory.join(name), bytes);
         let message = keva(directory, CHECK_CONFIG).expect_err(problem);
         assert!(message.contains(name) && message.contains(problem), "{message}lacks {problem}");
         assert_eq!(keva(directory, NODE), Err(message.clone()), "the node says the same");
@@ -223,16 +220,15 @@ fn certificates_and_keys_are_checked_before_the_start() {
             fs::rename(directory.join(format!("{name}.pem")), directory.join(name)).expect("it was made");
             keva(directory, CHECK_CONFIG).expect("the advice works");
         }
-        fs::write(directory.join(name), good).expect("there is space");
+        write(directory.join(name), good);
     }
-    // How a file in PKCS #12 begins.
-    fs::write(directory.join("own.pem"), b"\x30\x82\x04\x00\x02\x01\x03").expect("there is space");
+    // The first bytes of a PKCS #12 file.
+    write(directory.join("own.pem"), b"\x30\x82\x04\x00\x02\x01\x03");
     let message = keva(directory, CHECK_CONFIG).expect_err("it is not PEM");
     assert!(message.contains("run openssl pkcs12"), "{message}");
-    fs::write(directory.join("own.pem"), &certificate).expect("there is space");
+    write(directory.join("own.pem"), &certificate);
     fs::create_dir(directory.join("other")).expect("there is space");
-    fs::write(directory.join("other/keva.id"), "format_version = 2\nidentity = 'host2'\n")
-        .expect("there is space");
+    write(directory.join("other/keva.id"), "format_version = 2\nidentity = 'host2'\n");
     for (words, problem) in [
         ("--log-level loud", "log level \"loud\" is unknown"),
         ("--working-directory .", "has files that are not Keva's"),
@@ -247,9 +243,9 @@ fn certificates_and_keys_are_checked_before_the_start() {
     }
 }
 
-/// A node that ran alone is not renamed to a host that the file does not know: it would listen on other ports.
+/// A single node is not renamed to a host name that is missing in the file, because it would then listen on other ports.
 #[test]
-fn a_node_alone_keeps_the_table_of_its_name() {
+fn a_single_node_keeps_the_table_of_its_name() {
     let mut cluster = Cluster::start(1);
     stop(&mut cluster, 0);
     keva(cluster.directory(), "secret keva.secret").expect("there is space");
@@ -258,9 +254,9 @@ fn a_node_alone_keeps_the_table_of_its_name() {
     assert!(text.contains(&cluster.client_address(0).to_string()), "{text}");
 }
 
-/// No shell reads the variables of a container or a service.
+/// No shell expands or unquotes the variables of a container or a service.
 #[test]
-fn settings_for_a_shell_are_explained() {
+fn shell_syntax_in_variables_is_explained() {
     let scratch = scratch();
     let directory = scratch.path();
     let check = |variable: &str, value: &str| {
@@ -296,7 +292,7 @@ fn settings_for_a_shell_are_explained() {
     }
     let message = check("KEVA_WORKING_DIRECTORY", "${HOME}/data").expect_err("nothing replaces it");
     assert!(message.contains("write the whole path"), "{message}");
-    // Another version may have made a directory of that name, and it has data.
+    // An older version may have created a directory with this name and stored data in it.
     fs::create_dir(directory.join("~")).expect("there is space");
     assert!(check("KEVA_WORKING_DIRECTORY", "~").is_ok_and(|text| text.contains("data in ~")));
 }

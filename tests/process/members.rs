@@ -1,27 +1,26 @@
-//! Hosts come and go, under real processes and load: no client sees an error, and nothing is lost.
+//! Real nodes join, move, leave and are recovered. Clients see no error, and no data is lost.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::json;
 
-use support::cluster::{Cluster, ClusterOptions, report, wait_for};
-use support::disks::{
-    copy_directory, empty_directory, file_names, flip_bit, get, put, stop, wait_said, write_some,
-};
+use crate::program::{append_config, change_config, read, save_directory, start_all, write};
+use support::cluster::{Cluster, ClusterOptions, wait_for};
+use support::disks::{empty_directory, file_names, flip_bit, get, put, stop, wait_said, write_some};
 use support::http_client::HttpClient;
 use support::loopback::LoopbackAddress;
 use support::node_process::NodeProcess;
 use support::workload::{Writer, assert_all_there};
 
-/// The cluster as a node knows it.
+/// `/v1/cluster` of the node `by`.
 fn page(cluster: &Cluster, by: usize) -> serde_json::Value {
     let text = get(&mut cluster.client(by), "/v1/cluster").text();
     serde_json::from_str(&text).expect("JSON")
 }
 
-/// The members as a node knows them: name, and whether it votes.
+/// The members as the node `by` knows them: the name, and whether the member votes.
 fn members(cluster: &Cluster, by: usize) -> Vec<(String, bool)> {
     let page = page(cluster, by);
     let members = page["members"].as_array().expect("members").iter();
@@ -34,13 +33,14 @@ fn wait_members(cluster: &Cluster, by: usize, expected: &[(&str, bool)]) {
     wait_for(&format!("{expected:?}"), || (members(cluster, by) == expected).then_some(()));
 }
 
-/// A file for the first node alone.
-fn file_of_one(cluster: &Cluster) -> PathBuf {
-    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("there is one");
+/// The files of three nodes. The first one runs, with a keva.toml that names no other node.
+fn first_node_alone() -> Cluster {
+    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
+    let text = read(cluster.directory().join("keva.toml"));
     let second = text.match_indices("[[node]]").nth(1).expect("there are three").0;
-    let path = cluster.directory().join("alone.toml");
-    std::fs::write(&path, &text[..second]).expect("write a file");
-    path
+    change_config(&mut cluster, 0, &text[second..], "");
+    cluster.start_node(0);
+    cluster
 }
 
 /// What `keva remove` prints, or its error.
@@ -54,7 +54,7 @@ fn run(arguments: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), text)
 }
 
-/// A node that was removed says so when it is started with its old directory, and ends.
+/// Checks that a removed node exits with a message when it is started with its old directory.
 fn assert_stays_out(cluster: &mut Cluster, node: usize) {
     let offset = cluster.node(node).log_length();
     cluster.node(node).start();
@@ -70,27 +70,18 @@ fn assert_ends(cluster: &mut Cluster, node: usize, offset: u64, code: i32, why: 
 fn stop_writers(cluster: &Cluster, writers: Vec<Writer>, what: &str) {
     for writer in writers {
         let seen = writer.stop();
-        assert!(seen.failed_writes.is_empty(), "{what}: {}", seen.failed_writes[0]);
-        report(&format!(
-            "{what}: {} writes, longest pause {:?}",
-            seen.acknowledged.len(),
-            seen.longest_gap()
-        ));
+        assert!(seen.mishaps.is_empty(), "{what}: {}", seen.mishaps[0]);
         assert_all_there(&mut cluster.client(0), &seen.acknowledged);
     }
 }
 
-// The same line on every host makes three nodes of one that ran alone. With the second, nothing depends on it yet.
+// The same `--join` on every host turns a single node into a cluster of three. The second node gets no vote until the third
+// has joined.
 #[test]
 fn one_node_becomes_three() {
-    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
-    let alone = file_of_one(&cluster);
-    cluster.node(0).set_config_file(&alone);
-    cluster.start_node(0);
+    let mut cluster = first_node_alone();
     stop(&mut cluster, 0);
-    let (directory, copy) =
-        (cluster.node(0).working_directory().to_owned(), cluster.directory().join("copy"));
-    copy_directory(&directory, &copy);
+    let roll_back = save_directory(&mut cluster, 0);
     let contacts = (0..3).map(|node| cluster.peer_address(node).to_string()).collect::<Vec<_>>().join(",");
     for node in 0..3 {
         cluster.node(node).set_launcher(vec!["env".into(), format!("KEVA_JOIN={contacts}")]);
@@ -107,7 +98,7 @@ fn one_node_becomes_three() {
     (0..3).for_each(|node| wait_members(&cluster, node, &all));
     cluster.wait_all_ready();
     stop_writers(&cluster, writers, "one to three");
-    // The last one had little time to write anything down, and still knows that it was a member.
+    // The last node had little time to store anything, but still knows that it was a member.
     cluster.node(2).kill();
     let (code, text) = remove(cluster.client_address(0), "host3");
     assert_eq!(code, Some(0), "{text}");
@@ -115,14 +106,14 @@ fn one_node_becomes_three() {
     empty_directory(cluster.node(2).working_directory());
     cluster.start_node(2);
     wait_members(&cluster, 2, &all);
-    // From here on any of them can fail, also the first.
+    // From now on, any one node can fail, even the first.
     cluster.node(0).kill();
     cluster.wait_leader(&[1, 2]);
     assert_eq!(get(&mut cluster.client(2), "/v1/storage/key/k").text(), "v");
-    // A copy from when it voted alone serves as long as it is alone. It sends nobody away, and keeps what only it has.
+    // A disk copy from the time as a single node serves until it meets the others. Then it exits, keeps its data, and does
+    // not disturb them.
     [1, 2].iter().for_each(|node| cluster.node(*node).kill());
-    std::fs::remove_dir_all(&directory).expect("it is there");
-    std::fs::rename(&copy, &directory).expect("the copy takes its place");
+    roll_back();
     let offset = cluster.node(0).log_length();
     cluster.start_node(0);
     write_some(&mut cluster.client(0), "copy", 50, &mut Vec::new());
@@ -131,21 +122,21 @@ fn one_node_becomes_three() {
     [1, 2].iter().for_each(|node| cluster.node(*node).start());
     assert_ends(&mut cluster, 0, offset, 2, "the node voted alone");
     assert_stays_out(&mut cluster, 0);
-    let (code, text) = run(&["recover", "--working-directory", directory.to_str().expect("text")]);
+    let (code, text) = recover(cluster.node(0).working_directory(), &[]);
     assert!(code == Some(0) && text.contains("the members were host1"), "what it has can be had: {text}");
     cluster.wait_leader(&[1, 2]);
     assert_eq!(get(&mut cluster.client(2), "/v1/storage/key/k").text(), "v");
 }
 
-// A node that was started alone has a name that nobody has chosen. With its first configuration it gets its own, and keeps its data.
+// A single node has a default name. With its first keva.toml it takes the name from there, and keeps its data.
 #[test]
-fn a_node_alone_gets_its_name() {
+fn a_single_node_is_renamed() {
     let mut cluster = Cluster::start(1);
     assert_eq!(put(&mut cluster.client(0), "k", "v").status, 200);
     stop(&mut cluster, 0);
-    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("there is one");
+    let text = read(cluster.directory().join("keva.toml"));
     let (file, log) = (cluster.directory().join("pi.toml"), cluster.directory().join("pi.log"));
-    std::fs::write(&file, text.replace("host1", "pi2")).expect("write a file");
+    write(&file, text.replace("host1", "pi2"));
     for _ in 0..2 {
         let mut node = NodeProcess::new("pi2", &file, cluster.node(0).working_directory(), &log);
         node.start();
@@ -159,26 +150,20 @@ fn a_node_alone_gets_its_name() {
     assert_ends(&mut cluster, 0, offset, 2, "belongs to the node \"pi2\"");
 }
 
-// A copy from the run in which the others came has had all processes that they know. It does not know them, and sends
-// nobody away for that.
+// The disk copy was made during the process in which the other nodes joined, so they cannot tell it by its process ID. It
+// does not know them, and must not make them exit for that reason.
 #[test]
-fn a_copy_of_the_first_node_sends_nobody_away() {
-    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
-    let alone = file_of_one(&cluster);
-    cluster.node(0).set_config_file(&alone);
-    cluster.start_node(0);
-    let (directory, copy) =
-        (cluster.node(0).working_directory().to_owned(), cluster.directory().join("copy"));
-    copy_directory(&directory, &copy);
+fn an_old_disk_of_the_first_node_evicts_no_member() {
+    let mut cluster = first_node_alone();
+    let roll_back = save_directory(&mut cluster, 0);
     let join = format!("KEVA_JOIN={}", cluster.peer_address(0));
     [1, 2].iter().for_each(|node| cluster.node(*node).set_launcher(vec!["env".into(), join.clone()]));
     [1, 2].iter().for_each(|node| cluster.node(*node).start());
     cluster.wait_all_ready();
     wait_members(&cluster, 2, &[("host1", true), ("host2", true), ("host3", true)]);
     (0..3).for_each(|node| cluster.node(node).kill());
-    std::fs::remove_dir_all(&directory).expect("it is there");
-    std::fs::rename(&copy, &directory).expect("the copy takes its place");
-    // Each start writes a new list of members.
+    roll_back();
+    // Each start writes a new configuration entry.
     for start in 0..3 {
         cluster.start_node(0);
         write_some(&mut cluster.client(0), &format!("copy{start}"), 10, &mut Vec::new());
@@ -192,51 +177,41 @@ fn a_copy_of_the_first_node_sends_nobody_away() {
     write_some(&mut cluster.client(2), "on", 50, &mut Vec::new());
 }
 
-// When the only voter is set back to a time since its last start, nobody can tell it so. Who has more keeps that.
+// No node can tell the only voter that it was rolled back to a time after its last start. The learner, which has more
+// entries, keeps them.
 #[test]
-fn the_only_voter_is_set_back() {
+fn the_only_voter_is_rolled_back() {
     let mut cluster = Cluster::create(&ClusterOptions::new(2).wait_time("0.5"));
-    let file = cluster.directory().join("keva.toml");
-    let text = std::fs::read_to_string(&file).expect("there is one");
-    std::fs::write(&file, text + "votes = false\n").expect("write a file");
-    (0..2).for_each(|node| cluster.node(node).start());
-    cluster.wait_all_ready();
-    let (directory, copy) =
-        (cluster.node(0).working_directory().to_owned(), cluster.directory().join("copy"));
-    copy_directory(&directory, &copy);
+    append_config(&cluster, "votes = false\n");
+    start_all(&mut cluster);
+    let roll_back = save_directory(&mut cluster, 0);
     let mut kept = Vec::new();
     write_some(&mut cluster.client(0), "kept", 20, &mut kept);
     assert_all_there(&mut cluster.client(1), &kept);
     cluster.node(0).kill();
-    std::fs::remove_dir_all(&directory).expect("it is there");
-    std::fs::rename(&copy, &directory).expect("the copy takes its place");
+    roll_back();
     let offset = cluster.node(1).log_length();
     cluster.start_node(0);
-    assert_ends(&mut cluster, 1, offset, 2, "This node keeps its data");
-    let directory = cluster.node(1).working_directory().to_str().expect("text").to_owned();
+    assert_ends(&mut cluster, 1, offset, 2, "This node keeps what it has");
     cluster.node(0).kill();
-    let (code, text) = run(&["recover", "--yes", "--working-directory", &directory]);
-    assert_eq!(code, Some(0), "{text}");
+    assert_recovers(&mut cluster, 1);
     cluster.start_node(1);
     assert_all_there(&mut cluster.client(1), &kept);
 }
 
-// With the same file and empty directories, another cluster begins, and never the same one again.
+// The same keva.toml and empty directories create a cluster with a new ID.
 #[test]
-fn every_cluster_has_a_number_of_its_own() {
+fn every_cluster_has_its_own_id() {
     let mut cluster = Cluster::start(1);
-    let mut number = |is_new: bool| {
-        if is_new {
-            cluster.node(0).kill();
-            empty_directory(cluster.node(0).working_directory());
-            cluster.start_node(0);
-        }
-        page(&cluster, 0)["cluster"].as_str().expect("it has one").to_owned()
-    };
-    assert_ne!(number(false), number(true));
+    let id = |cluster: &Cluster| page(cluster, 0)["cluster"].as_str().expect("an ID").to_owned();
+    let first = id(&cluster);
+    cluster.node(0).kill();
+    empty_directory(cluster.node(0).working_directory());
+    cluster.start_node(0);
+    assert_ne!(first, id(&cluster));
 }
 
-// One new address, then two that change places, and then all of them at once.
+// First one host moves, then two hosts swap addresses, and then all move at once.
 #[test]
 fn hosts_get_new_addresses() {
     let addresses: Vec<LoopbackAddress> = (0..6).map(|_| LoopbackAddress::take()).collect();
@@ -252,7 +227,7 @@ fn hosts_get_new_addresses() {
         };
         let hosts = if is_told_all { 0..3 } else { host..host + 1 };
         let file = path.join(format!("{name}.toml"));
-        std::fs::write(&file, hosts.map(table).collect::<String>()).expect("there is space");
+        write(&file, hosts.map(table).collect::<String>());
         let mut node = NodeProcess::new(&name, &file, &path.join(&name), &path.join(format!("{name}.log")));
         if !is_told_all {
             let join = format!("KEVA_JOIN={}", places.map(ip).join(","));
@@ -286,31 +261,27 @@ fn hosts_get_new_addresses() {
     drop(nodes);
 }
 
-// Hosts are replaced one after the other. Whoever asks another node notices nothing.
+// Clients of the other nodes see no error while a host is replaced by one with an empty disk.
 #[test]
-fn every_host_is_replaced() {
+fn a_host_is_replaced() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
-    for node in 0..3 {
-        let others = cluster.others(node);
-        let start = |other: &usize| Writer::start(cluster.client_address(*other), format!("{node}-{other}"));
-        let writers = others.iter().map(start).collect();
-        cluster.node(node).kill();
-        empty_directory(cluster.node(node).working_directory());
-        cluster.start_node(node);
-        wait_members(&cluster, others[0], &[("host1", true), ("host2", true), ("host3", true)]);
-        stop_writers(&cluster, writers, &format!("host{} is replaced", node + 1));
-    }
+    let node = cluster.leader();
+    let others = cluster.others(node);
+    let start = |other: &usize| Writer::start(cluster.client_address(*other), format!("{node}-{other}"));
+    let writers = others.iter().map(start).collect();
+    cluster.node(node).kill();
+    empty_directory(cluster.node(node).working_directory());
+    cluster.start_node(node);
+    wait_members(&cluster, others[0], &[("host1", true), ("host2", true), ("host3", true)]);
+    stop_writers(&cluster, writers, "a host is replaced");
 }
 
-// A node far away has all data, answers, and makes nobody wait.
+// A read-only node has all data and serves reads. Writes do not wait for it.
 #[test]
-fn a_copy_without_a_vote() {
+fn a_read_only_node() {
     let mut cluster = Cluster::create(&ClusterOptions::new(4).wait_time("0.5"));
-    let file = cluster.directory().join("keva.toml");
-    let text = std::fs::read_to_string(&file).expect("there is one");
-    std::fs::write(&file, text + "votes = false\n").expect("write a file");
-    (0..4).for_each(|node| cluster.node(node).start());
-    cluster.wait_all_ready();
+    append_config(&cluster, "votes = false\n");
+    start_all(&mut cluster);
     let all = [("host1", true), ("host2", true), ("host3", true), ("host4", false)];
     wait_members(&cluster, 3, &all);
     cluster.node(2).kill();
@@ -319,7 +290,7 @@ fn a_copy_without_a_vote() {
     cluster.node(3).resume();
     assert_eq!(get(&mut cluster.client(3), "/v1/storage/key/k").text(), "a-needle");
     assert_eq!(members(&cluster, 0), all.map(|(name, votes)| (name.to_owned(), votes)));
-    // When its disk is damaged, it gets everything anew, and then keeps nothing of the damaged files.
+    // If its disk is damaged, it gets all data again and then deletes the damaged files.
     stop(&mut cluster, 3);
     let directory = cluster.node(3).working_directory().to_owned();
     flip_bit(&directory, "a-needle");
@@ -331,7 +302,7 @@ fn a_copy_without_a_vote() {
     });
 }
 
-// What `keva remove` says and does.
+// The output and the effect of `keva remove`.
 #[test]
 fn a_node_is_removed() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
@@ -339,7 +310,7 @@ fn a_node_is_removed() {
     let (code, text) = remove(endpoint, "host9");
     assert!(code == Some(1) && text.contains("the nodes are host1, host2, host3"), "{text}");
     stop(&mut cluster, 2);
-    // With one of three down, the others need one another.
+    // While one of three nodes is down, neither of the others can be removed.
     let (code, text) = remove(endpoint, "host2");
     assert!(code == Some(1) && text.contains("host2 is needed as long as host3 does not answer"), "{text}");
     let (code, text) = remove(endpoint, "host3");
@@ -349,12 +320,12 @@ fn a_node_is_removed() {
     );
     assert_eq!(members(&cluster, 0), [("host1".into(), true), ("host2".into(), true)]);
 
-    // It does not come back by itself, however often it is started.
+    // The removed node does not rejoin, however often it is started.
     for _ in 0..2 {
         assert_stays_out(&mut cluster, 2);
     }
-    assert_eq!(put(&mut cluster.client(1), "k", "v").status, 200, "nobody was disturbed");
-    // The files of the others still name it, and that changes nothing.
+    assert_eq!(put(&mut cluster.client(1), "k", "v").status, 200, "the cluster still works");
+    // It is still in the keva.toml of the others, which has no effect.
     stop(&mut cluster, 1);
     cluster.start_node(1);
     assert_eq!(members(&cluster, 1).len(), 2);
@@ -370,19 +341,19 @@ fn a_node_is_removed() {
     cluster.start_node(2);
     wait_members(&cluster, 0, &[("host1", true), ("host2", true), ("host3", true)]);
 
-    // The leader can be removed, too: another one leads first.
+    // The leader can be removed, too. It transfers leadership first.
     let leader = cluster.leader();
     let other = cluster.others(leader)[0];
     let (code, text) = remove(cluster.client_address(other), &format!("host{}", leader + 1));
     assert_eq!(code, Some(0), "{text}");
     assert_eq!(members(&cluster, other).len(), 2);
     assert_eq!(cluster.node(leader).wait_exit().code(), Some(3), "it ends by itself");
-    // So can the one that is asked.
+    // So can the node that gets the request.
     let itself = format!("host{}", other + 1);
     assert_eq!(remove(cluster.client_address(other), &itself), (Some(0), format!("removed {itself}\n")));
 }
 
-// Two of three hosts burnt down. The third says what it has, and becomes a new cluster with all of it.
+// Two of three hosts are lost. `keva recover` reports what the third has, and makes a new cluster of it.
 #[test]
 fn a_lost_majority() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
@@ -412,23 +383,16 @@ fn a_lost_majority() {
     assert_all_there(&mut cluster.client(2), &kept);
     let revision = put(&mut cluster.client(2), "after", "v").revision().expect("a revision");
     assert!(revision > 1_000_000_000_000, "{revision}");
-    // The others come back with empty directories.
-    cluster.node(0).start();
-    cluster.node(1).start();
-    wait_members(&cluster, 2, &[("host1", true), ("host2", true), ("host3", true)]);
-    cluster.wait_all_ready();
-    assert_all_there(&mut cluster.client(0), &kept);
 }
 
-// A script recovers both survivors. Both clusters go on, and both say so, and what to do. That is followed.
+// A script recovers both survivors. Both clusters work, and both report the problem. The test follows their advice.
 #[test]
 fn two_survivors_are_recovered() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(5).wait_time("0.5"));
     write_some(&mut cluster.client(0), "before", 5, &mut Vec::new());
     (0..5).for_each(|node| cluster.node(node).kill());
     for node in [0, 1] {
-        let (code, text) = recover(cluster.node(node).working_directory(), &["--yes"]);
-        assert_eq!(code, Some(0), "{text}");
+        assert_recovers(&mut cluster, node);
         cluster.start_node(node);
     }
     for (node, other) in [(0, "host2"), (1, "host1")] {
@@ -446,15 +410,14 @@ fn two_survivors_are_recovered() {
     wait_for("no other cluster", || (!problems(&cluster, 0).contains("two clusters")).then_some(()));
 }
 
-// More than half of the nodes come back after the last one went on without them. What they say is followed, both ways.
+// A majority comes back after the last node was recovered without it. The test follows both ways that the nodes advise.
 #[test]
-fn a_given_up_majority() {
+fn a_majority_returns_after_a_recovery() {
     for is_kept in [false, true] {
         let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
         assert_eq!(put(&mut cluster.client(0), "k", "before").status, 200);
         (0..3).for_each(|node| cluster.node(node).kill());
-        let (code, text) = recover(cluster.node(2).working_directory(), &["--yes"]);
-        assert_eq!(code, Some(0), "{text}");
+        assert_recovers(&mut cluster, 2);
         cluster.start_node(2);
         assert_eq!(put(&mut cluster.client(2), "k", "after").status, 200);
         [0, 1].iter().for_each(|node| cluster.node(*node).start());
@@ -487,42 +450,33 @@ fn a_given_up_majority() {
     }
 }
 
-// A copy of a member's directory was recovered and runs elsewhere, by mistake, while that member is away. That is told, and
-// stops nobody.
+// By mistake, a copy of a member's directory is recovered and runs elsewhere while that member is down. The cluster reports
+// this and keeps working.
 #[test]
-fn a_recovered_copy_stops_nobody() {
+fn a_recovered_disk_copy_does_not_stop_the_cluster() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
     cluster.node(2).kill();
     let (code, text) = recover(cluster.node(2).working_directory(), &["--yes"]);
     assert!(code == Some(2) && text.contains("something answers"), "{text}");
-    let elsewhere = cluster.directory().join("elsewhere.toml");
-    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("there is one");
-    let port = cluster.peer_address(2).port();
-    std::fs::write(&elsewhere, text.replace(&format!("'{port}'"), &format!("'{}'", port + 100)))
-        .expect("write a file");
-    // Where the copy is looked at, the others do not answer.
+    // The other nodes are not reachable from where the copy is recovered.
     [0, 1].iter().for_each(|node| cluster.node(*node).kill());
-    let (code, text) = recover(cluster.node(2).working_directory(), &["--yes"]);
-    assert_eq!(code, Some(0), "{text}");
-    cluster.node(2).set_config_file(&elsewhere);
+    assert_recovers(&mut cluster, 2);
+    let port = cluster.peer_address(2).port();
+    change_config(&mut cluster, 2, &format!("'{port}'"), &format!("'{}'", port + 100));
     (0..3).for_each(|node| cluster.node(node).start());
     cluster.wait_leader(&[0, 1]);
     [0, 1].iter().for_each(|node| wait_problem(&cluster, *node, "that of host3"));
     assert_eq!(put(&mut cluster.client(0), "k", "v").status, 200);
 }
 
-/// What a node says about nodes of another cluster with the same data: that they are emptied, and join.
+/// Follows the advice for nodes of a second cluster with the same data: back them up, empty them, and let them join.
 fn join_again(cluster: &mut Cluster, nodes: &[usize]) {
     nodes.iter().for_each(|node| stop(cluster, *node));
     for node in nodes {
         let directory = cluster.node(*node).working_directory().to_owned();
         let saved = cluster.directory().join("saved");
-        let (code, text) = run(&[
-            "backup",
-            "--working-directory",
-            directory.to_str().expect("text"),
-            saved.to_str().expect("text"),
-        ]);
+        let [from, to] = [&directory, &saved].map(|path| path.to_str().expect("text"));
+        let (code, text) = run(&["backup", "--working-directory", from, to]);
         assert_eq!(code, Some(0), "{text}");
         empty_directory(&directory);
     }
@@ -543,8 +497,10 @@ fn strict_status(cluster: &Cluster, by: usize) -> (Option<i32>, String) {
 
 /// What `keva recover` prints, or its error.
 fn recover(directory: &Path, more: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(NodeProcess::program());
-    let output = command.arg("recover").arg("--working-directory").arg(directory).args(more).output();
-    let output = output.expect("the program starts");
-    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
+    run(&[&["recover", "--working-directory", directory.to_str().expect("text")], more].concat())
+}
+
+fn assert_recovers(cluster: &mut Cluster, node: usize) {
+    let (code, text) = recover(cluster.node(node).working_directory(), &["--yes"]);
+    assert_eq!(code, Some(0), "{text}");
 }

@@ -1,5 +1,6 @@
-//! A node gives back the memory of what was deleted, and refuses writes before it has too little.
+//! A node frees the memory of deleted keys, and refuses writes before it runs out of memory.
 
+use crate::program::{change_config, read};
 use support::cluster::{Cluster, wait_for};
 use support::round::Round;
 
@@ -7,8 +8,7 @@ static VALUE: [u8; 100_000] = [7; 100_000];
 
 /// A line of `/proc/PID/status`, in MiB.
 fn mebibytes(cluster: &mut Cluster, position: usize, name: &str) -> u64 {
-    let status =
-        std::fs::read_to_string(format!("/proc/{}/status", cluster.node(position).pid())).expect("it runs");
+    let status = read(format!("/proc/{}/status", cluster.node(position).pid()));
     let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("Linux says it");
     line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") / 1024
 }
@@ -18,7 +18,7 @@ fn memory_comes_back() {
     let mut cluster = Cluster::start(1);
     let mut round = Round::new(&cluster);
     for number in 0..1_000 {
-        // The small ones stay, between the others.
+        // The small values stay, and lie between the large ones in memory.
         round.put(&format!("small/{number}"), "v");
         assert_eq!(round.ask("PUT", &format!("/v1/storage/key/large/{number}"), &[], &VALUE).status, 200);
     }
@@ -27,18 +27,14 @@ fn memory_comes_back() {
     wait_for("the memory to come back", || (mebibytes(&mut cluster, 0, "VmRSS:") < 60).then_some(()));
 }
 
-/// One follower has the limit. Clients of all nodes are refused.
+/// Only one follower has the limit, but all nodes refuse writes.
 #[test]
 fn no_voter_goes_past_its_limit() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let small = cluster.others(leader)[0];
-    let file = cluster.directory().join("small.toml");
-    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("there is one");
-    std::fs::write(&file, text.replace("[limits]\n", "[limits]\nmemory_max = '64MiB'\n"))
-        .expect("there is space");
     cluster.node(small).kill();
-    cluster.node(small).set_config_file(&file);
+    change_config(&mut cluster, small, "[limits]\n", "[limits]\nmemory_max = '64MiB'\n");
     cluster.start_node(small);
 
     let mut round = Round::new(&cluster);
@@ -62,5 +58,7 @@ fn no_voter_goes_past_its_limit() {
     });
     assert_eq!(round.get("/v1/storage/key/k1").body, VALUE);
     assert_eq!(round.ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
-    wait_for("room", || (round.ask("PUT", "/v1/storage/key/new", &[], &VALUE).status == 200).then_some(()));
+    wait_for("free memory", || {
+        (round.ask("PUT", "/v1/storage/key/new", &[], &VALUE).status == 200).then_some(())
+    });
 }

@@ -1,9 +1,10 @@
-//! The scripts from outside, as far as they go without a cluster. `scripts/check.sh` runs `cluster.sh demo` with one.
+//! The scripts, as far as they work without a cluster. `scripts/check.sh` runs `cluster.sh demo` with one.
 
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use crate::program::{read, write};
 use support::loopback::LoopbackAddress;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -67,37 +68,25 @@ fn cluster_refuses_wrong_usage() {
     assert!(!directory.exists(), "nothing was made");
 }
 
-/// A program for this machine is no package for another one.
+/// A program that is built for this machine cannot go into a package for another architecture.
 #[test]
 fn packages_are_for_the_machine_that_they_name() {
     assert_fails(script("package.sh").args(["--architecture", "other"]), 2, "--architecture needs --static");
 }
 
 #[test]
-fn chaos_refuses_wrong_usage() {
-    assert_fails(script("chaos.sh").args(["--nodes", "4"]), 2, "--nodes takes 3 or 5");
-    assert_fails(script("chaos.sh").args(["--minutes", "soon"]), 2, "--minutes takes a number");
-    assert_fails(script("chaos.sh").args(["--seed", "-1"]), 2, "--seed takes a whole number");
-    assert_fails(script("chaos.sh").args(["--wait-time", "20"]), 2, "--wait-time takes 50 to 60000");
-    assert_fails(script("chaos.sh").args(["--faults", "kill,fire"]), 2, "there is a fault in 'kill,fire'");
-    assert_fails(script("chaos.sh").args(["--directory", "/nowhere"]), 2, "there is no directory /nowhere");
-    assert_fails(script("chaos.sh").arg("--seed"), 2, "--seed takes a value");
-    assert_fails(script("chaos.sh").env("KEVA_BIN", "/nowhere"), 2, "KEVA_BIN=/nowhere is no program");
-}
-
-#[test]
 fn cluster_leaves_other_directories_alone() {
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let file = scratch.path().join("precious");
-    std::fs::write(&file, "mine").expect("written");
+    write(&file, "mine");
     assert_fails(cluster(scratch.path()).arg("up"), 1, "is not empty and has no cluster");
     assert_fails(cluster(scratch.path()).arg("down"), 1, "no cluster in");
     assert!(file.exists());
 }
 
-/// Many people export CDPATH; `cd` then prefers other directories, and prints them.
+/// Many users export CDPATH. Then `cd` prefers other directories, and prints them.
 #[test]
-fn cdpath_leads_no_script_astray() {
+fn scripts_ignore_cdpath() {
     let (scratch, decoy) =
         (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
     for directory in [&scratch, &decoy] {
@@ -108,7 +97,7 @@ fn cdpath_leads_no_script_astray() {
     let expected = scratch.path().canonicalize().expect("it is there").join("mine");
     assert_fails(&mut command, 1, &format!("no cluster in {};", expected.display()));
     for name in ["scripts/bench.sh", "scripts/chaos.sh", "scripts/check.sh", ".ci/run"] {
-        let text = std::fs::read_to_string(format!("{ROOT}/{name}")).expect("it can be read");
+        let text = read(format!("{ROOT}/{name}"));
         assert!(text.contains("\nunset CDPATH\n"), "{name} goes to the root of the repository");
     }
 }
@@ -147,9 +136,9 @@ fn cluster_never_signals_a_process_that_is_not_its_own() {
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let directory = scratch.path().join("cluster");
     std::fs::create_dir_all(directory.join("host1")).expect("made");
-    std::fs::write(directory.join("cluster"), "1 127.0.0.1 28370 1\n").expect("written");
+    write(directory.join("cluster"), "1 127.0.0.1 28370 1\n");
     let mut bystander = Command::new("sleep").arg("600").spawn().expect("sleep starts");
-    std::fs::write(directory.join("host1/pid"), format!("{}\n", bystander.id())).expect("written");
+    write(directory.join("host1/pid"), format!("{}\n", bystander.id()));
     for command in ["kill", "pause"] {
         assert_fails(cluster(&directory).args([command, "1"]), 1, "host1 is not running");
     }

@@ -1,4 +1,4 @@
-//! A cluster whose nodes share a secret, and strangers who have none.
+//! Clusters with a secret, and clients and nodes that do not have it.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use keva::limits::CLIENT_IDLE_MS_MIN;
 
+use crate::metrics::metrics;
+use crate::program::{change_config, read, start_all, write};
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, PATIENCE, report, wait_for};
 use support::disks::{stop, wait_said};
 use support::node_process::NodeProcess;
@@ -21,7 +23,7 @@ fn keva(cluster: &Cluster, words: &[&str]) -> Output {
     command.args(words).current_dir(cluster.directory()).output().expect("start the program")
 }
 
-/// The files of a cluster with a secret that `keva secret` has made.
+/// Creates the files of a cluster, and its secret with `keva secret`.
 pub(crate) fn create(options: &ClusterOptions) -> Cluster {
     let cluster = Cluster::create(options);
     assert!(keva(&cluster, &["secret", "keva.secret"]).status.success());
@@ -30,19 +32,25 @@ pub(crate) fn create(options: &ClusterOptions) -> Cluster {
 
 fn cluster(options: &ClusterOptions) -> Cluster {
     let mut cluster = create(options);
-    for node in 0..cluster.len() {
-        cluster.node(node).start();
-    }
-    cluster.wait_all_ready();
+    start_all(&mut cluster);
     cluster
 }
 
-// The secret is replaced by restarts, one node after the other, and nobody who writes notices.
+/// Starts one node that asks for tokens, and creates `root.access`. Returns the token of that file as well.
+fn guarded_node(settings: &str) -> (Cluster, String) {
+    let cluster = cluster(&ClusterOptions::new(1).settings(&format!("{SETTINGS}{settings}")));
+    assert!(keva(&cluster, &["token", "--config-file", "keva.toml", "root", "root.access"]).status.success());
+    let access = read(cluster.directory().join("root.access"));
+    let token = access.split_once("Bearer ").and_then(|(_, rest)| rest.split('"').next()).expect("a token");
+    (cluster, token.to_owned())
+}
+
+// The secret is replaced by restarting one node after the other. Writers see no error.
 #[test]
 fn a_secret_is_replaced_under_load() {
     let mut cluster = cluster(&ClusterOptions::new(3).settings(SETTINGS));
     let file = cluster.directory().join("keva.secret");
-    let secret = || std::fs::read_to_string(&file).expect("it is there");
+    let secret = || read(&file);
     let old = secret();
     for step in ["both", "new"] {
         if step == "both" {
@@ -50,7 +58,7 @@ fn a_secret_is_replaced_under_load() {
             assert_eq!(secret().lines().nth(1), old.lines().next());
         } else {
             let new = secret().lines().next().expect("two lines").to_owned();
-            std::fs::write(&file, new).expect("there is space");
+            write(&file, new);
         }
         for node in 0..3 {
             let others = cluster.others(node);
@@ -73,7 +81,7 @@ fn a_secret_is_replaced_under_load() {
     }
 }
 
-// Files that clients got while both secrets were good serve with either, and the same commands bring them up to date.
+// Access files that were created while both secrets were valid work with either. The same commands update them.
 #[cfg(feature = "tls")]
 #[test]
 fn clients_outlive_a_secret() {
@@ -90,9 +98,7 @@ fn clients_outlive_a_secret() {
     assert!(keva(&cluster, &words).status.success());
     assert!(keva(&cluster, &["ca", "--secret-file", "keva.secret"]).stdout.starts_with(b"-----BEGIN"));
     let table = make(&cluster, &["web", "web.access", "--write", "a"]);
-    let configuration = cluster.directory().join("keva.toml");
-    let text = std::fs::read(&configuration).expect("it is there");
-    std::fs::write(&configuration, [text, table].concat()).expect("there is space");
+    crate::program::append_config(&cluster, &String::from_utf8_lossy(&table));
     let put = |cluster: &Cluster, file: &str| {
         keva(cluster, &["put", "a", "1", "--endpoint", &endpoint, "--access-file", file]).status.success()
     };
@@ -107,7 +113,7 @@ fn clients_outlive_a_secret() {
     restart(&mut cluster);
     make(&cluster, &["root", "root.access"]);
     assert_eq!(make(&cluster, &["web", "web.access"]), b"", "the nodes know the token");
-    // It may not do more because somebody says so here.
+    // Running `keva token` with other rights does not change the rights.
     let words = ["token", "--config-file", "keva.toml", "web", "web.access", "--write", "b"];
     let output = keva(&cluster, &words);
     assert!(
@@ -116,32 +122,28 @@ fn clients_outlive_a_secret() {
     );
     assert!(put(&cluster, "root.access") && put(&cluster, "web.access"));
     let file = cluster.directory().join("keva.secret");
-    let new =
-        std::fs::read_to_string(&file).expect("it is there").lines().next().expect("two lines").to_owned();
-    std::fs::write(&file, new).expect("there is space");
+    let new = read(&file).lines().next().expect("two lines").to_owned();
+    write(&file, new);
     restart(&mut cluster);
     make(&cluster, &["root", "root.access"]);
-    let access = std::fs::read_to_string(cluster.directory().join("root.access")).expect("it was just made");
-    assert_eq!(access.matches("sha256//").count(), 1, "nobody trusts the old secret: {access}");
+    let access = read(cluster.directory().join("root.access"));
+    assert_eq!(access.matches("sha256//").count(), 1, "the old pin must be gone: {access}");
 }
 
-// Whoever has another secret, or none, reads it on both sides.
+// If a node has another secret or none, both sides log that.
 #[test]
-fn another_secret_is_named() {
+fn a_wrong_secret_is_reported() {
     let mut cluster = cluster(&ClusterOptions::new(3).settings(SETTINGS));
     assert!(keva(&cluster, &["secret", "other.secret"]).status.success());
-    let text = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("the configuration");
-    let own_file = cluster.directory().join("own.toml");
     for (settings, word) in [("secret_file = 'other.secret'\n", "has secret"), ("", "has no secret")] {
-        std::fs::write(&own_file, text.replace(SETTINGS, settings)).expect("there is space");
         stop(&mut cluster, 2);
-        cluster.node(2).set_config_file(&own_file);
+        change_config(&mut cluster, 2, SETTINGS, settings);
         let [offset, own_offset] = [0, 2].map(|node| cluster.node(node).log_length());
         cluster.node(2).start();
         wait_said(&mut cluster, 0, offset, &["WARN", word, "copy secret_file from one node"]);
         wait_said(&mut cluster, 2, own_offset, &["WARN", "has secret", "copy secret_file from one node"]);
         wait_for("the reason in the status", || {
-            let status = cluster.client(0).request("GET", "/v1/cluster", &[], b"").expect("an answer").text();
+            let status = cluster.client(0).ask("GET", "/v1/cluster", &[], b"").text();
             (status.contains("host3 is not connected: ") && status.contains("host3 has ")).then_some(())
         });
     }
@@ -159,9 +161,9 @@ fn flood(address: SocketAddr, bytes: &[u8], is_over: &AtomicBool, count: &Atomic
     }
 }
 
-// Strangers in masses at both ports of the leader neither depose it nor keep its followers out.
+// A flood of connections to both ports of the leader neither deposes it nor locks its followers out.
 #[test]
-fn strangers_in_masses_do_not_disturb() {
+fn a_flood_of_strangers_does_not_disturb() {
     let mut cluster = cluster(&ClusterOptions::new(3).settings(SETTINGS).wait_time(LONG_WAIT_TIME).relayed());
     let leader = cluster.leader();
     let term = term(&cluster, leader);
@@ -179,7 +181,7 @@ fn strangers_in_masses_do_not_disturb() {
             let (is_over, count) = (&is_over, &count);
             scope.spawn(move || flood(address, bytes, is_over, count));
         }
-        // Links between nodes must come back, too, while strangers wait at the door.
+        // Links between nodes must reconnect during the flood, too.
         for _ in 0..4 {
             std::thread::sleep(Duration::from_millis(500));
             cluster.relays().break_links(leader);
@@ -203,23 +205,15 @@ fn strangers_in_masses_do_not_disturb() {
     assert_eq!(self::term(&cluster, leader), term, "the leader was deposed");
 }
 
-fn term(cluster: &Cluster, node: usize) -> String {
-    let answer = cluster.client(node).request("GET", "/v1/cluster", &[], b"").expect("an answer");
-    let text = answer.text();
-    let (_, rest) = text.split_once("\"term\":").expect("a term");
-    rest.split(',').next().expect("a number").to_owned()
+fn term(cluster: &Cluster, node: usize) -> u64 {
+    metrics(&mut cluster.client(node)).value("keva_term") as u64
 }
 
 // Neither the secret nor a token is anywhere but in its own file.
 #[test]
 fn secrets_are_in_their_files_only() {
-    let options = ClusterOptions::new(1).settings(&format!("{SETTINGS}[anonymous]\nread = ['public/']\n"));
-    let cluster = cluster(&options);
-    let words = ["token", "--config-file", "keva.toml", "root", "root.access"];
-    assert!(keva(&cluster, &words).status.success());
-    let read = |name: &str| std::fs::read_to_string(cluster.directory().join(name)).expect("it is there");
-    let (secret, access) = (read("keva.secret"), read("root.access"));
-    let token = access.split_once("Bearer ").and_then(|(_, rest)| rest.split('"').next()).expect("a token");
+    let (cluster, token) = guarded_node("[anonymous]\nread = ['public/']\n");
+    let secret = read(cluster.directory().join("keva.secret"));
     let endpoint = cluster.client_address(0).to_string();
     let client = |words: &[&str]| {
         let words = [words, &["--endpoint", &endpoint, "--access-file", "root.access"]].concat();
@@ -243,7 +237,7 @@ fn secrets_are_in_their_files_only() {
         let has = |text: &str| bytes.windows(text.len()).any(|window| window == text.as_bytes());
         let name = path.file_name().expect("a file has a name").to_string_lossy().into_owned();
         assert_eq!(has(&secret[..64]), name == "keva.secret", "{name}");
-        assert_eq!(has(token), name == "root.access", "{name}");
+        assert_eq!(has(&token), name == "root.access", "{name}");
         if ["keva.secret", "root.access"].contains(&name.as_str()) {
             let mode = std::fs::metadata(&path).expect("it is there").permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{name}");
@@ -253,15 +247,12 @@ fn secrets_are_in_their_files_only() {
     assert!(looked > 5, "{looked} files");
 }
 
-// Whoever has a token finds room, however many others begin requests and do not end them.
+// A client with a token gets a connection, however many strangers start requests and do not finish them.
 #[test]
-fn strangers_make_room() {
-    // Nobody goes by itself.
-    let limits = "[limits]\nclient_connections = 8\nhead_timeout = '1h'\n";
-    let settings = format!("{SETTINGS}{limits}[anonymous]\n");
-    let cluster = cluster(&ClusterOptions::new(1).settings(&settings));
-    let words = ["token", "--config-file", "keva.toml", "root", "root.access"];
-    assert!(keva(&cluster, &words).status.success());
+fn strangers_are_closed_for_clients_with_tokens() {
+    // No connection times out during the test.
+    let (cluster, token) =
+        guarded_node("[limits]\nclient_connections = 8\nhead_timeout = '1h'\n[anonymous]\n");
     let endpoint = cluster.client_address(0).to_string();
     let mut strangers = Vec::new();
     for _ in 0..5 {
@@ -274,10 +265,8 @@ fn strangers_make_room() {
         assert!(keva(&cluster, &words).status.success());
     }
     drop(strangers);
-    // Idle clients make room before those who have come a moment ago, and have not said anything yet.
-    let access = std::fs::read_to_string(cluster.directory().join("root.access")).expect("it is there");
-    let header =
-        access.lines().find_map(|line| line.strip_prefix("header = ")).expect("a token").trim_matches('"');
+    // Idle clients are closed before new ones that have not sent anything yet.
+    let header = format!("Authorization: Bearer {token}");
     let ask = |stream: &mut TcpStream| {
         let mut answer = [0; 4096];
         stream.write_all(format!("GET / HTTP/1.1\r\nHost: h\r\n{header}\r\n\r\n").as_bytes()).is_ok()
@@ -295,9 +284,10 @@ fn strangers_make_room() {
     assert!(newcomers.iter_mut().all(ask));
 }
 
-/// What a browser shows that asks as `who`, and trusts nobody but the cluster's authority, or nobody at all.
+/// What a browser shows that logs in with `credentials`. It trusts the cluster's certificate authority if `trusts` is set,
+/// and no authority otherwise.
 #[cfg(feature = "tls")]
-fn browse(cluster: &Cluster, who: &str, home: &str, trusts: bool) -> String {
+fn browse(cluster: &Cluster, credentials: &str, home: &str, trusts: bool) -> String {
     // Without a password file, certutil asks for a password again and again.
     let script = r#"
         mkdir -p "$HOME/.pki/nssdb" && : > no-password
@@ -314,7 +304,7 @@ fn browse(cluster: &Cluster, who: &str, home: &str, trusts: bool) -> String {
         .env("KEVA", NodeProcess::program())
         .env("CERTUTIL", "timeout 20 certutil")
         .env("TRUSTS", trusts.to_string())
-        .env("URL", format!("https://{who}{}/v1/storage/key/page", cluster.client_address(0)))
+        .env("URL", format!("https://{credentials}{}/v1/storage/key/page", cluster.client_address(0)))
         .current_dir(directory)
         .output()
         .expect("there is a shell");
@@ -325,19 +315,15 @@ fn browse(cluster: &Cluster, who: &str, home: &str, trusts: bool) -> String {
 #[test]
 #[ignore = "needs a browser: apt-get install chromium libnss3-tools"]
 fn a_browser_is_let_in_with_a_token() {
-    let settings = format!("{SETTINGS}[anonymous]\n");
-    let cluster = cluster(&ClusterOptions::new(1).settings(&settings));
-    assert!(keva(&cluster, &["token", "--config-file", "keva.toml", "root", "root.access"]).status.success());
-    let access = std::fs::read_to_string(cluster.directory().join("root.access")).expect("it is there");
-    let token = access.split_once("Bearer ").and_then(|(_, rest)| rest.split_once('"')).expect("a header").0;
+    let (cluster, token) = guarded_node("[anonymous]\n");
     let endpoint = cluster.client_address(0).to_string();
     let put = ["put", "page", "hello", "--access-file", "root.access", "--endpoint", &endpoint];
     assert!(keva(&cluster, &put).status.success());
     let me = format!("me:{token}@");
     let shown = browse(&cluster, &me, "knows", true);
     assert!(shown.contains(">hello<"), "{shown}");
-    let shown = browse(&cluster, "", "nobody", true);
+    let shown = browse(&cluster, "", "anonymous", true);
     assert!(!shown.contains("hello"), "{shown}");
-    let shown = browse(&cluster, &me, "trusts-nobody", false);
+    let shown = browse(&cluster, &me, "distrustful", false);
     assert!(!shown.contains("hello") && shown.contains("ERR_CERT_AUTHORITY_INVALID"), "{shown}");
 }

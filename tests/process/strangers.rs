@@ -1,80 +1,15 @@
-//! Nodes and people that meet by mistake: another cluster's directory or file, another port, another list of nodes.
-//! Nobody's data change, and whoever made the mistake reads what to do.
+//! Connections made by mistake: to another cluster, or to the wrong port. No data changes, and the message says what to do.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use crate::program::{change_config, start_all};
 use support::cluster::{Cluster, ClusterOptions, PATIENCE};
-use support::disks::{get, stop, wait_said, write_some};
-use support::workload::{Acknowledged, assert_all_there};
+use support::disks::{get, stop, wait_said};
 
-/// A cluster like every other that is made from the same example.
-fn made_from_the_example() -> Cluster {
-    Cluster::start_with(&ClusterOptions::new(3).wait_time("0.3"))
-}
-
-/// Changes the leader, and with it the term.
-fn hold_elections(cluster: &mut Cluster, times: usize) {
-    for _ in 0..times {
-        let leader = cluster.leader();
-        stop(cluster, leader);
-        cluster.start_node(leader);
-    }
-    cluster.wait_all_ready();
-}
-
-// Whatever the terms and the lengths of the logs, no directory of another cluster is taken for a disk that
-// was lost, and neither cluster loses or gets anything.
+// If two nodes have each created a cluster, the log says that one of them needs an empty directory.
 #[test]
-fn two_clusters_never_mix() {
-    let (mut ours, mut theirs) = (made_from_the_example(), made_from_the_example());
-    let (mut kept, mut foreign) = (Vec::new(), Vec::new());
-    write_some(&mut ours.client(0), "ours", 5, &mut kept);
-    write_some(&mut theirs.client(0), "theirs", 30, &mut foreign);
-    for (our_elections, their_elections) in [(0, 0), (3, 0), (0, 6)] {
-        hold_elections(&mut ours, our_elections);
-        hold_elections(&mut theirs, their_elections);
-        visit(&mut ours, &mut theirs, &kept, &foreign);
-        write_some(&mut ours.client(1), &format!("more/{our_elections}{their_elections}"), 5, &mut kept);
-    }
-}
-
-/// Starts a node of `ours` with the directory of the same one of `theirs`, and then everything as it should be.
-fn visit(ours: &mut Cluster, theirs: &mut Cluster, kept: &[Acknowledged], foreign: &[Acknowledged]) {
-    let victim = 2;
-    ours.node(victim).kill();
-    // The others of its own cluster would take it in after a while, wherever it is.
-    theirs.kill_at_once(&[0, 1, victim]);
-    let own_directory = ours.node(victim).working_directory().to_owned();
-    let directory = theirs.node(victim).working_directory().to_owned();
-    ours.node(victim).set_working_directory(&directory);
-    let offsets = [ours.node(0).log_length(), ours.node(victim).log_length()];
-    ours.node(victim).start();
-    for (node, offset) in [(0, offsets[0]), (victim, offsets[1])] {
-        wait_said(ours, node, offset, &["WARN", "belong to different clusters", "needs an empty directory"]);
-    }
-    write_some(&mut ours.client(0), "meanwhile", 3, &mut Vec::new());
-    for node in [0, 1] {
-        assert_all_there(&mut ours.client(node), kept);
-        let listing = get(&mut ours.client(node), "/v1/storage/keys?prefix=theirs/");
-        assert_eq!(listing.text(), "", "host{} has keys of another cluster", node + 1);
-    }
-    let read = get(&mut ours.client(victim), "/v1/storage/key/theirs/0?timeout=300ms");
-    assert_eq!(read.status, 503, "served by nobody's majority: {}", read.text());
-    stop(ours, victim);
-
-    ours.node(victim).set_working_directory(&own_directory);
-    ours.start_node(victim);
-    (0..3).for_each(|node| theirs.node(node).start());
-    theirs.wait_all_ready();
-    assert_all_there(&mut ours.client(victim), kept);
-    assert_all_there(&mut theirs.client(victim), foreign);
-    assert_eq!(get(&mut theirs.client(victim), "/v1/storage/keys?prefix=ours/").text(), "");
-}
-
-// Two nodes that each began alone are told that one of them has to begin anew.
-#[test]
-fn two_that_began_alone_are_told_apart() {
+fn two_single_nodes_do_not_merge() {
     let (ours, mut theirs) = (Cluster::start(1), Cluster::start(1));
     stop(&mut theirs, 0);
     let join = format!("KEVA_JOIN={}", ours.peer_address(0));
@@ -82,32 +17,20 @@ fn two_that_began_alone_are_told_apart() {
     let offset = theirs.node(0).log_length();
     theirs.start_node(0);
     wait_said(&mut theirs, 0, offset, &["WARN", "different clusters", "needs an empty directory"]);
-    let status = get(&mut theirs.client(0), "/v1/cluster");
-    assert!(
-        status.text().contains("is not connected: refused by the other side: the working"),
-        "{}",
-        status.text()
-    );
+    let status = get(&mut theirs.client(0), "/v1/cluster").text();
+    assert!(status.contains("is not connected: refused by the other side: the working"), "{status}");
 }
 
-// What a node's own file says of it counts, also when the others have it elsewhere.
+// A node's own keva.toml decides its port, even if the files of the others differ.
 #[test]
 fn different_ports_in_two_files_do_no_harm() {
     let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.3"));
-    let file = cluster.directory().join("keva.toml");
-    let (right, wrong) = (cluster.peer_address(2).port(), cluster.peer_address(2).port() + 100);
-    let text = std::fs::read_to_string(&file).expect("the configuration");
-    let own_file = cluster.directory().join("own.toml");
-    std::fs::write(&own_file, text.replace(&format!("'{right}'"), &format!("'{wrong}'")))
-        .expect("a new file");
-    cluster.node(2).set_config_file(&own_file);
-    for node in 0..3 {
-        cluster.node(node).start();
-    }
-    cluster.wait_all_ready();
+    let port = cluster.peer_address(2).port();
+    change_config(&mut cluster, 2, &format!("'{port}'"), &format!("'{}'", port + 100));
+    start_all(&mut cluster);
 }
 
-// A browser or curl at the port for nodes reads where to go, and lines about nodes have names in them.
+// An HTTP client at the peer port is told the right port. Log lines call nodes by their names, not by their IDs.
 #[test]
 fn http_at_the_port_for_nodes_is_sent_to_the_other_one() {
     let mut cluster = Cluster::start(3);

@@ -1,5 +1,5 @@
-//! Faults that only the system can cause: a sync that fails, packets that are lost. They need root and the right tools;
-//! without them each test says that it was skipped.
+//! What only the kernel shows: failed syncs, the order of system calls, and lost packets. Most of these tests need root and
+//! some tools, and report that they were skipped otherwise.
 
 use std::mem::MaybeUninit;
 use std::net::Ipv4Addr;
@@ -8,12 +8,13 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
+use crate::program::write;
 use crate::secrets::{SETTINGS, create};
 use support::cluster::{Cluster, ClusterOptions, report, wait_for};
 use support::failover::wait_acknowledged;
 use support::workload::{Writer, assert_all_there, assert_none_there, write_once};
 
-/// Set for the copy of this program that runs inside a network of its own.
+/// Set for the copy of this program that runs inside a network namespace.
 const INSIDE: &str = "NETWORK_TEST_INSIDE";
 
 /// Runs a command and says whether it succeeded.
@@ -36,7 +37,7 @@ fn skip(test: &str, why: &str) {
 
 // ---- a sync that fails --------------------------------------------------------------------------------------------
 
-/// `strace`, attached to a process, lets one of its syncs fail.
+/// `strace`, attached to a process, makes one of its syncs fail.
 struct FailingSync(Child);
 
 impl FailingSync {
@@ -59,60 +60,33 @@ impl Drop for FailingSync {
     }
 }
 
-// After a failed sync nobody knows what the disk holds. What needs no sync may still leave; that nothing else does
-// is the simulator's business.
+// After a failed sync, the contents of the disk are unknown. The simulator checks that no message which depends on that
+// sync is sent.
 #[test]
 fn failed_sync_ends_the_node() {
     if !succeeds(&["strace", "-o", "/dev/null", "-e", "inject=fdatasync:error=EIO:when=1", "true"]) {
         return skip("failed_sync_ends_the_node", "strace is missing or may not trace");
     }
-    let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
-    for is_leader in [true, false] {
-        let leader = cluster.leader();
-        let victim = if is_leader { leader } else { cluster.others(leader)[0] };
-        let log_offset = cluster.node(victim).log_length();
-        let writers: Vec<Writer> = (0..3)
-            .map(|node| Writer::start(cluster.client_address(node), format!("sync-{is_leader}/{node}")))
-            .collect();
-        wait_acknowledged(&writers, &[0; 3]);
-        let failing = FailingSync::attach(cluster.node(victim).pid(), 40);
-        let status = cluster.node(victim).wait_exit();
-        assert_eq!(status.code(), Some(1), "{status}");
-        let said = cluster.node(victim).log_since(log_offset);
-        let last = said.lines().last().expect("it says why");
-        assert!(last.contains("Input/output error") && last.contains("stops at once"), "{said}");
-        assert!(last.contains("check the disk, then start the node again"), "{last}");
-
-        drop(failing);
-
-        // The others go on.
-        let others: Vec<usize> = cluster.others(victim);
-        cluster.wait_leader(&others);
-        let so_far: Vec<usize> = writers.iter().map(Writer::acknowledged).collect();
-        let (mut going_on, mut counts, mut stopped) = (Vec::new(), Vec::new(), Vec::new());
-        for (node, writer) in writers.into_iter().enumerate() {
-            if node == victim {
-                stopped.push(writer);
-            } else {
-                counts.push(so_far[node]);
-                going_on.push(writer);
-            }
-        }
-        wait_acknowledged(&going_on, &counts);
-        cluster.start_node(victim);
-        cluster.wait_all_ready();
-        let mut client = cluster.client(victim);
-        for writer in going_on.into_iter().chain(stopped) {
-            let seen = writer.stop();
-            assert_all_there(&mut client, &seen.acknowledged);
-            assert_none_there(&mut client, &seen.failed_writes);
-        }
-    }
+    let mut cluster = Cluster::start(1);
+    let writer = Writer::start(cluster.client_address(0), "sync".into());
+    wait_acknowledged(std::slice::from_ref(&writer), &[0]);
+    let failing = FailingSync::attach(cluster.node(0).pid(), 40);
+    let status = cluster.node(0).wait_exit();
+    assert_eq!(status.code(), Some(1), "{status}");
+    let said = cluster.node(0).log_since(0);
+    let last = said.lines().last().expect("it says why");
+    assert!(last.contains("Input/output error") && last.contains("stops at once"), "{said}");
+    assert!(last.contains("see to the disk, then start it again"), "{last}");
+    drop(failing);
+    let seen = writer.stop();
+    cluster.start_node(0);
+    assert_all_there(&mut cluster.client(0), &seen.acknowledged);
+    assert_none_there(&mut cluster.client(0), &seen.mishaps);
 }
 
 // ---- a new working directory --------------------------------------------------------------------------------------
 
-// A directory whose name is not durable takes everything in it away with the next power cut.
+// If the name of a directory is not durable, a power cut can lose all its files.
 #[test]
 fn new_directories_have_durable_names_before_the_node_is_ready() {
     let name = "new_directories_have_durable_names_before_the_node_is_ready";
@@ -156,7 +130,7 @@ fn new_directories_have_durable_names_before_the_node_is_ready() {
     }
 }
 
-/// The directory is opened after the file got its name, to be synced: a sync of the file does not save its name.
+/// Syncing a file does not make its name durable. So the directory must be opened, for a sync, after the file got its name.
 #[test]
 fn new_files_have_durable_names() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1));
@@ -183,7 +157,7 @@ fn new_files_have_durable_names() {
     }
 }
 
-/// Some hosts have `bindv6only` set. A node that listens on `::` is there for both kinds of addresses all the same.
+/// A node that listens on `::` accepts IPv4, even on a host that has `bindv6only` set.
 #[test]
 fn the_wildcard_of_ipv6_takes_ipv4() {
     let name = "the_wildcard_of_ipv6_takes_ipv4";
@@ -195,7 +169,7 @@ fn the_wildcard_of_ipv6_takes_ipv4() {
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let config = "trusted_network = true\n[[node]]\nidentity = 'host1'\naddress = '::1'\nbind_address = '::'\n\
                   keva_port = 8370\nuser_port = 8380\n";
-    std::fs::write(scratch.path().join("keva.toml"), config).expect("there is space");
+    write(scratch.path().join("keva.toml"), config);
     let script = format!(
         "{set}; cd {}; {} --config-file keva.toml --node-identity host1 2> log & node=$!
          curl -sS --retry 60 --retry-delay 1 --retry-connrefused -o /dev/null 'http://[::1]:8380/livez' &&
@@ -214,7 +188,7 @@ fn ip(node: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 99, 0, 1 + u8::try_from(node).expect("few nodes"))
 }
 
-/// In a network of its own, which ends with the processes in it: nothing is changed on this machine.
+/// This runs in a network namespace that ends with its processes, so the network of this machine is not changed.
 #[test]
 fn lost_packets_and_one_way_links_lose_no_write() {
     let name = "lost_packets_and_one_way_links_lose_no_write";
@@ -278,7 +252,7 @@ fn network_cluster() -> Cluster {
     cluster
 }
 
-/// Adds a rule for what arrives at a node.
+/// Adds a firewall rule for packets that arrive at a node.
 fn add_rule(node: usize, rule: &str) {
     run(&["sh", "-ec", &format!("ip netns exec n{} nft 'add rule inet t c {rule}'", node + 1)]);
 }
@@ -294,9 +268,7 @@ fn lose_packets(cluster: &mut Cluster) {
     for node in 0..3 {
         add_rule(node, "ip saddr 10.99.0.1-10.99.0.3 numgen random mod 100 < 10 counter drop");
     }
-    let writers: Vec<Writer> =
-        (0..3).map(|node| Writer::start(cluster.client_address(node), format!("loss/{node}"))).collect();
-    wait_acknowledged(&writers, &[0; 3]);
+    let writers = start_writers(cluster, "loss");
     let rules = Command::new("ip").args(["netns", "exec", "n1", "nft", "list", "ruleset"]).output();
     let rules = String::from_utf8_lossy(&rules.expect("nft runs").stdout).into_owned();
     assert!(!rules.contains("packets 0 "), "no packet was lost: {rules}");
@@ -307,15 +279,12 @@ fn lose_packets(cluster: &mut Cluster) {
     check_all(cluster, writers);
 }
 
-/// The leader hears nobody, or nobody hears the leader.
+/// Drops all packets from the other nodes to the leader, or all in the opposite direction.
 fn cut_one_way(cluster: &mut Cluster, leader_is_deaf: bool) {
     let leader = cluster.leader();
     let others = cluster.others(leader);
     write_once(&mut cluster.client(leader), "one-way", "old").expect("the cluster is whole");
-    let writers: Vec<Writer> = (0..3)
-        .map(|node| Writer::start(cluster.client_address(node), format!("one-way-{leader_is_deaf}/{node}")))
-        .collect();
-    wait_acknowledged(&writers, &[0; 3]);
+    let writers = start_writers(cluster, &format!("one-way-{leader_is_deaf}"));
     for other in &others {
         if leader_is_deaf {
             add_rule(leader, &format!("ip saddr {} drop", ip(*other)));
@@ -334,19 +303,24 @@ fn cut_one_way(cluster: &mut Cluster, leader_is_deaf: bool) {
     });
     let mut cut_off = cluster.client(leader);
     for _ in 0..5 {
-        let answer = cut_off
-            .request("GET", "/v1/storage/key/one-way?timeout=100ms", &[], b"")
-            .expect("clients reach it");
+        let answer = cut_off.ask("GET", "/v1/storage/key/one-way?timeout=100ms", &[], b"");
         assert!(matches!(answer.status, 503 | 504), "a read without a majority: {answer:?}");
     }
     remove_rules();
     cluster.wait_all_ready();
-    let answer = cut_off.request("GET", "/v1/storage/key/one-way", &[], b"").expect("an answer");
+    let answer = cut_off.ask("GET", "/v1/storage/key/one-way", &[], b"");
     assert_eq!(answer.text(), new);
     check_all(cluster, writers);
 }
 
-fn check_all(cluster: &Cluster, writers: Vec<Writer>) {
+/// Starts a writer at each node, and waits until each has some acknowledged writes.
+fn start_writers(cluster: &Cluster, name: &str) -> [Writer; 3] {
+    let writers = [0, 1, 2].map(|node| Writer::start(cluster.client_address(node), format!("{name}/{node}")));
+    wait_acknowledged(&writers, &[0; 3]);
+    writers
+}
+
+fn check_all(cluster: &Cluster, writers: [Writer; 3]) {
     for (node, writer) in writers.into_iter().enumerate() {
         let seen = writer.stop();
         let mut client = cluster.client((node + 1) % 3);

@@ -1,6 +1,5 @@
-//! HTTPS on the port for clients, as curl and the client commands use it, and what strangers can do with it.
+//! HTTPS on the client port: with curl, with the client commands, and with broken handshakes.
 
-use std::fs;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -12,33 +11,35 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use keva::secrets::Secret;
 use keva::secrets::certificate::{authority_pem, server_certificate};
 
+use crate::program::{read, write};
 use support::cluster::{Cluster, ClusterOptions, PATIENCE};
 use support::node_process::NodeProcess;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\n";
-/// What every node with this secret has.
+/// The public key pin of every node that has this secret.
 const PIN: &str = "sha256//mTrmvLOw88ecjdk0RMJCkXLt9oVtN32QtD/TyG0vD8o=";
+const OWN_CERTIFICATE: &str = "certificate_file = 'own.pem'\nkey_file = 'own.key'\n";
 const VALUE_BYTES: usize = 1 << 20;
 
-/// A node with a secret, with these lines in the tables `[limits]` and `[access]`, and these files beside its own.
-/// `ca.pem` is there, too.
+/// Starts a node with a secret, with these lines in `[limits]` and `[access]`, and with these extra files. Also writes
+/// `ca.pem`.
 fn start(limits: &str, access: &str, files: &[(&str, &str)]) -> Cluster {
     let settings = format!("secret_file = 'keva.secret'\n[limits]\n{limits}");
     let mut cluster = Cluster::create(&ClusterOptions::new(1).settings(&settings));
     let directory = cluster.directory().to_owned();
     for (name, text) in [("keva.secret", SECRET)].iter().chain(files) {
-        fs::write(directory.join(name), text).expect("write a file");
+        write(directory.join(name), text);
     }
     let file = directory.join("keva.toml");
-    let text = fs::read_to_string(&file).expect("it was just written");
-    fs::write(&file, text.replace("[access]", &format!("[access]\n{access}"))).expect("write the settings");
+    let text = read(&file);
+    write(&file, text.replace("[access]", &format!("[access]\n{access}")));
     let authority = Command::new(NodeProcess::program()).arg("ca").arg("--config-file").arg(&file).output();
-    fs::write(directory.join("ca.pem"), authority.expect("it runs").stdout).expect("write the authority");
+    write(directory.join("ca.pem"), authority.expect("it runs").stdout);
     cluster.start_node(0);
     cluster
 }
 
-/// Whom curl trusts: whoever the file `ca.pem` in the cluster's directory vouches for.
+/// A curl command that trusts the certificate authority in the cluster's `ca.pem`.
 fn curl(cluster: &Cluster, words: &[&str]) -> Command {
     let mut command = Command::new("curl");
     command
@@ -48,7 +49,7 @@ fn curl(cluster: &Cluster, words: &[&str]) -> Command {
     command
 }
 
-/// What curl prints and how it ends.
+/// The output and the exit code of curl.
 fn run(mut command: Command) -> (Vec<u8>, i32) {
     let output = command.stderr(Stdio::inherit()).output().expect("curl is there");
     (output.stdout, output.status.code().expect("no signal ends it"))
@@ -63,27 +64,19 @@ fn both_protocols_on_one_port() {
     let cluster = start("", "", &[]);
     let (http, https) = (url(&cluster, "http", "key/a"), url(&cluster, "https", "key/a"));
     let value: Vec<u8> = (0..VALUE_BYTES).map(|position| ((position * position) >> 7) as u8).collect();
-    fs::write(cluster.directory().join("value"), &value).expect("write the value");
+    write(cluster.directory().join("value"), &value);
     assert_eq!(run(curl(&cluster, &["--fail", "-T", "value", &https])).1, 0);
     for words in [vec![&http[..]], vec![&https], vec!["-k", "--pinnedpubkey", PIN, &https]] {
         assert!(run(curl(&cluster, &words)) == (value.clone(), 0), "{words:?}");
     }
-    // A slow reader gets everything, also when nothing follows.
+    // A slow reader gets the whole body, even if the connection is closed after it.
     let slow = ["--limit-rate", "700K", "-H", "Connection: close", &https];
     assert!(run(curl(&cluster, &slow)) == (value.clone(), 0));
     let other = PIN.replace("mTrm", "AAAA");
     assert_eq!(run(curl(&cluster, &["-k", "--pinnedpubkey", &other, &https])).1, 90);
     for version in ["1.2", "1.3"] {
-        let words = [
-            &format!("--tlsv{version}"),
-            "--tls-max",
-            version,
-            "-o",
-            "/dev/null",
-            "-w",
-            "%{http_code}",
-            &https,
-        ];
+        let minimum = format!("--tlsv{version}");
+        let words = [&minimum, "--tls-max", version, "-o", "/dev/null", "-w", "%{http_code}", &https];
         assert_eq!(run(curl(&cluster, &words)), (b"200".to_vec(), 0), "TLS {version}");
     }
 }
@@ -100,26 +93,20 @@ fn one_connection_serves_many_requests() {
     let mut events = BufReader::new(watching.stdout.take().expect("it is piped")).lines();
     assert!(events.next().is_some_and(|line| line.expect("text").starts_with(':')), "it has begun");
     for value in ["one", "two"] {
-        cluster.client(0).request("PUT", "/v1/storage/key/w", &[], value.as_bytes()).expect("an answer");
+        cluster.client(0).ask("PUT", "/v1/storage/key/w", &[], value.as_bytes());
         assert!(events.any(|line| line.expect("text").contains(value)), "{value}");
     }
     watching.kill().and_then(|()| watching.wait()).expect("it ends");
 }
 
 #[test]
-fn client_commands_check_whom_they_ask() {
+fn client_commands_verify_the_certificate() {
     let cluster = start("", "", &[]);
-    cluster.client(0).request("PUT", "/v1/storage/key/a", &[], b"hello").expect("an answer");
+    cluster.client(0).ask("PUT", "/v1/storage/key/a", &[], b"hello");
+    let endpoint = format!("https://{}", cluster.client_address(0));
     let get = |authorities: &Path| {
         let mut command = Command::new(NodeProcess::program());
-        command.args([
-            "get",
-            "a",
-            "--timeout",
-            "5s",
-            "--endpoint",
-            &format!("https://{}", cluster.client_address(0)),
-        ]);
+        command.args(["get", "a", "--timeout", "5s", "--endpoint", &endpoint]);
         command.env("SSL_CERT_FILE", authorities).output().expect("it runs")
     };
     let output = get(&cluster.directory().join("ca.pem"));
@@ -129,7 +116,7 @@ fn client_commands_check_whom_they_ask() {
     assert!(reason.contains("SSL_CERT_FILE") && reason.contains("keva ca"), "{reason}");
 }
 
-/// Where a node would be, anybody may listen, also on this host.
+/// Any program could listen at the address of a node, even on this host.
 #[test]
 fn a_token_goes_only_to_the_node() {
     let cluster = start("", "", &[]);
@@ -139,18 +126,21 @@ fn a_token_goes_only_to_the_node() {
         command.output().expect("it runs")
     };
     assert!(keva(&["token", "--config-file", "keva.toml", "root", "root.access"]).status.success());
-    // With a certificate of the operator's own there is no key in the file.
-    let access = fs::read_to_string(cluster.directory().join("root.access")).expect("it was just made");
+    // If the operator supplies the certificate, the access file has no pinned key.
+    let access = read(cluster.directory().join("root.access"));
     let lines = access.lines().filter(|line| !line.starts_with("pinnedpubkey"));
     let unpinned = lines.map(|line| format!("{line}\n")).collect::<String>();
     assert_ne!(unpinned, access);
-    fs::write(cluster.directory().join("unpinned.access"), unpinned).expect("there is space");
+    write(cluster.directory().join("unpinned.access"), unpinned);
     for file in ["root.access", "unpinned.access"] {
         let other = TcpListener::bind("127.0.0.1:0").expect("a port");
         let endpoint = other.local_addr().expect("it has one").to_string();
         let heard = std::thread::spawn(move || {
             let mut first = [0];
-            other.accept().and_then(|(mut stream, _)| stream.read_exact(&mut first)).expect("somebody asks");
+            other
+                .accept()
+                .and_then(|(mut stream, _)| stream.read_exact(&mut first))
+                .expect("the client connects");
             first
         });
         keva(&["get", "a", "--timeout", "5s", "--access-file", file, "--endpoint", &endpoint]);
@@ -163,7 +153,7 @@ fn strangers_are_cut_off() {
     let mut cluster = start("head_timeout = '1s'\n", "", &[]);
     let connect = || TcpStream::connect(cluster.client_address(0)).expect("it listens");
     let alert = [0x15, 3, 3, 0, 2, 2];
-    // No handshake at all, one that has no end, and one that stops in the middle.
+    // Handshakes that are invalid, that are too long, or that stop in the middle.
     for (bytes, answer, at_least_ms) in [
         (vec![0x16, 3, 1, 0, 8, 1, 0, 0, 4, 0xff, 0xff, 0xff, 0xff], &alert[..], 0),
         ([&[0x16][..], &[0xff; 100_000]].concat(), &[], 0),
@@ -174,7 +164,7 @@ fn strangers_are_cut_off() {
         let mut stream = connect();
         stream.write_all(&bytes).expect("it reads");
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
-        // Whoever sends more than is read gets a reset.
+        // A client that sends more than the node reads gets a reset.
         let end = stream.read_to_end(&mut received).map_err(|error| error.kind());
         assert!(matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset)), "it is not cut off: {end:?}");
         assert!(received.starts_with(answer) && received.len() < 10, "{received:?}");
@@ -188,19 +178,15 @@ fn strangers_are_cut_off() {
 fn own_certificates_are_served() {
     let secret = Secret::random();
     let (certificate, key) = server_certificate(&secret, vec!["own.example".into()]);
-    let cluster = start(
-        "",
-        "certificate_file = 'own.pem'\nkey_file = 'own.key'\n",
-        &[("own.pem", &certificate), ("own.key", &key)],
-    );
-    fs::write(cluster.directory().join("ca.pem"), authority_pem(&secret)).expect("write the authority");
+    let cluster = start("", OWN_CERTIFICATE, &[("own.pem", &certificate), ("own.key", &key)]);
+    write(cluster.directory().join("ca.pem"), authority_pem(&secret));
     let address = cluster.client_address(0);
     let (to, url) = (format!("::{address}"), "https://own.example/livez");
     assert_eq!(run(curl(&cluster, &["--fail", "-o", "/dev/null", "--connect-to", &to, url])).1, 0);
     assert_eq!(run(curl(&cluster, &[&format!("https://{address}/livez")])).1, 60, "it has no such name");
 }
 
-/// Clients only refuse it. The log, the summary and the metrics say why.
+/// Clients just refuse the certificate. The log, the summary and the metrics of the node give the reason.
 #[test]
 fn a_node_says_that_its_certificate_has_expired() {
     let pem = |label: &str, der: &[u8]| {
@@ -210,11 +196,8 @@ fn a_node_says_that_its_certificate_has_expired() {
     let mut certificate = rcgen::CertificateParams::default();
     certificate.not_after = rcgen::date_time_ymd(2000, 1, 1);
     let certificate = pem("CERTIFICATE", certificate.self_signed(&key).expect("the key can sign").der());
-    let mut cluster = start(
-        "",
-        "certificate_file = 'own.pem'\nkey_file = 'own.key'\n",
-        &[("own.pem", &certificate), ("own.key", &pem("PRIVATE KEY", &key.serialize_der()))],
-    );
+    let key = pem("PRIVATE KEY", &key.serialize_der());
+    let mut cluster = start("", OWN_CERTIFICATE, &[("own.pem", &certificate), ("own.key", &key)]);
     let log = cluster.node(0).log_since(0);
     assert!(log.contains("own.pem has expired"), "{log}");
     for (path, part) in [
