@@ -321,8 +321,10 @@ fn requests_to_transfer_leadership() {
 fn outcomes_of_a_leadership_transfer() {
     let nodes = [node(1, "host1"), node(2, "host2")];
     let view = view_of(&status(), &nodes, LINK);
-    let (any, host2) =
-        (|error| Outcome::NotHandedOver(None, error), |error| Outcome::NotHandedOver(Some(NodeId(2)), error));
+    let (any, host2) = (
+        |error| Outcome::NotTransferred(None, error),
+        |error| Outcome::NotTransferred(Some(NodeId(2)), error),
+    );
     let rows = [
         (any(TransferError::Busy), 503, "hand-over-busy", "no", "to another node already"),
         (host2(TransferError::NoSuccessor), 503, "no-successor", "no", "host2 cannot take over"),

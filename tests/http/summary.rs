@@ -18,17 +18,20 @@ fn what_is_wrong_is_in_the_summary() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
     let healthy = ReplicaStatus { peers: Vec::new(), ..status() };
     let leaderless = ReplicaStatus { leader: None, ..healthy.clone() };
-    let new =
-        ReplicaStatus { standing: MemberStatus::New, configuration_index: Index(0), ..leaderless.clone() };
+    let new = ReplicaStatus {
+        member_status: MemberStatus::New,
+        configuration_index: Index(0),
+        ..leaderless.clone()
+    };
     let waiting = ReplicaStatus { awaits: vec!["c".into()], ..leaderless.clone() };
     let refused = ReplicaStatus { join_error: Some(JoinError::NameInUse), ..new.clone() };
     for (status, summary, works, problem) in [
-        (healthy.clone(), "work; 1 more node may fail", true, None),
+        (healthy.clone(), "would survive the loss of 1 more node", true, None),
         (ReplicaStatus { is_full: true, ..healthy }, "writes do not", false, Some("disk of a")),
         (leaderless, "no leader", false, None),
         (waiting, "waits up to 30 seconds for c", false, None),
         (refused, "this node has no cluster yet", false, Some("another node of this name is alive")),
-        (ReplicaStatus { is_among_new: true, ..new }, "this node has no cluster yet", false, None),
+        (ReplicaStatus { knows_no_cluster: true, ..new }, "this node has no cluster yet", false, None),
     ] {
         let member = |node| Member::new(Millis(1_000), &status, &nodes, node, Some(LINK));
         let members = nodes.iter().map(member).collect();

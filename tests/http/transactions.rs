@@ -110,7 +110,10 @@ fn what_is_wrong_is_named() {
         (r#"{"put":"a"}"#, "then[0]: \"put\" needs a \"value\" or a \"value_base64\""),
         (r#"{"put":"a","value":1}"#, "then[0]: invalid type: integer `1`, expected a string"),
         (r#"{"put":"a","value":{"b":1}}"#, "then[0]: invalid type: map, expected a string"),
-        (r#"{"put":"a","value":"","value_base64":""}"#, "then[0]: \"value\" and \"value_base64\" exclude"),
+        (
+            r#"{"put":"a","value":"","value_base64":""}"#,
+            "then[0]: \"value\" and \"value_base64\" cannot be combined",
+        ),
         (r#"{"put":"a","value_base64":"=="}"#, "then[0]: \"value_base64\" is not standard base64"),
         (r#"{"put":"a","value_base64":"YQ"}"#, "is not standard base64: Invalid padding"),
         (r#"{"put":"a","value_base64":"_-8="}"#, "is not standard base64"),

@@ -51,7 +51,7 @@ fn run_node(config: &Config, storage: MemoryStorage, clock: Clock) -> Result<Mem
         process_id: ProcessId { incarnation: Incarnation(1), process: 7 },
         has_lost_data: false,
         seed: 0,
-        portions: Portions::default(),
+        batch_sizes: BatchSizes::default(),
     };
     run(setup, Listeners::bind(config, node).unwrap(), Signals::take_over().unwrap(), clock)
 }

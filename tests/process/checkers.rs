@@ -78,7 +78,7 @@ fn planted_errors_are_found() {
         (vec![put(10, 2), swap(Outcome::ConditionFailed(Some(2)), 3)], "the condition held"),
         (vec![put(10, 2), swap(Outcome::ConditionFailed(Some(3)), 4)], "refused because of revision 3"),
         (vec![create], "absent, and yet not created"),
-        (vec![get(99, 1, 1)], "nobody wrote this value"),
+        (vec![get(99, 1, 1)], "no client wrote this value"),
         (vec![get(11, 3, 3), put_11(Outcome::Unknown)], "before it was sent"),
     ] {
         assert_both_find(&sequential(&steps), complaint);

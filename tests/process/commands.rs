@@ -111,11 +111,7 @@ fn values(shell: &Shell, directory: &std::path::Path) {
         );
     }
     // If the command before the pipe fails, the value must not be lost.
-    shell.fail(
-        &["put", "value"],
-        2,
-        "\"value\" stays as it is; if it is to be empty, say so with --allow-empty",
-    );
+    shell.fail(&["put", "value"], 2, "\"value\" was not changed; use --allow-empty");
     shell.fail(&["put", "value", "--file", "/dev/null"], 2, "--allow-empty");
     shell.run(&["put", "value", "--append"]);
     assert_eq!(shell.run_with(&["get", "value"], b"").stdout, long);
@@ -256,7 +252,7 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
     assert!(shell.run(&["keys", "--long", "odd/ "]).ends_with("\t10\t-\todd/ a  b \n"));
     let answer = cluster.client(0).ask("PUT", "/v1/storage/key/odd/%00", &[], b"x");
     assert_eq!(answer.status, 200);
-    assert!(shell.fail(&["keys", "-0", "odd/"], 1, "left out 1 keys that have the byte 0").ends_with("\0"));
+    assert!(shell.fail(&["keys", "-0", "odd/"], 1, "left out 1 keys that have a NUL byte").ends_with("\0"));
     // A key cannot send control sequences to a terminal.
     shell.run(&["put", "escape/\x1b[2J", "x"]);
     let command = format!("'{}' keys escape/", NodeProcess::program().display());

@@ -119,7 +119,7 @@ fn a_full_disk_refuses_growth_and_recovers_by_itself() {
     disk.fill();
     let offset = cluster.node(0).log_length();
     write_until_full(&mut client, "fill", &mut kept);
-    let parts = ["WARN", "no space for more data", "507", "make space", "goes on by itself"];
+    let parts = ["WARN", "no space for more data", "507", "make space", "resume automatically"];
     wait_said(&mut cluster, 0, offset, &parts);
     assert_full(&mut client, &mut kept);
 
@@ -194,7 +194,7 @@ fn deletions_free_space_on_a_full_follower() {
     let Some(_disk) = SmallDisk::start(&mut cluster, "70m") else { return };
     let (mut client, mut full, value) = (cluster.client(1), cluster.client(0), "v".repeat(1_000_000));
     let mut written = 0;
-    while !get(&mut full, "/readyz?verbose").text().contains("full, also for what the other nodes write") {
+    while !get(&mut full, "/readyz?verbose").text().contains("full, even for replicated writes") {
         // A write may be refused while leadership is transferred to a node with space.
         written += usize::from(put(&mut client, &format!("big/{written}"), &value).status == 200);
         assert!(written < 200, "the disk of host1 does not become full");

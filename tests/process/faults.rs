@@ -8,36 +8,39 @@ use keva::limits::STANDSTILL_MS;
 
 use crate::program::write;
 use support::cluster::{Cluster, ClusterOptions, wait_for};
-use support::failover::{Farewell, run_round};
+use support::failover::{StopMethod, run_round};
 use support::http_client::Request;
 use support::workload::{assert_all_there, assert_none_there};
 
 /// Ends the leader under load, several times. Clients of the other nodes must not see an error.
-fn change_leaders(farewell: Farewell) {
+fn change_leaders(stop_method: StopMethod) {
     let mut cluster = Cluster::start(3);
     for number in 0..6 {
-        let round = run_round(&mut cluster, farewell, &format!("round-{number}"));
-        let mishaps: Vec<String> = round.bystander_mishaps().map(ToString::to_string).collect();
-        assert!(mishaps.is_empty(), "round {number}: clients of the other nodes saw errors: {mishaps:#?}");
-        for mishap in &round.bereaved.mishaps {
-            assert!(mishap.kind != support::workload::MishapKind::Wrong, "{mishap}");
+        let round = run_round(&mut cluster, stop_method, &format!("round-{number}"));
+        let failed_writes: Vec<String> = round.bystander_failures().map(ToString::to_string).collect();
+        assert!(
+            failed_writes.is_empty(),
+            "round {number}: clients of the other nodes saw errors: {failed_writes:#?}"
+        );
+        for failed_write in &round.of_stopped_node.failed_writes {
+            assert!(failed_write.kind != support::workload::FailureKind::Wrong, "{failed_write}");
         }
         let mut client = cluster.client(number % 3);
-        for report in round.bystanders.iter().chain([&round.bereaved]) {
+        for report in round.bystanders.iter().chain([&round.of_stopped_node]) {
             assert_all_there(&mut client, &report.acknowledged);
-            assert_none_there(&mut client, &report.mishaps);
+            assert_none_there(&mut client, &report.failed_writes);
         }
     }
 }
 
 #[test]
 fn killed_leader_costs_a_pause_and_no_error() {
-    change_leaders(Farewell::Kill);
+    change_leaders(StopMethod::Kill);
 }
 
 #[test]
 fn stopped_leader_transfers_leadership() {
-    change_leaders(Farewell::Terminate);
+    change_leaders(StopMethod::Terminate);
 }
 
 /// A request that is read after a long pause may have been sent before it. Its client has given up, and other clients may

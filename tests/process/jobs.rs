@@ -128,7 +128,7 @@ fn edits_apply_to_the_current_value() {
     // Another client always writes first.
     let overtaken = "\"$0\" put n \"$$\"; echo mine";
     let words = ["edit", "n", "--timeout", "3s", "--", "sh", "-c", overtaken, env!("CARGO_BIN_EXE_keva")];
-    place.check(&words, 1, "", "others keep changing the key");
+    place.check(&words, 1, "", "other clients keep changing the key");
     // After a failure, the typed text is kept in a file. No file is left if the editor could not start.
     let place = Place::new(&cluster, "drafts");
     for (editor, files) in [("./missing", 0), ("echo typed > \"$1\"; false", 1)] {

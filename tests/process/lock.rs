@@ -364,9 +364,9 @@ fn processes_that_cannot_be_killed_are_reported(place: &Place) {
     assert_eq!(place.ask("PUT", "/v1/storage/key/foreign", "thief").0, 200);
     let mut line = String::new();
     BufReader::new(child.0.stderr.as_mut().expect("it is piped")).read_line(&mut line).expect("text");
-    assert!(line.contains("belongs to another user and cannot be ended"), "{line}");
+    assert!(line.contains("belongs to another user and cannot be stopped"), "{line}");
     write(place.directory.join("go"), "");
-    check_end(child, 125, "", "could not end all that the command had started");
+    check_end(child, 125, "", "could not stop all child processes");
 }
 
 /// Forwards one request of each connection to the node. Drops the response if `is_lost` says so, given the number of the

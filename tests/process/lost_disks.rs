@@ -34,7 +34,7 @@ fn an_old_copy_of_a_disk_is_detected() {
     let own_offset = offsets[victim];
     wait_said(&mut cluster, victim, own_offset, &["ERROR", "an older copy of the working directory"]);
     assert_all_there(&mut cluster.client(victim), &kept);
-    wait_said(&mut cluster, victim, own_offset, &["this node votes from here on"]);
+    wait_said(&mut cluster, victim, own_offset, &["this node is now a voter"]);
 }
 
 // Damage to durable entries is found at the start, logged with file and offset, and repaired from the other nodes.

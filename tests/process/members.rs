@@ -70,7 +70,7 @@ fn assert_ends(cluster: &mut Cluster, node: usize, offset: u64, code: i32, why: 
 fn stop_writers(cluster: &Cluster, writers: Vec<Writer>, what: &str) {
     for writer in writers {
         let seen = writer.stop();
-        assert!(seen.mishaps.is_empty(), "{what}: {}", seen.mishaps[0]);
+        assert!(seen.failed_writes.is_empty(), "{what}: {}", seen.failed_writes[0]);
         assert_all_there(&mut cluster.client(0), &seen.acknowledged);
     }
 }
@@ -120,7 +120,7 @@ fn one_node_becomes_three() {
     stop(&mut cluster, 0);
     cluster.start_node(0);
     [1, 2].iter().for_each(|node| cluster.node(*node).start());
-    assert_ends(&mut cluster, 0, offset, 2, "the node voted alone");
+    assert_ends(&mut cluster, 0, offset, 2, "the node was the only voter");
     assert_stays_out(&mut cluster, 0);
     let (code, text) = recover(cluster.node(0).working_directory(), &[]);
     assert!(code == Some(0) && text.contains("the members were host1"), "what it has can be had: {text}");
@@ -192,7 +192,7 @@ fn the_only_voter_is_rolled_back() {
     roll_back();
     let offset = cluster.node(1).log_length();
     cluster.start_node(0);
-    assert_ends(&mut cluster, 1, offset, 2, "This node keeps what it has");
+    assert_ends(&mut cluster, 1, offset, 2, "This node keeps its data");
     cluster.node(0).kill();
     assert_recovers(&mut cluster, 1);
     cluster.start_node(1);

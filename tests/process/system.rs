@@ -76,12 +76,12 @@ fn failed_sync_ends_the_node() {
     let said = cluster.node(0).log_since(0);
     let last = said.lines().last().expect("it says why");
     assert!(last.contains("Input/output error") && last.contains("stops at once"), "{said}");
-    assert!(last.contains("see to the disk, then start it again"), "{last}");
+    assert!(last.contains("check the disk, then start the node again"), "{last}");
     drop(failing);
     let seen = writer.stop();
     cluster.start_node(0);
     assert_all_there(&mut cluster.client(0), &seen.acknowledged);
-    assert_none_there(&mut cluster.client(0), &seen.mishaps);
+    assert_none_there(&mut cluster.client(0), &seen.failed_writes);
 }
 
 // ---- a new working directory --------------------------------------------------------------------------------------

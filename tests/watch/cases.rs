@@ -142,7 +142,7 @@ fn read_barriers_are_shared() {
     for _ in 0..WATCH_COMMENT_MS {
         world.now = world.now.after(1);
         world.pump_to(&mut recorder);
-        if world.hub.take_question(world.now) {
+        if world.hub.take_barrier_request(world.now) {
             questions += 1;
             world.hub.finish_barrier(true);
         }
@@ -151,11 +151,11 @@ fn read_barriers_are_shared() {
     assert!(!world.hub.take_barrier_request(world.now));
     world.now = world.now.after(WATCH_COMMENT_MS / 2);
     world.pump_to(&mut recorder);
-    assert!(world.hub.take_question(world.now));
+    assert!(world.hub.take_barrier_request(world.now));
     world.now = world.now.after(WATCH_COMMENT_MS);
     world.pump_to(&mut recorder);
-    assert!(!world.hub.take_question(world.now), "one is open");
-    world.hub.answer_question(false);
+    assert!(!world.hub.take_barrier_request(world.now), "one is open");
+    world.hub.finish_barrier(false);
     assert!(world.hub.count() == 0, "all were due meanwhile");
 }
 

@@ -40,7 +40,7 @@ fn a_change_ends_the_waits_for_it() {
     let mut world = World::new(100_000);
     world.apply(put("a", b"x"));
     let change = world.wait(KeyRange::key("a"), WaitFor::Change, Some(1), 99_000);
-    let presence = world.wait(KeyRange::key("b"), WaitFor::PeerHealth, Some(1), 99_000);
+    let presence = world.wait(KeyRange::key("b"), WaitFor::Presence, Some(1), 99_000);
     let absence = world.wait(KeyRange::key("a"), WaitFor::Absence, Some(1), 99_000);
     let range = world.wait(KeyRange::prefix("b"), WaitFor::Change, Some(1), 99_000);
     assert_eq!(world.ended(), []);
@@ -61,7 +61,7 @@ fn a_change_ends_the_waits_for_it() {
 fn a_long_value_is_not_given_to_all_in_one_turn() {
     let mut world = World::new(10_000_000);
     let all: Vec<Ticket> =
-        (0..10).map(|_| world.wait(KeyRange::key("a"), WaitFor::PeerHealth, Some(0), 99_000)).collect();
+        (0..10).map(|_| world.wait(KeyRange::key("a"), WaitFor::Presence, Some(0), 99_000)).collect();
     world.apply(put("a", &vec![b'x'; WATCH_BYTES_PER_TURN_MAX / 2]));
     let mut ended = Vec::new();
     while ended.len() < all.len() {
@@ -77,7 +77,7 @@ fn a_long_value_is_not_given_to_all_in_one_turn() {
 #[test]
 fn many_waits_end_in_several_turns() {
     let mut world = World::new(100_000);
-    (0..300).for_each(|_| _ = world.wait(KeyRange::key("a"), WaitFor::PeerHealth, Some(0), 99_000));
+    (0..300).for_each(|_| _ = world.wait(KeyRange::key("a"), WaitFor::Presence, Some(0), 99_000));
     world.apply(put("a", b"x"));
     assert_eq!([world.ended().len(), world.ended().len()], [256, 44]);
 }
