@@ -88,6 +88,7 @@ fn write(
     let wanted = (condition != Condition::default())
         .then(|| Box::new(Precondition::Condition(key.clone(), condition.clone())));
     let render = Render::Write { is_put: !deletes, wanted };
+    // The body has not been read yet. `Action::set_body` fills in `value` and `bytes_max` later.
     let value = Vec::new();
     let command = match add {
         Some(by) => Command::Add { key, by, condition, ttl_ms },

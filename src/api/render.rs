@@ -62,6 +62,9 @@ fn listed(condition: &Condition, revision: Index, make: impl FnOnce() -> Respons
 
 /// The response to an applied write. Its form depends on the outcome and not on the command, because a retried write
 /// gets the outcome of its first attempt.
+///
+/// `is_put`: the write stores a value (put, append or add), so the response has an `ETag`. `wanted`: the request's
+/// conditions, for the text of a 412.
 fn applied(outcome: Applied, revision: Index, is_put: bool, wanted: Option<&Precondition>) -> Response {
     let etag = is_put.then_some(revision);
     match outcome {

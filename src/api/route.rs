@@ -91,8 +91,8 @@ pub fn route(
 }
 
 /// The `https://` URL to redirect to, if a browser uses plaintext for a page that needs a token. Over HTTPS, the
-/// browser can safely prompt for the token. Help needs no token, but users copy its commands into shells, so it is
-/// redirected too, unless anonymous clients have rights.
+/// browser can safely prompt for the token. Help needs no token, but users copy its commands into shells, and a
+/// plaintext page can be changed in transit. So help is redirected too, unless anonymous clients have rights.
 fn https_location(
     head: &RequestHead<'_, '_>,
     hosts: &HostNames,

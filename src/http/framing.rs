@@ -43,7 +43,8 @@ impl Framing {
     pub fn of(head: &RequestHead<'_, '_>) -> Result<Framing, Problem> {
         check_host(head)?;
         let length = body_length(head)?;
-        // HTTP/1.0 has no `100 Continue`, so a client that asks for it does not wait.
+        // HTTP/1.0 has no `100 Continue`, so a client that asks for it does not wait. With any other expectation, the
+        // client may be waiting; that request is refused later with 417.
         let expects_continue = head.members("expect").any(|member| !head.is_http_10 || !is_continue(member));
         Ok(Framing { length, persistence: persistence(head), expects_continue })
     }

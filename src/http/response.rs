@@ -139,7 +139,8 @@ impl Response {
 
     fn write_content_headers(&self, out: &mut Vec<u8>) {
         let length = self.body.as_slice().len();
-        // An empty value and a stream have a content type too. Other empty responses have none.
+        // An empty value and a stream have a content type too; they are recognized by their `policy`. Other empty
+        // responses have no content type.
         let has_type = length > 0 || self.policy.is_some();
         write_header("Content-Type", has_type.then_some(&self.content_type), out);
         match self.body {

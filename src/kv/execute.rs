@@ -13,8 +13,8 @@ use crate::kv::writer::Writer;
 use crate::raft::types::Index;
 
 impl Store {
-    /// Executes the write of the entry at `index`, unless its idempotency key was used before. Returns `None` if more
-    /// than `removals_max` keys have to be deleted; repeat the call to continue.
+    /// Executes the write of the entry at `index`, unless its idempotency key was used before. Returns `None` if a
+    /// prefix deletion has deleted `removals_max` keys in this call; repeat the call to continue.
     pub(super) fn execute(&mut self, index: Index, write: Write, removals_max: usize) -> Option<Applied> {
         let Write { mut command, idempotency_key } = write;
         let request = idempotency_key.map(|key| (key, fingerprint(&mut command)));

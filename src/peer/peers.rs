@@ -267,6 +267,7 @@ impl Peers {
         }
         log::debug!("received {}", summary(&envelope));
         self.peer_mut(peer).last_contact = Some(now);
+        // `moved`: members whose address, as the sender knows it, is newer than the one in the configuration.
         if let Message::PreVote { moved, .. } | Message::HeartbeatResponse { moved, .. } = &envelope.message {
             for member in moved {
                 // A peer with a link to this node has reported its address itself.

@@ -46,7 +46,7 @@ impl<S: Storage> Raft<S> {
         self.verified_index = self.verified_index.max(verified);
         let advances_commit = commit_index.min(verified) > self.commit_index;
         self.commit_index = self.commit_index.max(commit_index.min(verified));
-        // The logs match, so the leader will not continue a partly received snapshot. Its sender may be gone anyway.
+        // The logs match, so a partly received snapshot is no longer needed. It may even be from an earlier leader.
         self.drop_installation()?;
         // A message that only advances the commit index needs no response. Entries are acknowledged separately after
         // the sync, and the leader probes if that acknowledgement is lost.
@@ -89,6 +89,7 @@ impl<S: Storage> Raft<S> {
                 }
                 None => {}
             }
+            // Reserve space for all remaining entries (`left` bytes). If they do not fit, try this entry alone.
             if reserved < bytes {
                 reserved = if self.storage.reserve(left, Purpose::Essential)? { left } else { bytes };
                 if !self.reserve_space(reserved)? {
@@ -246,6 +247,7 @@ impl<S: Storage> Raft<S> {
         let Some(progress) = leader.progress.get(&peer) else { return };
         let (round, commit_index) = (leader.reads.round, self.commit_index.min(progress.match_index()));
         let is_full = self.storage.is_full();
+        // `Replica::complete_heartbeats` fills in the leader's time and the unhealthy members (`troubles`).
         let (time, troubles) = (LogicalTime::default(), Vec::new());
         self.send(peer, Message::Heartbeat { commit_index, round, is_full, time, troubles });
     }

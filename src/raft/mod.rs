@@ -1,7 +1,7 @@
 //! The Raft protocol, as a synchronous state machine without clock, sockets, files or threads.
 //!
-//! A few nodes keep the same log of commands. Each node applies the log in order and reaches the same state. A command
-//! that is durable on a majority is not lost as long as a majority of the disks survives.
+//! A few nodes keep the same log of commands. Each node applies the log in order and reaches the same state. A
+//! committed command is not lost as long as a majority of the disks survives.
 //!
 //! "Paper" is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (extended version). "Thesis"
 //! is Ongaro, "Consensus: Bridging Theory and Practice". Start reading at [`Raft`](raft::Raft).

@@ -54,21 +54,22 @@ pub struct Progress {
     pub last_contact: Millis,
     /// Whether the peer's disk is full, according to its latest heartbeat response. `None` before the first one.
     pub(super) is_full: Option<bool>,
-    /// Since the last periodic heartbeat, something was sent or acknowledged, or a stalled snapshot was already
-    /// counted. A heartbeat response while this is `false` suggests that messages were lost.
+    /// Something was sent or acknowledged since the last periodic heartbeat. A heartbeat response while this is `false`
+    /// suggests that messages were lost. In Snapshot mode, such a response sets this too, so that each heartbeat
+    /// interval counts as silent at most once.
     was_active: bool,
     /// An empty AppendEntries is due, even if the window is full, to find out whether the messages in flight were lost.
     pub(super) needs_probe: bool,
-    /// The peer has reconnected and has not yet confirmed `match_index`. Only then can a rejection mean that it lost
-    /// data.
+    /// The peer has reconnected and has not yet confirmed `match_index`. A rejection can mean that the peer lost data
+    /// only while this is `true`.
     is_unconfirmed: bool,
     /// When the peer last accepted a snapshot chunk, or entries that follow the snapshot. Reset to `None` once the
     /// whole log has been sent. See [`Raft::is_sending_snapshot`](crate::raft::raft::Raft::is_sending_snapshot).
     pub(super) snapshot_progress_at: Option<Millis>,
     /// Pauses sending, in any mode, after the peer has refused data.
     backoff: Backoff,
-    /// For a peer that is out of space: the `next_index` and the snapshot for which the missing entries were last found
-    /// to be no larger than the snapshot.
+    /// Caches a comparison for a peer that is out of space. For this `next_index` and this snapshot, the missing
+    /// entries are no larger than the snapshot, so the leader keeps sending entries.
     pub(super) smaller_than_snapshot: Option<(Index, SnapshotMeta)>,
     /// A recent time, and the leader's last index at that time. The peer keeps up if it reaches the index within an
     /// election timeout. Renewed at the first periodic heartbeat after it is reached or overdue.
@@ -281,9 +282,9 @@ impl Progress {
         }
     }
 
-    /// Handles a heartbeat response. If the peer has acknowledged no entries for a whole interval, they may be lost, so
-    /// one more message is sent even if the window is full. If a full peer ignores a probe, it has no space for the
-    /// entry, and the leader backs off.
+    /// Handles a heartbeat response. If nothing was sent or acknowledged since the last periodic heartbeat, the
+    /// messages in flight may be lost, so one more is sent even if the window is full. If a peer with a full disk
+    /// ignores a probe, it has no space for the entry, and the leader backs off.
     pub(super) fn on_heartbeat_answered(&mut self, now: Millis, is_full: bool) {
         self.is_full = Some(is_full);
         match &mut self.mode {

@@ -201,6 +201,7 @@ impl<S: Storage> Raft<S> {
             }
             Message::HeartbeatResponse { round, is_full, moved, .. } => {
                 self.handle_heartbeat_response(now, from, round, is_full)?;
+                // `moved` also lists the members from whose data `keva recover` has made a new cluster (`is_separate`).
                 let separated = moved.iter().filter(|member| member.is_separate);
                 separated.map(|member| member.id).try_for_each(|id| self.handle_separation(now, id))?;
             }
@@ -333,8 +334,8 @@ impl<S: Storage> Raft<S> {
     /// Starts a sync unless one is running, and returns the output that completed syncs have released. If nothing is
     /// waiting to be written, held messages are released at once.
     ///
-    /// The call can win an election, which appends an entry that needs another sync: see
-    /// [`next_deadline`](Raft::next_deadline).
+    /// A candidate counts its own vote only when that is durable, so it can become the leader in this call. It then
+    /// appends an entry that needs another sync: see [`next_deadline`](Raft::next_deadline).
     ///
     /// # Errors
     /// When the disk fails.

@@ -64,6 +64,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
+    /// Handles the next forwarded write. Returns whether one left the queue: it was appended, refused or dropped.
     fn propose_forwarded(&mut self, time: LogicalTime) -> Result<bool, StorageError> {
         let Some(mut payload) = self.leadership.take_held() else { return Ok(false) };
         if deadline_of(&payload).is_some_and(|deadline| time - deadline > STANDSTILL_MS) {
@@ -72,6 +73,7 @@ impl<S: NodeStorage> Replica<S> {
         }
         match self.propose_write(&mut payload, time)? {
             Proposal::Appended(_) => {}
+            // `refuse` only records the ID. `propose_placeholders` appends the entry that tells the origin.
             Proposal::DiskFull => self.leadership.refuse(&payload),
             Proposal::NotNow => {
                 self.leadership.put_back(payload);
@@ -81,6 +83,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(true)
     }
 
+    /// Handles the next write of this node's own clients. Returns whether one was appended or refused.
     fn propose_own(&mut self, now: Millis, time: LogicalTime) -> Result<bool, StorageError> {
         let Some(seq) = self.writes.next_to_offer(now) else { return Ok(false) };
         let mut payload = std::mem::take(self.writes.payload_mut(seq));

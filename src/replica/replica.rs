@@ -105,6 +105,8 @@ impl<S: NodeStorage> Replica<S> {
         let Config { id, seed, election_timeout_ms, .. } = config.raft;
         let before_first = before_first_context(seed);
         let mut raft = Raft::new(config.raft, storage, now)?;
+        // The settings describe a cluster of one: no other node is listed, and this node may found a cluster (a digest
+        // of 0 means that it only joins).
         let is_alone = config.digest != 0 && config.bootstrap.others.is_empty();
         check_cluster(raft.configuration(), &config.bootstrap, is_alone)?;
         raft.learn(now, config.bootstrap.own.clone())?;
@@ -147,6 +149,8 @@ impl<S: NodeStorage> Replica<S> {
         let (from, term) = (envelope.from, envelope.term);
         match envelope.message {
             Message::Forward { payloads } => self.on_forward(now, from, payloads),
+            // The peer names an earlier process of this node. If the current process cannot be its successor, this
+            // node's disk was replaced by an older copy.
             Message::StartKnown { process_id } => {
                 self.check_process_id(process_id)?;
                 self.on_trusted(from)?;
@@ -234,6 +238,7 @@ impl<S: NodeStorage> Replica<S> {
         let is_about_members = is_transfer || matches!(request, Request::Remove { .. });
         match request {
             _ if self.stopping && is_transfer => Some(NotApplied::Stopping),
+            // A timeout is reported as `NoLeader`. `is_stale`: a read that asks for local data, and so needs no leader.
             _ if deadline <= now && !request.is_stale() => Some(NotApplied::NoLeader),
             _ if !self.raft.is_member() => Some(NotApplied::NotReady),
             _ if !request.is_stale() && !is_about_members && self.is_cluster_given_up() => {

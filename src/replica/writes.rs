@@ -58,6 +58,7 @@ pub(crate) fn placeholder(reason: NotApplied) -> Command {
 }
 
 impl Writes {
+    /// The first write gets the sequence number `first_seq + 1`.
     pub(crate) fn new(origin: NodeId, incarnation: Incarnation, first_seq: u64) -> Writes {
         Writes {
             origin,
@@ -173,6 +174,8 @@ impl Writes {
         revision: Index,
         replies: &mut Vec<Reply>,
     ) {
+        // The outcome for a write that can never take effect. If the applied entry is a `placeholder`, that gives the
+        // reason.
         let overtaken = || {
             let command = Payload::decode(payload).map(|payload| payload.write.command);
             let mut reasons = [NotApplied::DiskFull, NotApplied::OutOfMemory].into_iter();

@@ -22,6 +22,7 @@ pub(super) struct ClientSocket {
     read_at: Millis,
     /// Requests in progress, including an open stream. Either all of them are writes, or none is.
     pub(super) tickets: Vec<Ticket>,
+    /// The requests in `tickets` are writes to the store. This is not about writing to the socket.
     is_writing: bool,
     /// Set if the last response is a stream.
     stream: Option<Stream>,
@@ -172,7 +173,7 @@ impl ClientSocket {
     /// of its buffer (possibly megabytes) is free, so a slow reader may have made progress without an event.
     pub(super) fn handle_deadline(&mut self, now: Millis) {
         self.is_writable = true;
-        // The write at the end of the turn gets the same error.
+        // An error can be ignored here: the write at the end of the turn fails again, and closes the connection.
         let _ = self.write(now, CLIENT_WRITE_BYTES_PER_TURN_MAX);
         self.connection.handle_deadline(now);
     }

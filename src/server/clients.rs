@@ -140,8 +140,8 @@ impl Clients {
         }
     }
 
-    /// Adds a connection that was accepted on `user_port`. At the limit, an idle connection is closed for it. If none is
-    /// idle, the new connection is refused with 503.
+    /// Adds a connection that was accepted on `user_port`. At the limit, a connection that is idle or lacks a required
+    /// token is closed for it. If there is none, the new connection is refused with 503.
     pub fn accept(&mut self, now: Millis, socket: Box<dyn Socket>) {
         let context = Rc::clone(&self.context);
         if self.table.count() >= self.connections_max {
@@ -181,8 +181,8 @@ impl Clients {
 
     /// Reads from the readable connections, up to a limit for each and a limit for all.
     ///
-    /// A request must not take longer than half of the time for which idempotency keys are kept. After a longer
-    /// standstill, all existing connections are therefore closed.
+    /// After a standstill of more than half the time for which idempotency keys are kept, all existing connections are
+    /// closed. An unread request may be a retry whose key is about to be forgotten, and could then run twice.
     pub fn read(&mut self, now: Millis) {
         if self.standstill.update(now) > IDEMPOTENCY_MS_MIN / 2 {
             self.table.keys().into_iter().for_each(|key| self.close(key));

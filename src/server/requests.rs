@@ -55,6 +55,8 @@ impl<S: NodeStorage> Node<S> {
                         .subscription()
                         .is_some_and(|subscription| subscription.begins_at_once(revision)) =>
             {
+                // The subscription can begin without a read barrier. `Reached` is the outcome of a barrier that was
+                // passed.
                 Some(Outcome::Reached)
             }
             _ => None,
@@ -137,6 +139,7 @@ impl<S: NodeStorage> Node<S> {
             Render::Wait(wait) if can_begin => return self.begin_wait(wait, reply),
             Render::Backup(stream) if can_begin => return self.begin_backup(&stream, ticket),
             Render::Ready { verbose } => render_ready(verbose, &reply, &self.view()),
+            // `GivenUp`: `keva recover` has made a new cluster that replaces this one.
             _ if reply.outcome == Outcome::NotApplied(NotApplied::GivenUp) => given_up(&self.view()),
             Render::TransferLeader => render_transfer(reply.outcome, &self.view()),
             Render::Remove { name } => render_remove(&name, reply.outcome, &self.view()),

@@ -11,7 +11,8 @@ use crate::storage::directory::{Directory, DiskChange, Helper};
 pub(crate) struct DiskThread<D: Directory> {
     /// `None` only during `drop`.
     batches: Option<Sender<Vec<DiskChange<D>>>>,
-    /// For each batch: whether all checks in it passed.
+    /// For each batch: `false` if bytes that were read back had a wrong checksum, or if there was no space to fill a
+    /// file.
     results: Receiver<io::Result<bool>>,
     thread: Option<JoinHandle<()>>,
 }

@@ -260,7 +260,8 @@ impl<D: Directory> Log<D> {
             older.forget_after(last.index);
         }
         self.active_mut().seal();
-        // Release the memory of two segments, because the previous one may have been read since its last append.
+        // Release the mapped pages of the sealed segment. Do it again for the one before, which may have been read
+        // since it was sealed.
         self.segments.iter().rev().take(2).for_each(|segment| segment.file.release());
         while let Some(empty) = self.segments.pop_if(|segment| segment.is_empty()) {
             // Not synced: if the file reappears after a crash, the new segment invalidates it.

@@ -1,7 +1,7 @@
 //! A segment: one file of the log. It is fully allocated before its first use, and append-only.
 //!
 //! ```text
-//!  0                      48    56            64           72          80           88     96          100
+//!  0                 48    56            64           72          80           88     96          100
 //!  | stamp (KEVASEG) | seq | incarnation | base index | base term | valid from | salt | chain crc | size |
 //!  104
 //!  | stale end | zeros |
@@ -19,8 +19,8 @@
 //!
 //! The file of an old segment is reused as it is, because zeroing it would cost as much as writing the log. Up to
 //! `stale end` it holds bytes from its previous use. They never pass as records, because no two segments have the same
-//! salt. So in that part, only bytes with this segment's salt are evidence of a write. After `stale end`, which is 0 in
-//! a new file, every non-zero byte is.
+//! salt. So in that part, only a record whose checksum matches this segment's salt shows that something was written.
+//! After `stale end`, any non-zero byte shows it. In a new file, `stale end` is 0.
 
 use crate::limits::{COUNTER_MAX, LOG_BUFFER_BYTES_MAX};
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entry};
@@ -228,7 +228,7 @@ impl<D: Directory> Segment<D> {
         for offset in (self.end..used.unwrap_or(stale_end)).step_by(RECORD_ALIGN_BYTES) {
             let distance = offset - self.end;
             match self.probe(offset) {
-                // The damaged records before this one have lower indexes.
+                // A record after the damage continues the log, so its index is at least the next one.
                 Probe::Valid(record) if record.entry.index() >= self.next_index() => {
                     leftover.synced_upto = leftover.synced_upto.max(record.synced_upto);
                     leftover.bytes = leftover.bytes.max(distance + record_bytes(record.entry.bytes().len()));
@@ -250,8 +250,8 @@ impl<D: Directory> Segment<D> {
         Ok(())
     }
 
-    /// Writes the records from `index` on again, and returns their size in bytes. What was read may come from the cache
-    /// of a kernel that failed to write it to the disk. Only a new write makes a sync cover it.
+    /// Rewrites the records that start at `index`, and returns their size in bytes. They may have been read from the
+    /// page cache after the kernel failed to write them to the disk. A sync covers them only if they are written again.
     pub(crate) fn rewrite_from(&mut self, index: Index) -> Result<usize, StorageError> {
         let start = self.find_offset(index).unwrap_or(self.end);
         for (offset, len) in chunks(start, self.end) {
@@ -320,7 +320,7 @@ impl<D: Directory> Segment<D> {
     pub(crate) fn write(&mut self) -> Result<(), StorageError> {
         /// Growing a buffer copies it, so the next one has capacity for a batch this many times as large as the last.
         const HEADROOM: usize = 4;
-        /// A full batch is one record over the limit.
+        /// The buffer is written only after it has reached the limit, so its last record can exceed the limit.
         const CAPACITY_MAX: usize = LOG_BUFFER_BYTES_MAX + LOG_BUFFER_BYTES_MAX / 8;
         let next = Vec::with_capacity((HEADROOM * self.unwritten.len()).min(CAPACITY_MAX));
         let records = std::mem::replace(&mut self.unwritten, next);

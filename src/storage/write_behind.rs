@@ -195,7 +195,7 @@ impl<D: Directory> WriteBehind<D> {
         self.change(DiskChange::Remove(name.to_owned()), "remove", name)
     }
 
-    /// Makes all names durable.
+    /// Queues a sync of the directory, which makes the file names durable.
     pub(crate) fn sync_names(&self) -> Result<(), StorageError> {
         self.change(DiskChange::SyncNames, "sync the names in", "")
     }
@@ -346,12 +346,13 @@ impl<D: Directory> OpenFile<D> {
         if queue.helper.is_some() {
             self.written.push((queue.next, offset, bytes));
         } else {
+            // `show` makes the written bytes visible to reads. For a real file it does nothing.
             D::show(&mut self.region, offset, &bytes);
         }
         Ok(())
     }
 
-    /// Makes everything written durable.
+    /// Queues a sync. Everything written so far is durable once the helper has executed it.
     pub(crate) fn sync(&mut self) -> Result<(), StorageError> {
         self.change("sync", DiskChange::Sync)
     }
@@ -394,9 +395,11 @@ impl<D: Directory> OpenFile<D> {
         }
     }
 
-    /// The error for a file that has the header of another file, which `what` describes. `is_there` says that the other
-    /// file exists under its own name. Then the operator has not mixed up `names`: the disk has written a block to the
-    /// wrong file.
+    /// The error for a file that has the header of another file. `what` describes that other file, and `names` is the
+    /// pattern of such file names, for example `seg-*.log`.
+    ///
+    /// `is_there`: the other file exists under its own name, so the disk has written a block to the wrong file.
+    /// Otherwise this file was renamed.
     pub(crate) fn misplaced(&self, what: &str, is_there: bool, names: &str) -> StorageError {
         if is_there {
             let detail = format!("it has the header of {what}, which was not written there");

@@ -262,8 +262,8 @@ impl ClientConnection {
         }
     }
 
-    /// Whether all output is sent. The caller then shuts down the writing half once, and keeps reading while
-    /// `wants_input`.
+    /// Whether the connection is closing and its last response is sent. The caller then shuts down the writing half
+    /// once, and keeps reading while `wants_input`.
     #[must_use]
     pub fn wants_shutdown_write(&self) -> bool {
         matches!(self.stage, ConnectionStage::Lingering { .. })

@@ -256,8 +256,8 @@ impl Outbox {
         is_next && self.output().is_empty()
     }
 
-    /// Whether reading should pause. One reason is that a response that may be very long is pending. So a connection
-    /// has at most one such response, in its last slot.
+    /// Whether reading should pause: too many requests or bytes are pending, or the last request may get a very long
+    /// response. So a connection waits for at most one such response, in its last slot.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
         // This runs about a dozen times for each request, usually with an empty queue.

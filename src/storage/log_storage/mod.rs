@@ -75,7 +75,8 @@ pub struct LogStorage<D: Directory> {
 }
 
 impl<D: Directory> LogStorage<D> {
-    /// Records the start in the hard state, durably. This also completes the setting aside of a damaged log.
+    /// Records the start in the hard state, durably. This also completes the setting aside of a damaged log. `slot` is
+    /// the record in the hard state file.
     pub(crate) fn start(
         log: Log<D>,
         snapshots: Snapshots<D>,
@@ -210,6 +211,8 @@ impl<D: Directory> LogStorage<D> {
             return Ok(true);
         }
         let checks_passed = !self.background.take_mismatch();
+        // If the batch filled a spare file, a failure means that the disk is full. Otherwise it means that the snapshot
+        // was not read back as it was written.
         if !self.log.spare.on_filled(checks_passed)? && !checks_passed {
             self.snapshots.is_corrupt = true;
         }
@@ -253,7 +256,7 @@ impl<D: Directory> LogStorage<D> {
         Ok(())
     }
 
-    /// Begins the next stage of finishing the draft.
+    /// Begins the next stage of finishing the draft. `expected` is set only for a snapshot from the leader.
     fn advance_finish(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
         let owner = self.log.maker.owner;
         if expected.is_some() && self.snapshots.is_at(DraftStage::Header) {
