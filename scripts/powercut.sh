@@ -32,9 +32,8 @@ usage_error() {
 }
 
 # Bugs that a power cut shows; some are also seen after a mere crash. The others need damage or a failing disk.
-readonly MUTANTS=(hard-state-not-synced log-before-hard-state log-begun-before-snapshot log-removed-before-snapshot
-    name-before-content names-not-synced older-slot-wins reused-before-renamed snapshot-before-hard-state
-    snapshot-named-before-header snapshot-not-synced tail-not-rewritten void-segments-count)
+readonly MUTANTS=(the-hard-state-is-synced the-hard-state-is-durable-before-the-log the-newest-hard-state-counts
+    the-log-stays-until-its-snapshot-is-durable a-file-s-name-is-durable-before-it-is-needed)
 
 images='' seed=1 mutants=()
 while (($# > 0)); do
@@ -143,6 +142,9 @@ rehearse 2>/dev/null || skip "ext4 over a loop device cannot be mounted"
 
 source=.
 if ((${#mutants[@]} > 0)); then
+    for mutant in "${mutants[@]}"; do
+        grep -qxF -- "$mutant" <(scripts/mutants.sh --list) || usage_error "there is no bug $mutant"
+    done
     source=$(scripts/mutants.sh --copy)
     target+=/mutants
 fi
@@ -165,7 +167,7 @@ if ((${#mutants[@]} == 0)); then
 fi
 missed=()
 for mutant in "${mutants[@]}"; do
-    printf '%-30s ' "$mutant"
+    printf '%-48s ' "$mutant"
     KEVA_MUTANT=$mutant run || missed+=("$mutant")
 done
 if ((${#missed[@]} > 0)); then

@@ -321,12 +321,12 @@ fn a_token_takes_no_rights_away_and_adds_its_own() {
     let headers = format!("Accept: text/html\r\n{}", bearer(&token));
     let said = client.tell("GET", "/v1/storage/key/db", &headers, "").member("detail");
     assert!(
-        said.contains("web may not read db; it may write own/, box/ and read app/, news/ besides"),
+        said.contains("web may not read db; it may write own/, box/ and also read app/, news/"),
         "{said}"
     );
     let mut client = self::client(&[(&token, Rights::default())], None);
     let said = client.tell("GET", "/v1/storage/keys", &headers, "").member("detail");
-    assert!(said.contains("may not read all keys; it may write nothing and read nothing besides"), "{said}");
+    assert!(said.contains("may not read all keys; it may write nothing and also read nothing"), "{said}");
 }
 
 /// No request leads to a command that only leaders propose. If one ever does, it needs all rights.

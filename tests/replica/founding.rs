@@ -153,6 +153,22 @@ fn a_new_process_is_listed_at_once() {
     assert_eq!(listed(&cluster, leader), (Some(process_id), LEVEL));
 }
 
+/// A peer's latest process has only called this node, and an earlier one answers when this node dials. The peer is asked
+/// about the latest process: its older disk knows the one from before.
+#[test]
+fn an_older_disk_is_asked_about_the_latest_process() {
+    let (mut cluster, leader) = Cluster::with_leader(3, 1);
+    let peer = cluster.others(leader)[0];
+    cluster.crash(peer);
+    let latest = introduce(&mut cluster, peer, 8, &[leader]);
+    let (now, mut sent) = (cluster.clock(leader), Vec::new());
+    let replica = cluster.replica_mut(leader);
+    replica.handle_peer_connected(now, peer, ProcessId { incarnation: Incarnation(7), process: 7 });
+    replica.drain_immediate(now, &mut sent).expect("memory works");
+    let question = Message::StartKnown { process_id: latest };
+    assert!(sent.iter().any(|envelope| envelope.to == peer && envelope.message == question), "{sent:?}");
+}
+
 /// A new node changes its address after the leader has added it, but before it has learned that.
 #[test]
 fn a_learner_may_move_before_it_is_reached() {

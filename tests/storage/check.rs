@@ -261,7 +261,7 @@ fn unsound_directories() {
 
     let disk = sample();
     disk.flip(SNAPSHOT, 4096 + 300_000, 1);
-    let chunk = "is damaged at byte 266240: the chunk from byte 262144";
+    let chunk = "is damaged at byte 266240: the chunk at byte 262144";
     assert_unsound(&disk, &[&format!("problem: /sim/{SNAPSHOT} {chunk}")]);
     disk.flip(SNAPSHOT, 70, 1);
     assert_unsound(

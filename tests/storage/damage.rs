@@ -243,7 +243,7 @@ fn an_older_hard_state_put_back() {
     append_synced(&mut storage, 2, &[b"two"]);
     drop(storage);
     disk.put("hard-state", &old);
-    assert!(damage(&disk).2.contains("it knows term 1, but the log has an entry of term 2"));
+    assert!(damage(&disk).2.contains("it has term 1, but the log has an entry of term 2"));
 }
 
 /// Segments of another working directory, or in each other's place.
@@ -389,7 +389,7 @@ fn files_of_a_newer_keva() {
     segment[14..16].copy_from_slice(&7_u16.to_le_bytes());
     restamp(&mut segment[..4096]);
     disk.put(SECOND, &segment);
-    assert!(refusal(&disk).contains("has format version 7, and this Keva starts nodes on version 2"));
+    assert!(refusal(&disk).contains("has format version 7, but this Keva needs version 2"));
 
     let (disk, _) = sample(false);
     let mut hard_state = disk.bytes("hard-state");
@@ -404,7 +404,7 @@ fn files_of_a_newer_keva() {
     let text = String::from_utf8(disk.bytes("keva.id")).unwrap();
     let newer = text.replace("format_version = 2", "format_version = 3\nsomething_new = 3");
     disk.put("keva.id", newer.as_bytes());
-    assert!(refusal(&disk).contains("has format version 3, and this Keva starts nodes on version 2"));
+    assert!(refusal(&disk).contains("has format version 3, but this Keva needs version 2"));
 }
 
 /// An undamaged entry of an unknown kind is a newer Keva's, not a torn tail.

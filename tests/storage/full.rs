@@ -1,4 +1,4 @@
-//! Full disks: growth is refused in time, upkeep continues while the reserve lasts, nothing is lost, and freed space is
+//! Full disks: growth is refused in time, essential writes continue while the reserve lasts, nothing is lost, and freed space is
 //! used again.
 
 use keva::raft::storage::{NodeStorage, Purpose, Storage};
@@ -51,7 +51,7 @@ fn filled(segments: usize) -> (SimDisk, SimStorage, Vec<(u64, Vec<u8>)>) {
     (disk, storage, all)
 }
 
-/// Growth stops while one whole segment is left. Upkeep uses that segment, and is then refused too, without an error.
+/// Growth stops while one whole segment is left. Essential writes use it, and are then refused too, without an error.
 /// Nothing is lost, even over a restart, and freed space is noticed.
 #[test]
 fn a_disk_that_gets_full() {
@@ -59,13 +59,13 @@ fn a_disk_that_gets_full() {
         let (disk, mut storage, mut all) = filled(segments);
         assert!(all.len() >= 4 * (segments - 1), "{} entries in {segments} segments", all.len());
         assert!(has_spare(&disk), "the reserve is there: {:?}", disk.names());
-        let mut upkeep = 0;
+        let mut essential = 0;
         while append_reserved(&mut storage, &[0xee; 300], Purpose::Essential) {
             all.push((1, vec![0xee; 300]));
-            upkeep += 1;
-            assert!(upkeep < 100, "the reserve never ends");
+            essential += 1;
+            assert!(essential < 100, "the reserve never ends");
         }
-        assert!(upkeep >= SEGMENT_CAPACITY / 400, "only {upkeep} entries fitted into the reserve");
+        assert!(essential >= SEGMENT_CAPACITY / 400, "only {essential} entries fitted into the reserve");
         assert!(!has_spare(&disk), "nothing is left: {:?}", disk.names());
         assert_eq!((contents(&storage), storage.is_full()), (all.clone(), true));
         // The hard state needs no new space.

@@ -242,7 +242,7 @@ fn what_is_covered_is_space() {
         append_synced(&mut storage, 1, &[&payload(9)]);
         appended += 1;
     }
-    // Eighteen files, minus those of the margin and the reserve for upkeep.
+    // Eighteen files, minus those of the margin and the reserve for essential writes.
     assert!(appended >= 12 * 4, "only {appended} entries: {:?}", disk.names());
     assert!(storage.reserve(PAYLOAD_BYTES, Purpose::Essential).unwrap() && storage.is_full());
 

@@ -61,7 +61,7 @@ fn a_read_checks_what_it_reads() {
     std::os::unix::fs::FileExt::write_all_at(&file, &[!all[SNAPSHOT_CHUNK_BYTES + 5]], place as u64).unwrap();
     assert!(storage.read_snapshot(0, 10).is_ok());
     let error = storage.read_snapshot(SNAPSHOT_CHUNK_BYTES as u64, 10).unwrap_err();
-    assert!(error.to_string().contains("the chunk from byte 262144 on"), "{error}");
+    assert!(error.to_string().contains("the chunk at byte 262144 of"), "{error}");
 }
 
 /// This works while the log still reaches back to the previous snapshot.
@@ -117,7 +117,7 @@ fn a_gap() {
     let storage = must_open(&without(&["seg-0000000004.log"]), 2);
     assert_eq!((storage.log_start(), storage.last_index()), (id(1, 16), Index(22)));
     let text = damaged(&without(&["seg-0000000004.log", "seg-0000000005.log"]));
-    assert!(text.contains("begins with entry 21 behind 20@1") && text.contains(&snapshot), "{text}");
+    assert!(text.contains("begins with entry 21 after 20@1") && text.contains(&snapshot), "{text}");
     let text = damaged(&without(&["seg-0000000006.log"]));
     assert!(text.contains("the file is missing"), "{text}");
 }

@@ -32,7 +32,7 @@ pub struct MemoryStorage {
 pub struct Space {
     /// In all.
     pub bytes: u64,
-    /// The part that only upkeep may use.
+    /// The part that only essential writes may use.
     pub reserve: u64,
 }
 

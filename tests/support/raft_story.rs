@@ -43,7 +43,7 @@ pub enum StoryCommand {
     Run(u64),
     /// Proposes commands, in order. Example: propose 1 a=1 b=2
     Propose(u64, #[arg(key, many)] Vec<(String, String)>),
-    /// Proposes commands that may use the disk's reserve. Example: upkeep 1 a=1
+    /// Proposes commands that may use the disk's reserve. Example: essential 1 a=1
     Essential(u64, #[arg(key, many)] Vec<(String, String)>),
     /// Proposes a command of so many bytes. Example: propose_large 1 600000
     ProposeLarge(u64, usize),
@@ -140,7 +140,7 @@ pub enum StoryCommand {
         #[arg(key)]
         margin: Option<u64>,
     },
-    /// The node's disk has space for this many bytes of entries and snapshots, the last ones only for upkeep. Without a
+    /// The node's disk has space for this many bytes of entries and snapshots, the last ones only for essential writes. Without a
     /// number there is no limit. Example: space 1 bytes=200 reserve=64
     Space {
         node: u64,

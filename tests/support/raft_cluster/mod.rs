@@ -231,7 +231,7 @@ impl Cluster {
         self.propose_for(id, payload, Purpose::Growth)
     }
 
-    /// Proposes a command for growth or upkeep.
+    /// Proposes a command for growth, or an essential one.
     pub fn propose_for(
         &mut self,
         id: NodeId,
