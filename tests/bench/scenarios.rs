@@ -14,6 +14,8 @@ use support::node_process::NodeProcess;
 
 /// The latency is measured in this many slices, each with its own measurement of the disk.
 const LATENCY_SLICES: u32 = 5;
+/// Keys that the latency part writes and reads.
+const LATENCY_KEYS: usize = 64;
 /// Syncs that measure the disk before each slice.
 const DISK_SYNCS_PER_SLICE: usize = 200;
 
@@ -91,11 +93,15 @@ pub fn latency(options: &Options) {
         ("write through a follower", follower, Kind::Write, Vec::new()),
         ("read through a follower", follower, Kind::Read, Vec::new()),
     ];
+    // A short slice on a slow machine does not write every key that the next slice reads.
+    let fill = options.plan(vec![cluster.client_address(leader)], Kind::Write, Keys::Each(LATENCY_KEYS));
+    run_without_errors(&Plan { connections: 1, duration: Duration::MAX, ..fill });
     for _ in 0..LATENCY_SLICES {
         for (_, position, kind, latencies) in &mut rows {
             let times = sync_times(&directory, DISK_SYNCS_PER_SLICE);
             disk.extend(times.unwrap_or_else(|error| panic!("{}: {error}", directory.display())));
-            let plan = options.plan(vec![cluster.client_address(*position)], *kind, Keys::Own);
+            let plan =
+                options.plan(vec![cluster.client_address(*position)], *kind, Keys::Shared(LATENCY_KEYS));
             let plan = Plan { connections: 1, duration: plan.duration / LATENCY_SLICES, ..plan };
             let outcome = run_without_errors(&plan);
             latencies.extend(outcome.latencies);
