@@ -18,20 +18,14 @@ pub(crate) enum Mention {
 /// What a file mentions, each with its line. `module` is the file's own path in the crate.
 pub(crate) fn mentions(source: &str, module: &[String]) -> Vec<(usize, Mention)> {
     let tokens = tokens(source);
-    let mut scanner = Scanner {
-        tokens: &tokens,
-        at: 0,
-        module: module.to_vec(),
-        inner: Vec::new(),
-        depth: 0,
-        found: Vec::new(),
-    };
+    let mut scanner = Scanner { tokens: &tokens, module: module.to_vec(), ..Scanner::default() };
     while scanner.at < tokens.len() {
         scanner.step();
     }
     scanner.found
 }
 
+#[derive(Default)]
 struct Scanner<'a> {
     tokens: &'a [Token],
     at: usize,

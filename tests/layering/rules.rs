@@ -163,7 +163,6 @@ impl Checker {
     /// All broken rules of one file below `src`.
     pub(crate) fn check_source(&self, file: &str, source: &str) -> Vec<Violation> {
         let mut rules: Vec<(usize, String)> = Vec::new();
-        rules.extend(length_rule(source));
         let module = module_path(file);
         let top = module.first().map_or("", String::as_str);
         let allowed = IMPORTS.iter().find(|(name, _)| *name == top).map(|(_, allowed)| *allowed);
@@ -177,9 +176,9 @@ impl Checker {
                 .or_else(|| if CORE.contains(&top) { self.core_rule(&mention) } else { None });
             rules.extend(rule.map(|rule| (line, rule)));
         }
-        let head = check_head(file, source);
+        let form = check_head(file, source).into_iter().chain(check_length(file, source));
         let violation = |(line, rule)| Violation::new(file, line, rule);
-        head.into_iter().chain(rules.into_iter().map(violation)).collect()
+        form.chain(rules.into_iter().map(violation)).collect()
     }
 
     fn everywhere(&self, file: &str, top: &str, mention: &Mention) -> Option<String> {
@@ -242,14 +241,9 @@ fn import_rule(top: &str, allowed: &[&str], mention: &Mention) -> Option<String>
 
 /// Limits the length of a file, so that readers can find things in it.
 pub(crate) fn check_length(file: &str, source: &str) -> Option<Violation> {
-    let (line, rule) = length_rule(source)?;
-    Some(Violation::new(file, line, rule))
-}
-
-fn length_rule(source: &str) -> Option<(usize, String)> {
     let lines = source.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or(source).lines().count();
     let rule = || format!("the file has {lines} lines; split it, {LINES_MAX} are allowed");
-    (lines > LINES_MAX).then(|| (lines, rule()))
+    (lines > LINES_MAX).then(|| Violation::new(file, lines, rule()))
 }
 
 /// Every file begins with a sentence about what it is.
