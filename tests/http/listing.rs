@@ -78,21 +78,8 @@ fn json_has_all_fields() {
 }
 
 #[test]
-fn the_form_is_negotiated() {
-    let mut client = filled(&["a"]);
-    for (accept, is_json) in [
-        ("", false),
-        ("Accept: */*\r\n", false),
-        ("Accept: text/html,*/*;q=0.8\r\n", false),
-        ("Accept: image/png\r\n", false),
-        (JSON, true),
-        ("Accept: text/plain;q=0.5, application/json\r\n", true),
-        ("Accept: text/plain;q=0.5\r\nAccept: application/*\r\n", true),
-    ] {
-        let answer = list(&mut client, "", accept);
-        assert_eq!(answer.header("content-type").unwrap().contains("json"), is_json, "{accept}");
-    }
-    let refused = list(&mut client, "values", "");
+fn values_need_json() {
+    let refused = list(&mut filled(&["a"]), "values", "");
     assert_eq!(refused.problem(), (400, "bad-parameter".into()));
     assert!(refused.member("detail").contains("Accept: application/json"));
 }

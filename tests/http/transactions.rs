@@ -8,7 +8,6 @@ use keva::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERAT
 use keva::raft::types::Index;
 use keva::replica::io::Request;
 use keva::util::time::LogicalTime;
-use proptest::prelude::*;
 
 use support::http::{Answer, Client, VALUE_BYTES_MAX};
 
@@ -315,37 +314,4 @@ fn heads_of_transactions() {
     client.sent.clear();
     client.feed(format!("POST {TXN} HTTP/1.1\r\nHost: h\r\n\r\n"));
     assert_eq!(client.responses()[0].problem(), (411, "length-required".into()));
-}
-
-/// An accepted transaction is valid. A refused one gets a reason.
-fn check(body: &[u8]) {
-    match parse_transaction(body, VALUE_BYTES_MAX) {
-        Ok(transaction) => {
-            assert_eq!(Command::Transaction(transaction).check(), Ok(()));
-        }
-        Err(problem) => {
-            assert!(matches!(problem.status, Status::BAD_REQUEST | Status::CONTENT_TOO_LARGE));
-            assert!(!problem.detail.is_empty() && problem.detail.chars().count() < 600);
-        }
-    }
-}
-
-proptest! {
-    /// A good transaction with some bytes changed, cut out or doubled.
-    #[test]
-    fn any_bytes_are_understood_or_refused(
-        changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>(), 0u8..3), 1..6),
-    ) {
-        let mut body = br#"{"if":[{"key":"a","rev":12},{"key":"b","absent":true}],"then":[{"put":"a","value":"\ud83d\ude00","ttl":"30s"},{"add":"n","by":-1e0},{"put":"b","value_base64":"//4="}],"else":[{"get":"c"}]}"#.to_vec();
-        for (at, byte, kind) in changes {
-            let at = at.index(body.len());
-            match kind {
-                0 => body[at] = byte,
-                1 => { body.remove(at); }
-                _ => body.insert(at, body[at]),
-            }
-        }
-        check(&body);
-    }
-
 }

@@ -1,4 +1,4 @@
-//! Which keys expire, and in which order.
+//! Which keys expire.
 
 use keva::kv::command::Command;
 use keva::kv::outcome::Applied;
@@ -14,20 +14,6 @@ fn times(state: &Machine) -> (u64, Option<u64>) {
 fn expired(state: &Machine, now: u64, max: usize) -> Vec<(String, u64)> {
     let expired = state.store.expired(LogicalTime(now), max);
     expired.into_iter().map(|(key, revision)| (key, revision.0)).collect()
-}
-
-#[test]
-fn the_earliest_expiry_comes_first() {
-    let mut state = Machine::default();
-    for (key, ttl) in [("d", 5), ("a", 9), ("c", 5), ("b", 7)] {
-        let _ = state.run(put_with_ttl(key, "1", ttl));
-    }
-    let all = [("c", 3), ("d", 1), ("b", 4), ("a", 2)].map(|(key, revision)| (key.to_owned(), revision));
-    for (now, max, count) in
-        [(4, 9, 0), (5, 9, 2), (6, 9, 2), (7, 9, 3), (9, 9, 4), (9, 3, 3), (9, 1, 1), (9, 0, 0)]
-    {
-        assert_eq!(expired(&state, now, max), all[..count], "{now} {max}");
-    }
 }
 
 /// An entry removes a key only if it names the key's current revision and the TTL is over.

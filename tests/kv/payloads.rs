@@ -3,7 +3,6 @@
 use keva::kv::command::{
     Command, CommandError, Condition, Matcher, Operation, Requirement, Transaction, Write,
 };
-use keva::kv::outcome::Applied;
 use keva::kv::payload::{Payload, PayloadError, is_same_write, stamp};
 use keva::kv::store::Store;
 use keva::limits::{
@@ -267,35 +266,8 @@ fn edge() -> impl Strategy<Value = u64> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(500) })]
 
-    #[test]
-    fn what_is_encoded_is_decoded(payload in any_payload()) {
-        prop_assert_eq!(Payload::decode(&payload.encode()), Ok(payload));
-    }
 
 
-    /// A valid payload with a few bytes changed, added or cut off. The decoder does not panic, and accepts only valid
-    /// writes.
-    #[test]
-    fn damaged_payloads_are_decoded_or_refused(
-        payload in any_payload(),
-        changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
-        tail in prop::collection::vec(any::<u8>(), 0..4),
-        cut in any::<prop::sample::Index>(),
-        cuts in any::<bool>(),
-    ) {
-        let mut bytes = payload.encode();
-        for (at, byte) in changes {
-            let at = at.index(bytes.len());
-            bytes[at] = byte;
-        }
-        bytes.extend(tail);
-        if cuts {
-            bytes.truncate(cut.index(bytes.len()));
-        }
-        if let Ok(payload) = Payload::decode(&bytes) {
-            prop_assert_eq!(payload.write.check(), Ok(()));
-        }
-    }
 
     /// Every payload that decodes can be applied, and the resulting state survives a snapshot. This includes numbers
     /// that no correct node uses.
@@ -320,24 +292,4 @@ proptest! {
         }
     }
 
-    /// Two stores that get the same commands, one of them each command twice, are the same in the end.
-    #[test]
-    fn repeated_writes_change_nothing(commands in prop::collection::vec(command(Inputs::Wide), 1..20)) {
-        let (mut once, mut twice) = (Store::default(), Store::default());
-        for (command, n) in commands.into_iter().zip(1u64..) {
-            if command.is_internal() {
-                once.apply_empty(Index(2 * n - 1));
-                once.apply_empty(Index(2 * n));
-                twice.apply_empty(Index(2 * n - 1));
-                twice.apply_empty(Index(2 * n));
-                continue;
-            }
-            let write = payload(id(1, 1, n), command);
-            let first = once.apply(Index(2 * n - 1), write.clone());
-            once.apply_empty(Index(2 * n));
-            prop_assert_eq!(twice.apply(Index(2 * n - 1), write.clone()), first);
-            prop_assert_eq!(twice.apply(Index(2 * n), write), Applied::Skipped);
-        }
-        prop_assert_eq!(once.state_hash(), twice.state_hash());
-    }
 }

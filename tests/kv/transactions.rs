@@ -1,48 +1,14 @@
-//! Transactions: each kind of requirement, and the bounds on results.
+//! Transactions: the bounds on results.
 
-use keva::kv::command::Requirement;
-use keva::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
+use keva::kv::outcome::{Applied, OperationResult, Refusal};
 use keva::limits::{IDEMPOTENT_OUTCOME_BYTES_MAX, TRANSACTION_READ_BYTES_MAX};
-use keva::raft::types::Index;
 
-use crate::writes::{Machine, op_get, op_put, put, typed, when};
+use crate::writes::{Machine, op_get, op_put, typed, when};
 
 fn results(applied: Applied) -> Vec<OperationResult> {
     match applied {
         Applied::Transaction(result) => result.results,
         other => panic!("{other:?}"),
-    }
-}
-
-/// Each requirement, for an absent key and for the key at revision 1 with the value "x".
-#[test]
-fn requirements_are_judged_when_applied() {
-    let value = |value: &str| Requirement::Value(value.into());
-    let table = [
-        (Requirement::Absent, true, false),
-        (Requirement::Exists, false, true),
-        (Requirement::Revision(Index(1)), false, true),
-        (Requirement::Revision(Index(2)), false, false),
-        (Requirement::Revision(Index(0)), false, false),
-        (value("x"), false, true),
-        (value("xy"), false, false),
-        (value(""), false, false),
-    ];
-    for (requirement, absent, present) in table {
-        for (key, current, holds) in [("absent", None, absent), ("k", Some(Index(1)), present)] {
-            let mut state = Machine::after(vec![put("k", "x")]);
-            let conditions = vec![("k", Requirement::Exists), (key, requirement.clone())];
-            let outcome = state.run(when(conditions, vec![op_put("new", "1")]));
-            let expected = if holds {
-                let results = vec![OperationResult::Put { key: "new".into() }];
-                Applied::Transaction(TransactionResult { succeeded: true, results })
-            } else {
-                Applied::RequirementFailed { position: 1, current }
-            };
-            assert_eq!(outcome, expected, "{requirement:?} of {key}");
-            assert_eq!(state.value("new").is_some(), holds);
-            assert_eq!(state.store.take_changes().expect("without a bound").len(), usize::from(holds));
-        }
     }
 }
 

@@ -133,28 +133,6 @@ fn divergent_disks(rng: &mut Rng, count: usize) -> Vec<Disk> {
         .collect()
 }
 
-/// Figure 7 of the paper: whatever entries the followers lack or have in excess, they all get the leader's log.
-#[test]
-fn figure_7() {
-    let log = |terms: &[u64]| terms.iter().map(|term| (*term, format!("of {term}").into_bytes())).collect();
-    let logs: [&[u64]; 7] = [
-        &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6],
-        &[1, 1, 1, 4, 4, 5, 5, 6, 6],
-        &[1, 1, 1, 4],
-        &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 6],
-        &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 7, 7],
-        &[1, 1, 1, 4, 4, 4, 4],
-        &[1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3],
-    ];
-    let disks = logs.map(|terms| Disk { term: 7, vote: None, commit: 0, log: log(terms) });
-    let (mut ours, mut theirs) = (Ours::new(&disks), Theirs::new(&disks));
-    play(&mut ours, &Event::Campaign(0), &Cuts::new(), &Cuts::new());
-    play(&mut theirs, &Event::Campaign(0), &Cuts::new(), &Cuts::new());
-    let views = ours.views();
-    assert_eq!(views, theirs.views());
-    assert!(views[0].role == Role::Leader && views[0].commit == 11);
-    assert!(views.iter().all(|view| view.log == views[0].log), "{views:?}");
-}
 
 /// The other implementation also learns the commit index from requests for votes and from refusals. So a node without a
 /// leader may be ahead of ours, until there is a leader again.

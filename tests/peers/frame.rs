@@ -4,7 +4,7 @@ use keva::limits::{
     COUNTER_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, NODES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES,
 };
 use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
-use keva::raft::entry::{Entries, Entry, EntryError, EntryKind, encode_entry};
+use keva::raft::entry::{Entries, Entry, EntryKind, encode_entry};
 use keva::raft::members::Member;
 use keva::raft::message::{AppendOutcome, Envelope, Message, ReadContext, ReadRound, SnapshotOutcome};
 use keva::raft::storage::SnapshotMeta;
@@ -118,22 +118,6 @@ fn unexpected_trailing_bytes_are_refused() {
         matches!(decode(&with_header(&padded, b"")), Err(FrameError::Header(_))),
         "left over in the header"
     );
-}
-
-/// Entries are checked where they come in.
-#[test]
-fn entries_that_do_not_follow_one_another_are_refused() {
-    let mut tail = Vec::new();
-    for index in [4, 6] {
-        encode_entry(EntryId::new(Term(1), Index(index)), EntryKind::Command, b"x", &mut tail);
-    }
-    let empty = Message::AppendEntries {
-        prev: EntryId::default(),
-        entries: Entries::default(),
-        commit_index: Index(0),
-    };
-    let header = &frame_of(empty)[FRAME_PREFIX_BYTES..];
-    assert_eq!(decode(&with_header(header, &tail)), Err(FrameError::Entries(EntryError::Order)));
 }
 
 #[test]

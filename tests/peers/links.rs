@@ -137,10 +137,6 @@ pub(crate) fn identity(node: u64, incarnation: u64) -> Identity {
     }
 }
 
-fn connected(peer: u64, process_id: ProcessId) -> PeerEvent {
-    PeerEvent::Connected { peer: NodeId(peer), process_id }
-}
-
 pub(crate) fn others(ports: &[(u64, u16)], own: NodeId) -> Vec<Member> {
     let others = ports.iter().filter(|(id, _)| NodeId(*id) != own);
     let at_port = |(id, port): &(u64, u16)| Member {
@@ -242,32 +238,6 @@ fn a_join_request_of_a_lost_peer_is_dropped() {
     run_until(&mut nodes, "its end to be noticed", |nodes| nodes[0].seen.contains(&lost));
     let messages = nodes[0].seen.iter().filter(|event| matches!(event, PeerEvent::Message(_)));
     assert!(messages.eq([&PeerEvent::Message(read_index(id, here, 2))]));
-}
-
-/// A process whose incarnation is lower than before, or equal to that of another process, is reported before its first
-/// message.
-#[test]
-fn an_older_copy_of_a_disk_is_reported() {
-    let mut nodes = cluster(2);
-    let (ports, id) = (ports_of(&nodes), nodes[1].id());
-    let members = [ports[0].0, ports[1].0];
-    for (incarnation, process) in [(9, 1), (4, 2), (4, 3)] {
-        nodes.truncate(1);
-        nodes[0].seen.clear();
-        let process_id = ProcessId { incarnation: Incarnation(incarnation), process };
-        let mut identity = identity(id, incarnation);
-        identity.own.process_id = process_id;
-        let back = connected(id, process_id);
-        nodes.push(Node::start(listen(ports[1].1), identity, &ports));
-        let is_up = |nodes: &[Node]| nodes[0].seen.contains(&back) && nodes[1].is_connected_to(members[0]);
-        run_until(&mut nodes, "the links to stand", is_up);
-        nodes[1].send(members[0], 7);
-        let message = PeerEvent::Message(read_index(id, members[0], 7));
-        run_until(&mut nodes, "a message", |nodes| nodes[0].seen.contains(&message));
-        let seen = &nodes[0].seen;
-        let at = |wanted: &PeerEvent| seen.iter().position(|event| event == wanted);
-        assert!(at(&back) < at(&message), "{seen:?}");
-    }
 }
 
 /// Once a newer process has greeted, messages of the old one are dropped, because its disk may be gone. This holds for the

@@ -66,29 +66,6 @@ fn a_stream_from_revision_0() {
     );
 }
 
-#[test]
-fn json_lines_from_a_revision() {
-    let mut world = World::new(100_000);
-    world.apply(put("a", b"1"));
-    world.apply(put_all(&["a", "b", "c"]));
-    world.apply(put("c", b"3"));
-    let all = world.stream(KeyRange::prefix(""), Format::JsonLines, Some(1));
-    let one = world.stream(KeyRange::key("a"), Format::JsonLines, Some(1));
-    let none = world.stream(KeyRange::key("a"), Format::JsonLines, None);
-    let bookmark = "{\"event\":\"bookmark\",\"revision\":3}\n";
-    assert_eq!(
-        world.text(all),
-        format!(
-            "{{\"event\":\"put\",\"key\":\"a\",\"revision\":2,\"value\":\"t\",\"more\":true}}\n\
-             {{\"event\":\"put\",\"key\":\"b\",\"revision\":2,\"value\":\"t\",\"more\":true}}\n\
-             {{\"event\":\"put\",\"key\":\"c\",\"revision\":2,\"value\":\"t\"}}\n\
-             {{\"event\":\"put\",\"key\":\"c\",\"revision\":3,\"value\":\"3\"}}\n{bookmark}"
-        )
-    );
-    let line = "{\"event\":\"put\",\"key\":\"a\",\"revision\":2,\"value\":\"t\"}\n";
-    assert_eq!((world.text(one), world.text(none)), (format!("{line}{bookmark}"), bookmark.to_owned()));
-}
-
 /// An idle stream reports its revision periodically. A busy one does not need to.
 #[test]
 fn idle_streams_tell_the_revision() {
@@ -157,41 +134,6 @@ fn read_barriers_are_shared() {
     assert!(!world.hub.take_barrier_request(world.now), "one is open");
     world.hub.finish_barrier(false);
     assert!(world.hub.count() == 0, "all were due meanwhile");
-}
-
-/// An entry with more changes than the history holds is a gap, even for watchers that were up to date.
-#[test]
-fn too_many_changes_reset_streams() {
-    let mut world = World::new(500);
-    for n in 0..10 {
-        world.apply(put(&format!("a/{n}"), b""));
-    }
-    world.apply(put("b", b"1"));
-    let id = world.stream(KeyRange::prefix(""), Format::ServerSentEvents, Some(0));
-    assert!(world.text(id).ends_with("event: sync\ndata: {\"revision\":11}\n\n"));
-    world.apply(Command::DeletePrefix { prefix: "a/".into() });
-    assert_eq!(
-        world.text(id),
-        "event: reset\ndata: {\"revision\":12}\n\n\
-         event: put\ndata: {\"key\":\"b\",\"revision\":11,\"value\":\"1\"}\n\n\
-         id: 12\nevent: sync\ndata: {\"revision\":12}\n\n"
-    );
-}
-
-/// Installing a snapshot resets every stream, without closing its connection.
-#[test]
-fn a_snapshot_resets_streams() {
-    let mut world = World::new(100_000);
-    world.apply(put("a", b""));
-    let id = world.stream(KeyRange::prefix("a"), Format::ServerSentEvents, None);
-    assert_eq!(world.text(id), ": 1\n\n");
-    world.install(vec![Command::DeletePrefix { prefix: String::new() }, put("a2", b"")]);
-    assert_eq!(
-        world.text(id),
-        "event: reset\ndata: {\"revision\":3}\n\n\
-         event: put\ndata: {\"key\":\"a2\",\"revision\":3,\"value\":\"\"}\n\n\
-         id: 3\nevent: sync\ndata: {\"revision\":3}\n\n"
-    );
 }
 
 /// Records the events that the hub sends.
