@@ -5,24 +5,35 @@ use std::sync::Arc;
 
 use keva::raft::entry::{Entry, EntryKind, encode_entry};
 use keva::raft::storage::{NodeStorage, Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, Term};
+use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use keva::storage::{DataDir, LogStorage, RecoveryReport, StorageOptions};
 use keva::util::hash::fnv1a_64;
 use keva::util::rng::Rng;
+use serde::{Deserialize, Serialize};
 
 use crate::content;
 
 /// Keva's storage on a real file system.
 pub(crate) type Node = LogStorage<DataDir>;
 
+/// How a hard state is written in a note.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "HardState")]
+pub(crate) struct HardStateFields {
+    term: Term,
+    vote: Option<NodeId>,
+    commit_index: Index,
+}
+
 /// Everything that an open storage shows.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Found {
     pub(crate) incarnation: u64,
     /// The node ID of the directory.
     pub(crate) number: u64,
     /// The log begins after this index.
     pub(crate) base: u64,
+    #[serde(with = "HardStateFields")]
     pub(crate) hard_state: HardState,
     /// The digest of each entry that the newest snapshot covers, as its content says.
     pub(crate) covered: Vec<u64>,
