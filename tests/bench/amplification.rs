@@ -90,8 +90,7 @@ fn under_load(options: &Options, cluster: &mut Cluster) {
 /// No requests. The nodes are restarted first, so that they scrub their files during the measurement.
 fn idle(options: &Options, cluster: &mut Cluster) {
     cluster.kill_at_once(&[0, 1, 2]);
-    (0..3).for_each(|position| cluster.node(position).start());
-    cluster.wait_all_ready();
+    cluster.start_all();
     while (0..3).any(|position| is_making_snapshot(&page(cluster.client_address(position)))) {
         std::thread::sleep(REST);
     }

@@ -13,9 +13,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The node's present page.
 pub fn page(node: SocketAddr) -> Metrics {
-    let answer = HttpClient::new(node).request("GET", "/metrics", &[], b"");
-    let answer = answer.unwrap_or_else(|failure| panic!("/metrics: {failure}"));
-    Metrics::parse(&answer.text()).unwrap_or_else(|error| panic!("/metrics: {error}"))
+    Metrics::parse(&HttpClient::new(node).ask("GET", "/metrics", &[], b"").text())
 }
 
 /// Whether a snapshot is being written.

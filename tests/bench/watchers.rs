@@ -197,8 +197,7 @@ fn write_paced(
         // A late writer does not catch up, because that would be a burst.
         next = (next + pause).max(Instant::now());
         let target = format!("/v1/storage/key/all/{number}/{}", count % 100);
-        let answer = client.request("PUT", &target, &[], value_of(start).as_bytes());
-        let answer = answer.unwrap_or_else(|failure| panic!("{target}: {failure}"));
+        let answer = client.ask("PUT", &target, &[], value_of(start).as_bytes());
         assert_eq!(answer.status, 200, "{}", answer.text());
         done.fetch_add(1, Ordering::SeqCst);
     }

@@ -148,10 +148,7 @@ impl Series<'_> {
         let start = Instant::now();
         let all: Vec<usize> = (0..self.cluster.len()).collect();
         self.cluster.kill_at_once(&all);
-        for node in &all {
-            self.cluster.node(*node).start();
-        }
-        self.cluster.wait_all_ready();
+        self.cluster.start_all();
         let mut tally = Tally { kills: all.len() as u64, ready: start.elapsed(), ..Tally::default() };
         let mut clients = self.clients();
         for writes in &self.earlier {

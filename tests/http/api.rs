@@ -211,10 +211,8 @@ fn conditions_of_writes() {
         ("?if_absent=true", "", "bad-parameter"),
     ];
     for (query, headers, code) in bad {
-        let mut client = Client::new();
-        let answer = client.tell("PUT", &format!("{K}{query}"), headers, "v");
+        let answer = Client::refusal("PUT", &format!("{K}{query}"), headers, "v");
         assert_eq!((answer.status, answer.member("code").as_str()), (400, *code), "{query} {headers}");
-        assert!(client.calls.is_empty());
     }
 }
 
@@ -338,16 +336,13 @@ fn nothing_is_ignored() {
         ("POST", "/livez", "", 405, "method-not-allowed"),
     ];
     for (method, target, headers, status, code) in rows {
-        let mut client = Client::new();
-        let answer = client.tell(method, target, headers, "body");
+        let answer = Client::refusal(method, target, headers, "body");
         assert_eq!(
             (answer.status, answer.member("code").as_str()),
             (*status, *code),
             "{method} {target} {headers}"
         );
         assert_eq!(answer.member("applied"), "no");
-        assert!(client.calls.is_empty(), "{method} {target}");
-        assert!(!client.is_closing(), "{method} {target}: the connection stays");
         let allow = match (*status, *target) {
             (405, K) => Some("GET, HEAD, POST, PUT, DELETE"),
             (405, "/v1/cluster/leader?to=host2") => Some("GET, HEAD, POST"),

@@ -23,8 +23,7 @@ fn calls(client: &mut Client) -> Vec<Call> {
 #[should_panic(expected = "answered once")]
 fn a_call_is_answered_once() {
     let mut client = Client::new();
-    client.connection.receive(client.now, (get("a") + &get("b")).as_bytes());
-    let calls = calls(&mut client);
+    let calls = client.receive(get("a") + &get("b"));
     client.connection.respond(client.now, calls[1].id, text("b"));
     client.connection.respond(client.now, calls[1].id, text("b"));
 }
@@ -34,8 +33,7 @@ fn a_call_is_answered_once() {
 fn continue_comes_in_order() {
     let head = format!("PUT {K} HTTP/1.1\r\nHost: h\r\nExpect: 100-Continue\r\nContent-Length: 3\r\n\r\n");
     let mut client = Client::new();
-    client.connection.receive(client.now, (get("a") + &head).as_bytes());
-    let first = calls(&mut client);
+    let first = client.receive(get("a") + &head);
     assert_eq!((first.len(), client.drain()), (1, 0), "the earlier response comes first");
     client.now = Millis(500_000);
     client.connection.handle_deadline(client.now);
@@ -78,8 +76,7 @@ fn continue_comes_in_order() {
 fn pipelines_are_bounded() {
     let mut client = Client::new();
     let many = get("k").repeat(200);
-    client.connection.receive(client.now, many.as_bytes());
-    let first = calls(&mut client);
+    let first = client.receive(many);
     assert_eq!(first.len(), PIPELINED_REQUESTS_MAX);
     assert!(!client.connection.wants_input());
     assert_eq!(client.connection.next_deadline(), Millis::NEVER, "the node is slow, not the client");
@@ -170,8 +167,7 @@ fn hanging_up_ends_a_wait() {
     }
     // Requests that do not wait get their responses even after a half-close.
     let mut client = Client::new();
-    client.connection.receive(client.now, (get("a") + &wait).as_bytes());
-    let open = calls(&mut client);
+    let open = client.receive(get("a") + &wait);
     client.connection.receive_end(client.now);
     assert!(!client.connection.is_finished());
     client.connection.respond(client.now, open[0].id, text("a"));
@@ -193,13 +189,10 @@ fn unsent_output_stops_reading() {
     client.feed(put("k", &value));
     client.sent.clear();
     client.connection.receive(client.now, get("k").repeat(64).as_bytes());
-    let mut answered = 0;
-    while let Some(Call { id, action }) = client.next_call() {
-        let response = client.node.answer(action);
-        client.connection.respond(client.now, id, response);
-        answered += 1;
-    }
+
+    client.answer_calls();
     assert!(!client.connection.wants_input());
+    let answered = client.calls.len() - 1;
     assert!(answered < 40, "{answered} responses wait");
     assert!(
         client.connection.memory_bytes() < UNSENT_BYTES_MAX + 64 * 1024,
@@ -236,10 +229,7 @@ fn long_values_in_small_writes() {
     client.feed(put("k", &value));
     client.sent.clear();
     client.connection.receive(client.now, (get("k") + &get("none") + &get("k")).as_bytes());
-    while let Some(Call { id, action }) = client.next_call() {
-        let response = client.node.answer(action);
-        client.connection.respond(client.now, id, response);
-    }
+    client.answer_calls();
     let mut step = 1;
     while !client.connection.output().is_empty() {
         let count = client.connection.output().len().min(step);
@@ -282,10 +272,7 @@ fn a_shared_value_is_counted_once() {
     for reader in &mut readers {
         reader.node.store = writer.node.store.clone();
         reader.connection.receive(reader.now, (get("k") + &get("k")).as_bytes());
-        while let Some(Call { id, action }) = reader.next_call() {
-            let response = reader.node.answer(action);
-            reader.connection.respond(reader.now, id, response);
-        }
+        reader.answer_calls();
     }
     let held: usize = readers.iter().map(|reader| reader.connection.memory_bytes()).sum();
     assert!(held < VALUE_BYTES_MAX + readers.len() * 4096, "{held} bytes");
@@ -453,8 +440,7 @@ fn shutdown() {
 
     // Everything that was received is answered; only the last answer ends the connection.
     let mut client = Client::new();
-    client.connection.receive(client.now, (get("a") + &get("b") + "GET /v1/sto").as_bytes());
-    let waiting = calls(&mut client);
+    let waiting = client.receive(get("a") + &get("b") + "GET /v1/sto");
     client.connection.start_shutdown(client.now);
     assert!(!client.connection.wants_input() && !client.connection.is_finished());
     for call in &waiting {
@@ -469,8 +455,7 @@ fn shutdown() {
 
     // More requests than may be open at once: all get a response.
     let mut client = Client::new();
-    client.connection.receive(client.now, get("k").repeat(70).as_bytes());
-    let first = calls(&mut client);
+    let first = client.receive(get("k").repeat(70));
     client.connection.start_shutdown(client.now);
     client.connection.respond(client.now, first[0].id, text("0"));
     client.connection.respond(client.now, first[1].id, text("1"));

@@ -326,11 +326,9 @@ fn deletion_by_prefix() {
         ("prefix=a", "If-Match: \"1\"\r\n", "bad-condition", "/v1/storage/txn"),
         ("all", "If-None-Match: *\r\n", "bad-condition", "/v1/storage/txn"),
     ] {
-        let mut client = Client::new();
-        let answer = client.tell("DELETE", &format!("{KEYS}?{query}"), headers, "");
+        let answer = Client::refusal("DELETE", &format!("{KEYS}?{query}"), headers, "");
         assert_eq!(answer.problem(), (400, code.into()), "{query} {headers}");
         assert!(answer.member("detail").contains(part), "{}", answer.member("detail"));
-        assert!(client.calls.is_empty());
     }
     match Client::understood("DELETE", &format!("{KEYS}?all&timeout=1s"), "", "") {
         Action::Submit { request: Request::Write(write), timeout_ms: Some(1_000), .. } => {

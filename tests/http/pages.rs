@@ -8,14 +8,14 @@ use keva::config::Rights;
 use keva::http::response::Response;
 use keva::peer::PeerLinkStatus;
 use keva::raft::members;
-use keva::raft::types::{ClusterId, EntryId, Index, NodeId, Term};
+use keva::raft::types::{EntryId, Index, NodeId, Term};
 use keva::replica::io::{
     MemberStatus, NotApplied, Outcome, PeerStatus, RemoveError, ReplicaStatus, RoleName, SnapshotDraft,
     SnapshotMeta, TransferError,
 };
 use keva::util::time::Millis;
 
-use support::http::{Client, node, reply, view};
+use support::http::{Client, TestNode, node, reply, view};
 
 const FIREFOX: &str = "Accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8\r\n";
 
@@ -53,29 +53,15 @@ pub(crate) fn json(response: &Response) -> serde_json::Value {
 
 pub(crate) fn status() -> ReplicaStatus {
     ReplicaStatus {
-        id: NodeId(1),
-        role: RoleName::Leader,
         term: Term(4),
         leader: Some(NodeId(1)),
         commit_index: Index(20),
         applied_index: Index(19),
         last_index: Index(21),
-        log_start: EntryId::default(),
-        snapshot: None,
-        snapshot_draft: None,
-        member_status: MemberStatus::Voter,
-        cluster: Some(ClusterId(7)),
-        configuration_index: Index(1),
-        is_full: false,
-        falls_behind: false,
-        join_error: None,
-        separated: Vec::new(),
-        knows_no_cluster: false,
-        awaits: Vec::new(),
-        leader_is_full: false,
         keys: 5,
         data_bytes: 50,
         peers: vec![PeerStatus { id: NodeId(2), match_index: Index(17), last_contact: None }],
+        ..TestNode::default().status()
     }
 }
 

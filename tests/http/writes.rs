@@ -134,11 +134,9 @@ fn wrong_parameters_of_writes() {
         ("PUT", "ttl=1s&ttl=2s", "more than once"),
     ];
     for (method, query, part) in rows {
-        let mut client = Client::new();
-        let answer = client.tell(method, &at(query), "", "1");
+        let answer = Client::refusal(method, &at(query), "", "1");
         assert_eq!(answer.status, 400, "{method} {query}");
         assert!(answer.member("detail").contains(part), "{query}: {}", answer.member("detail"));
-        assert!(client.calls.is_empty() && !client.is_closing(), "{method} {query}");
     }
 }
 

@@ -5,10 +5,8 @@ use keva::kv::outcome::{Applied, Refusal};
 use keva::kv::store::Store;
 use keva::raft::types::Index;
 
-use crate::writes::{
-    Machine, add, append, applied, delete, delete_prefix, id, payload, put, put_if, put_with_ttl, revisions,
-    summary, typed,
-};
+use crate::writes::{Machine, applied, id, payload, summary};
+use support::commands::{add, append, delete, delete_prefix, put, put_if, put_with_ttl, revisions, typed};
 
 /// RFC 9110, sections 13.1.1 and 13.1.2, for an absent key and for one at revision 1, empty or not.
 #[test]

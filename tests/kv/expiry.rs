@@ -5,7 +5,8 @@ use keva::kv::outcome::Applied;
 use keva::raft::types::Index;
 use keva::util::time::LogicalTime;
 
-use crate::writes::{Machine, expire, put, put_with_ttl, summary};
+use crate::writes::{Machine, summary};
+use support::commands::{expire, put, put_with_ttl};
 
 fn times(state: &Machine) -> (u64, Option<u64>) {
     (state.store.logical_time().0, state.store.next_expiry().map(|end| end.0))

@@ -6,7 +6,8 @@ use keva::kv::history::{Change, ChangeKind, History};
 use keva::raft::types::Index;
 use proptest::prelude::*;
 
-use crate::writes::{Machine, typed};
+use crate::writes::Machine;
+use support::commands::typed;
 
 fn revisions(history: &History) -> Vec<u64> {
     let numbers = history.first_number()..history.next_number();

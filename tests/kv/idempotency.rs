@@ -9,7 +9,8 @@ use keva::raft::types::Index;
 use keva::util::time::LogicalTime;
 
 use crate::snapshots::snapshot;
-use crate::writes::{Machine, add, append, delete, id, op_get, put, put_if, typed, when};
+use crate::writes::{Machine, id};
+use support::commands::{add, append, delete, op_get, put, put_if, typed, when};
 
 fn repeated(revision: u64, first: Applied) -> Applied {
     Applied::Repeated { revision: Index(revision), first: Box::new(first) }

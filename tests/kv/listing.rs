@@ -6,7 +6,8 @@ use keva::kv::store::Store;
 use keva::limits::{LISTED_OVERHEAD_BYTES, PAGE_BYTES_MAX};
 use proptest::prelude::*;
 
-use crate::writes::{applied, put, typed};
+use crate::writes::applied;
+use support::commands::{put, typed};
 
 /// Counts two keys at a time.
 fn counted(store: &mut Store, range: &KeyRange) -> u64 {

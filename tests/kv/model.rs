@@ -18,7 +18,8 @@ use proptest::prelude::*;
 
 use crate::snapshots::{HEADER_BYTES, ITEM_HEADER_BYTES, RECORD_HEADER_BYTES, SESSION_BYTES, snapshot};
 use crate::strategies::{Inputs, command};
-use crate::writes::{expire, id};
+use crate::writes::id;
+use support::commands::expire;
 
 // ---- what should happen ---------------------------------------------------------------------------
 

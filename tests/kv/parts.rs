@@ -9,7 +9,8 @@ use keva::util::time::LogicalTime;
 use proptest::prelude::*;
 
 use crate::snapshots::snapshot;
-use crate::writes::{Machine, applied, delete, delete_prefix, id, put, put_with_ttl};
+use crate::writes::{Machine, applied, id};
+use support::commands::{delete, delete_prefix, put, put_with_ttl};
 
 /// Every second key has a TTL.
 fn filled<'a>(keys: impl Iterator<Item = &'a String>) -> Store {

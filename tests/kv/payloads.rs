@@ -15,9 +15,10 @@ use proptest::prelude::*;
 
 use crate::snapshots::snapshot;
 use crate::strategies::{Inputs, command};
-use crate::writes::{
-    add, append, delete, delete_prefix, expire, id, op_delete, op_get, op_put, payload, put, put_if,
-    put_with_ttl, revisions, typed, when,
+use crate::writes::{id, payload};
+use support::commands::{
+    add, append, delete, delete_prefix, expire, op_delete, op_get, op_put, put, put_if, put_with_ttl,
+    revisions, typed, when,
 };
 
 const HEADER_BYTES: usize = 34;

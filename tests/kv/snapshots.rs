@@ -12,9 +12,9 @@ use keva::limits::{
 use keva::raft::types::Index;
 use keva::util::time::LogicalTime;
 
-use crate::writes::{
-    Machine, add, applied, delete, delete_prefix, id, op_delete, op_get, payload, put, put_if, put_with_ttl,
-    revisions, typed, when,
+use crate::writes::{Machine, applied, id, payload};
+use support::commands::{
+    add, delete, delete_prefix, op_delete, op_get, put, put_if, put_with_ttl, revisions, typed, when,
 };
 
 pub(crate) const HEADER_BYTES: usize = 56;

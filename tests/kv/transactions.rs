@@ -3,7 +3,8 @@
 use keva::kv::outcome::{Applied, OperationResult, Refusal};
 use keva::limits::{IDEMPOTENT_OUTCOME_BYTES_MAX, TRANSACTION_READ_BYTES_MAX};
 
-use crate::writes::{Machine, op_get, op_put, typed, when};
+use crate::writes::Machine;
+use support::commands::{op_get, op_put, typed, when};
 
 fn results(applied: Applied) -> Vec<OperationResult> {
     match applied {

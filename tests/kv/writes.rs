@@ -1,83 +1,16 @@
-//! Short ways to build commands, and a state machine that numbers its own entries.
+//! A state machine that numbers its own entries.
 
-use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
+use keva::kv::command::{Command, Write};
 use keva::kv::history::{Change, ChangeKind};
 use keva::kv::outcome::Applied;
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::kv::store::Store;
-use keva::raft::types::{Incarnation, Index, NodeId};
+use keva::raft::types::{Incarnation, NodeId};
 use keva::util::time::LogicalTime;
 
 pub(crate) fn id(origin: u64, incarnation: u64, seq: u64) -> WriteId {
     WriteId { origin: NodeId(origin), incarnation: Incarnation(incarnation), seq }
-}
-
-pub(crate) fn put(key: &str, value: &str) -> Command {
-    put_if(key, value, Condition::default())
-}
-
-pub(crate) fn put_if(key: &str, value: &str, condition: Condition) -> Command {
-    Command::Put { key: key.into(), value: value.into(), content_type: None, condition, ttl_ms: None }
-}
-
-pub(crate) fn put_with_ttl(key: &str, value: &str, ttl_ms: u64) -> Command {
-    let (condition, ttl_ms) = (Condition::default(), Some(ttl_ms));
-    Command::Put { key: key.into(), value: value.into(), content_type: None, condition, ttl_ms }
-}
-
-pub(crate) fn typed(key: &str, value: &[u8], content_type: Option<&str>) -> Command {
-    let (content_type, condition) = (content_type.map(Into::into), Condition::default());
-    Command::Put { key: key.into(), value: value.into(), content_type, condition, ttl_ms: None }
-}
-
-pub(crate) fn delete(key: &str) -> Command {
-    Command::Delete { key: key.into(), condition: Condition::default() }
-}
-
-pub(crate) fn append(key: &str, value: &[u8], bytes_max: u64) -> Command {
-    Command::Append {
-        key: key.into(),
-        value: value.into(),
-        content_type: None,
-        condition: Condition::default(),
-        ttl_ms: None,
-        bytes_max,
-    }
-}
-
-pub(crate) fn add(key: &str, by: i64) -> Command {
-    Command::Add { key: key.into(), by, condition: Condition::default(), ttl_ms: None }
-}
-
-pub(crate) fn delete_prefix(prefix: &str) -> Command {
-    Command::DeletePrefix { prefix: prefix.into() }
-}
-
-pub(crate) fn expire(keys: &[(&str, u64)]) -> Command {
-    Command::Expire { keys: keys.iter().map(|(key, revision)| ((*key).into(), Index(*revision))).collect() }
-}
-
-/// A transaction without `otherwise`.
-pub(crate) fn when(conditions: Vec<(&str, Requirement)>, then: Vec<Operation>) -> Command {
-    let conditions = conditions.into_iter().map(|(key, requirement)| (key.into(), requirement)).collect();
-    Command::Transaction(Transaction { conditions, then, otherwise: None })
-}
-
-pub(crate) fn op_put(key: &str, value: &str) -> Operation {
-    Operation::Put { key: key.into(), value: value.into(), content_type: None, ttl_ms: None }
-}
-
-pub(crate) fn op_delete(key: &str) -> Operation {
-    Operation::Delete { key: key.into() }
-}
-
-pub(crate) fn op_get(key: &str) -> Operation {
-    Operation::Get { key: key.into() }
-}
-
-pub(crate) fn revisions(list: &[u64]) -> Option<Matcher> {
-    Some(Matcher::Revisions(list.iter().copied().map(Index).collect()))
 }
 
 /// A payload with time 0.

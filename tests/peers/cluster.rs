@@ -1,7 +1,7 @@
 //! A whole node in this process, with its loop in a thread and its disk in memory. Requests come over real sockets.
 
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::io::Read;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -12,36 +12,25 @@ use keva::config::Config;
 use keva::raft::types::{Incarnation, NodeId, ProcessId};
 use keva::server::clock::Clock;
 use keva::server::signals::Signals;
-use keva::server::{BatchSizes, Listeners, NodeSetup, RunError, run};
+use keva::server::{BatchSizes, Listeners, NodeSetup, run};
 use keva::util::uptime::uptime;
 
-use support::cluster::{PATIENCE, wait_for};
-use support::http_client::HttpClient;
+use support::cluster::wait_until;
+use support::http_client::{Connection, HttpClient, Request};
 use support::loopback::LoopbackAddress;
 use support::memory_storage::MemoryStorage;
 
 /// Signals reach every loop in this process, so the tests take turns.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// The address of the node. Nothing else on this machine uses it.
-fn address() -> &'static LoopbackAddress {
-    static ADDRESS: OnceLock<LoopbackAddress> = OnceLock::new();
-    ADDRESS.get_or_init(LoopbackAddress::take)
-}
-
-fn ip() -> Ipv4Addr {
-    address().ip()
-}
-
-fn configuration(limits: &str) -> Config {
-    let (ip, keva_port, user_port) = (ip(), address().keva_port(0), address().user_port(0));
+/// Runs `check` with the client address of a node that is ready.
+fn with_node(limits: &str, storage: MemoryStorage, clock: fn() -> Clock, check: impl FnOnce(SocketAddr)) {
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let address = LoopbackAddress::take();
+    let (ip, keva_port, user_port) = (address.ip(), address.keva_port(0), address.user_port(0));
     let node =
         format!("identity = 'host0'\naddress = '{ip}'\nkeva_port = {keva_port}\nuser_port = {user_port}");
-    let text = format!("[[node]]\n{node}\n[access]\nhost_names = ['x']\n{limits}");
-    Config::parse(&text, Path::new("keva.toml")).unwrap_or_else(|error| panic!("{error}\n{text}"))
-}
-
-fn run_node(config: &Config, storage: MemoryStorage, clock: Clock) -> Result<MemoryStorage, RunError> {
+    let config = &Config::parse(&format!("[[node]]\n{node}\n{limits}"), Path::new("keva.toml")).unwrap();
     let node = &config.nodes[0];
     let setup = NodeSetup {
         config,
@@ -53,17 +42,20 @@ fn run_node(config: &Config, storage: MemoryStorage, clock: Clock) -> Result<Mem
         seed: 0,
         batch_sizes: BatchSizes::default(),
     };
-    run(setup, Listeners::bind(config, node).unwrap(), Signals::take_over().unwrap(), clock)
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            run(setup, Listeners::bind(config, node).unwrap(), Signals::take_over().unwrap(), clock())
+                .unwrap();
+        });
+        let _stop = StopNodes;
+        wait_until("the node", || status((ip, user_port).into(), "/readyz") == Some(200));
+        check((ip, user_port).into());
+    });
 }
 
 /// The status of the answer to a GET on a connection of its own.
-fn status(port: u16, path: &str) -> Option<u16> {
-    let mut client = HttpClient::new((ip(), port).into());
-    Some(client.request("GET", path, &[("Connection", "close")], b"").ok()?.status)
-}
-
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    wait_for(what, || is_done().then_some(()));
+fn status(address: SocketAddr, path: &str) -> Option<u16> {
+    Some(HttpClient::new(address).request("GET", path, &[("Connection", "close")], b"").ok()?.status)
 }
 
 /// Stops the node even if a check fails, because the test cannot end before its thread does.
@@ -79,23 +71,16 @@ impl Drop for StopNodes {
 /// health checks and metrics.
 #[test]
 fn connections_are_limited() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let config = configuration("[limits]\nclient_connections = 2\n");
-    let port = config.nodes[0].user_port;
-    thread::scope(|scope| {
-        let node = scope.spawn(|| run_node(&config, MemoryStorage::default(), Clock::start()));
-        let stop = StopNodes;
-        let status = |path: &str| status(port, path);
+    with_node("[limits]\nclient_connections = 2\n", MemoryStorage::default(), Clock::start, |address| {
+        let status = |path: &str| status(address, path);
         let hold = |path: &str| {
-            let mut stream = TcpStream::connect((ip(), port)).unwrap();
-            stream.set_read_timeout(Some(PATIENCE)).unwrap();
-            stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).unwrap();
+            let mut stream = Connection::raw(address, Request::new("GET", path, &[], b"").bytes()).stream;
             let mut answer = [0; 1024];
             let count = stream.read(&mut answer).unwrap();
             answer[..count].starts_with(b"HTTP/1.1 200 ").then_some(stream)
         };
         let key = "/v1/storage/key/k";
-        wait_until("the node", || status("/readyz") == Some(200));
+
         let mut idle = hold("/livez").unwrap();
         let mut watching = Vec::new();
         wait_until("two watchers", || {
@@ -109,9 +94,6 @@ fn connections_are_limited() {
         }
         watching.pop();
         wait_until("a free connection", || status(key) == Some(204));
-        drop(watching);
-        drop(stop);
-        node.join().unwrap().unwrap();
     });
 }
 
@@ -135,34 +117,23 @@ fn interrupted_time() -> Duration {
 /// A TTL does not start before its request, even if the process is paused between reading the clock and writing.
 #[test]
 fn a_ttl_does_not_start_before_its_request() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let config = configuration("");
-    let port = config.nodes[0].user_port;
     let storage = MemoryStorage::default();
     let looks = Arc::clone(LOOKS.get_or_init(|| Arc::clone(&storage.looks)));
-    thread::scope(|scope| {
-        let node = scope.spawn(|| run_node(&config, storage, Clock::reading(interrupted_time)));
-        let stop = StopNodes;
-        wait_until("the node", || status(port, "/readyz") == Some(200));
-        let mut stream = TcpStream::connect((ip(), port)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        let mut ask = |head: &str| {
-            stream.write_all(format!("{head}\r\nHost: x\r\n\r\n").as_bytes()).unwrap();
-            let mut answer = [0; 1024];
-            let count = stream.read(&mut answer).unwrap();
-            String::from_utf8_lossy(&answer[..count]).into_owned()
-        };
-        // Sometimes the node is busy with something else, and the pause falls into another turn than the write.
-        for round in 0..30 {
-            assert!(ask("GET /livez HTTP/1.1").starts_with("HTTP/1.1 200 "));
-            STANDS_STILL_AFTER.store(looks.load(Ordering::SeqCst), Ordering::SeqCst);
-            let key = format!("/v1/storage/key/k{round}");
-            let written = ask(&format!("POST {key}?add=1&timeout=5m&ttl={}s HTTP/1.1", STANDSTILL_S / 2));
-            assert!(written.starts_with("HTTP/1.1 200 "), "{written}");
-            let found = ask(&format!("GET {key} HTTP/1.1"));
-            assert!(found.starts_with("HTTP/1.1 200 "), "round {round}: {found}");
-        }
-        drop(stop);
-        node.join().unwrap().unwrap();
-    });
+    with_node(
+        "",
+        storage,
+        || Clock::reading(interrupted_time),
+        |address| {
+            let mut client = HttpClient::new(address);
+            let mut ask = |method: &str, target: &str| client.ask(method, target, &[], b"").status;
+            // Sometimes the node is busy with something else, and the pause falls into another turn than the write.
+            for round in 0..30 {
+                assert_eq!(ask("GET", "/livez"), 200);
+                STANDS_STILL_AFTER.store(looks.load(Ordering::SeqCst), Ordering::SeqCst);
+                let key = format!("/v1/storage/key/k{round}");
+                assert_eq!(ask("POST", &format!("{key}?add=1&timeout=5m&ttl={}s", STANDSTILL_S / 2)), 200);
+                assert_eq!(ask("GET", &key), 200, "round {round}");
+            }
+        },
+    );
 }

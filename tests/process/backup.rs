@@ -1,7 +1,7 @@
 //! Backups of real nodes: `/v1/snapshot`, `keva backup` and `keva restore`.
 
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::{FileTypeExt as _, symlink};
 use std::os::unix::net::UnixListener;
@@ -9,13 +9,14 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::program::{outcome, read, write};
-use support::cluster::{Cluster, PATIENCE, wait_for};
-use support::http_client::HttpClient;
+use support::cluster::{Cluster, wait_until};
+use support::http_client::{Connection, HttpClient};
 use support::node_process::NodeProcess;
 
 /// This many values are more than the buffers of two sockets hold.
 const FILLING: usize = 20_000;
 const FILLING_VALUE_BYTES: usize = 1_000;
+const SNAPSHOT: &str = "GET /v1/snapshot HTTP/1.1\r\nHost: h\r\n\r\n";
 
 /// Runs a client command in `directory`. Returns its exit code, standard output and standard error.
 fn keva(directory: &Path, endpoint: SocketAddr, words: &[&str]) -> (i32, String, String) {
@@ -58,9 +59,7 @@ fn a_planted_part_file_is_refused(cluster: &Cluster) {
 /// A client that does not read blocks other backups, but no other request. If the node stops, the client can see that its
 /// backup is incomplete.
 fn one_backup_runs_at_a_time(cluster: &mut Cluster, node: usize) {
-    let mut slow = TcpStream::connect(cluster.client_address(node)).expect("it listens");
-    slow.set_read_timeout(Some(PATIENCE)).expect("a socket option");
-    slow.write_all(b"GET /v1/snapshot HTTP/1.1\r\nHost: h\r\n\r\n").expect("it reads");
+    let mut slow = Connection::raw(cluster.client_address(node), SNAPSHOT).stream;
     let mut received = vec![0];
     slow.read_exact(&mut received).expect("it begins");
     let mut client = cluster.client(node);
@@ -80,22 +79,19 @@ fn one_backup_runs_at_a_time(cluster: &mut Cluster, node: usize) {
 /// A node that is stopped during the read barrier does not start a snapshot that it could not finish.
 fn a_stopping_node_starts_no_backup(cluster: &mut Cluster, leader: usize, node: usize) {
     cluster.node(leader).pause();
-    let mut client = TcpStream::connect(cluster.client_address(node)).expect("it listens");
-    client.write_all(b"GET /v1/snapshot HTTP/1.1\r\nHost: h\r\n\r\n").expect("it reads");
+    let mut client = Connection::raw(cluster.client_address(node), SNAPSHOT);
     cluster.node(node).terminate();
-    wait_for("the node to stop", || TcpStream::connect(cluster.client_address(node)).is_err().then_some(()));
+    wait_until("the node to stop", || TcpStream::connect(cluster.client_address(node)).is_err());
     cluster.node(leader).resume();
-    let mut answer = String::new();
-    client.read_to_string(&mut answer).expect("an answer");
-    assert!(answer.starts_with("HTTP/1.1 503 ") && answer.contains("stopping"), "{answer}");
+    let answer = client.answer();
+    assert!(answer.status == 503 && answer.text().contains("stopping"), "{answer:?}");
     cluster.node(node).wait_exit();
     cluster.start_node(node);
 }
 
 /// The next backup can start when the client of the previous one has disconnected.
 fn a_disconnect_allows_the_next_backup(cluster: &Cluster, node: usize) {
-    let mut gone = TcpStream::connect(cluster.client_address(node)).expect("it listens");
-    gone.write_all(b"GET /v1/snapshot HTTP/1.0\r\n\r\n").expect("it reads");
+    let mut gone = Connection::raw(cluster.client_address(node), "GET /v1/snapshot HTTP/1.0\r\n\r\n").stream;
     gone.read_exact(&mut [0]).expect("it begins");
     drop(gone);
     saved(cluster, node);

@@ -3,7 +3,7 @@
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use crate::program::{read, start_all, write};
+use crate::program::{read, write};
 use support::cluster::{Cluster, ClusterOptions, report, wait_for};
 use support::disks::wait_said;
 use support::http_client::HttpClient;
@@ -138,7 +138,7 @@ fn foreign_data_is_refused() {
     let mut cluster = Cluster::create(&ClusterOptions::new(3));
     let own_config = named_cluster(&cluster, "home");
     (0..3).for_each(|node| cluster.node(node).set_config_file(&own_config));
-    start_all(&mut cluster);
+    cluster.start_all();
     let first = cluster.node(0).working_directory().to_owned();
     cluster.kill_at_once(&[0, 1]);
 

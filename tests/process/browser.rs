@@ -9,7 +9,7 @@ use keva::secrets::{Secret, Token};
 
 use crate::program::write;
 use support::browser::Browser;
-use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::cluster::{Cluster, ClusterOptions, report, wait_until};
 use support::http_client::HttpClient;
 
 const HOSTILE: &str = "<img src=x onerror='document.title = \"run\"'>";
@@ -146,7 +146,7 @@ fn a_browser_on_another_host_is_redirected_to_https() {
     let (secret, directory) = (Secret::random(), cluster.directory().to_owned());
     write(directory.join("keva.secret"), secret.to_text());
     cluster.node(0).start();
-    wait_for("the node", || cluster.is_ready(0).then_some(()));
+    wait_until("the node", || cluster.is_ready(0));
     let address = cluster.client_address(0);
     for path in ["/", "/help/api", "/metrics", "/v1/storage/keys?prefix=a%2F&limit=2"] {
         browser.open(&format!("http://{address}{path}"));

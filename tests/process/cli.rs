@@ -1,11 +1,12 @@
 //! The command line of the program: flags, environment variables, exit codes and error messages.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
 use crate::program::{keva, outcome, write};
-use support::cluster::{PATIENCE, wait_for};
+use support::cluster::wait_for;
+use support::disks::put;
+use support::http_client::HttpClient;
 use support::loopback::LoopbackAddress;
 
 const CONFIG: &str = "\
@@ -154,16 +155,6 @@ fn a_failure_ends_the_program_although_standard_error_is_full() {
     }
 }
 
-/// The response to a request that closes the connection. `None` if the node does not listen yet.
-fn ask(address: (Ipv4Addr, u16), request: &str) -> Option<String> {
-    let mut stream = TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
-    stream.write_all(request.as_bytes()).expect("the node reads");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("the node answers and closes");
-    Some(answer)
-}
-
 /// A node serves requests and stops cleanly even if it cannot write its log.
 #[test]
 fn a_node_works_although_standard_error_is_full() {
@@ -180,14 +171,10 @@ fn a_node_works_although_standard_error_is_full() {
     // At this level, every turn logs a line.
     command.args(["--config-file", "one.toml", "--node-identity", "one", "--log-level", "trace"]);
     let mut child = Running(command.stderr(writer).spawn().expect("it starts"));
-    let user = (ip, user_port);
-    wait_for("the node to live", || {
-        ask(user, "GET /livez HTTP/1.0\r\n\r\n").filter(|answer| answer.contains(" 200 "))
-    });
+    let mut client = HttpClient::new((ip, user_port).into());
+    wait_for("the node to live", || client.request("GET", "/livez", &[], b"").ok());
     for number in 0..50 {
-        let put = format!("PUT /v1/storage/key/k{number} HTTP/1.0\r\nContent-Length: 1\r\n\r\nx");
-        let answer = ask(user, &put).expect("it listens");
-        assert!(answer.ends_with("{\"done\":\"true\"}"), "{answer}");
+        assert_eq!(put(&mut client, &format!("k{number}"), "x").text(), r#"{"done":"true"}"#);
     }
     let pid = rustix::process::Pid::from_child(&child.0);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it runs");

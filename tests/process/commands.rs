@@ -8,7 +8,7 @@ use std::thread;
 use serde_json::Value;
 
 use crate::program::write;
-use support::cluster::{Cluster, wait_for};
+use support::cluster::{Cluster, wait_for, wait_until};
 use support::node_process::NodeProcess;
 
 /// Runs client commands with `KEVA_ENDPOINT` set.
@@ -207,7 +207,7 @@ fn conditions(shell: &Shell) {
     assert!(shell.run(&["keys", "expiring", "--long"]).contains("\t129600\t"));
     shell.fail(&["put", "expiring", "x", "--ttl", "3651d"], 2, "at most 3650d");
     shell.run(&["put", "short", "x", "--ttl", "50ms"]);
-    wait_for("the end of a key", || (shell.run_with(&["get", "short"], b"").code == 1).then_some(()));
+    wait_until("the end of a key", || shell.run_with(&["get", "short"], b"").code == 1);
 }
 
 fn read_head(stream: &mut TcpStream) -> Vec<u8> {

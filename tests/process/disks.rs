@@ -7,9 +7,8 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use crate::program::start_all;
-use support::cluster::{Cluster, ClusterOptions, report, wait_for};
-use support::disks::{SMALL_FILES, get, kill_all, put, wait_said, write_some};
+use support::cluster::{Cluster, ClusterOptions, report, wait_until};
+use support::disks::{SMALL_FILES, get, put, wait_said, write_some};
 use support::http_client::HttpClient;
 use support::http_message::Answer;
 use support::place::Place;
@@ -34,7 +33,7 @@ impl SmallDisk {
         }
         let disk = SmallDisk { path: path.to_owned() };
         cluster.node(0).set_working_directory(&path.join("workdir1"));
-        start_all(cluster);
+        cluster.start_all();
         Some(disk)
     }
 
@@ -132,9 +131,7 @@ fn a_full_disk_refuses_growth_and_recovers_by_itself() {
 
     let offset = cluster.node(0).log_length();
     disk.make_space();
-    wait_for("writes to be taken again", || {
-        (put(&mut client, "again", "there is space").status == 200).then_some(())
-    });
+    wait_until("writes to be taken again", || put(&mut client, "again", "there is space").status == 200);
     wait_said(&mut cluster, 0, offset, &["there is space again"]);
     write_some(&mut client, "after", 100, &mut kept);
     assert_all_there(&mut client, &kept);
@@ -148,9 +145,7 @@ fn delete_most(client: &mut HttpClient, kept: &mut Vec<Acknowledged>) {
         let deleted = client.ask("DELETE", &format!("/v1/storage/key/{}", gone.key), &[], b"");
         assert_eq!(deleted.status, 200, "{}", deleted.text());
     }
-    wait_for("writes to be taken again", || {
-        (put(client, "again", &"y".repeat(20_000)).status == 200).then_some(())
-    });
+    wait_until("writes to be taken again", || put(client, "again", &"y".repeat(20_000)).status == 200);
     assert_all_there(client, kept);
 }
 
@@ -179,9 +174,7 @@ fn values_are_overwritten_on_a_full_disk() {
             disk.fill();
         }
         for _ in 0..writes {
-            wait_for("a write that needs no space", || {
-                (put(&mut client, "k", &value).status == 200).then_some(())
-            });
+            wait_until("a write that needs no space", || put(&mut client, "k", &value).status == 200);
         }
     }
     cluster.node(0).kill();
@@ -203,9 +196,9 @@ fn deletions_free_space_on_a_full_follower() {
     place.check(&["delete", "--prefix", "big/"], 0, &format!("{written}\n"), "");
     assert_eq!(put(&mut client, "last", "small").status, 200);
     let last = "/v1/storage/key/last?consistency=stale";
-    wait_for("host1 to catch up", || (get(&mut full, last).text() == "small").then_some(()));
+    wait_until("host1 to catch up", || get(&mut full, last).text() == "small");
     cluster.wait_all_ready();
-    kill_all(&mut cluster);
+    cluster.kill_at_once(&[0, 1, 2]);
 }
 
 /// As on a 32-bit host: the disk has space, but the process has no address space left to map its files.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use keva::limits::STANDSTILL_MS;
 
 use crate::program::write;
-use support::cluster::{Cluster, ClusterOptions, wait_for};
+use support::cluster::{Cluster, ClusterOptions, wait_for, wait_until};
 use support::failover::{StopMethod, run_round};
 use support::http_client::Request;
 use support::workload::{assert_all_there, assert_none_there};
@@ -56,9 +56,7 @@ fn a_request_from_before_a_long_pause_is_not_applied() {
     cluster.node(0).pause();
     client.start(&add).expect("sent");
     let began = Instant::now();
-    wait_for("more than the request's time", || {
-        (began.elapsed() > 2 * Duration::from_millis(STANDSTILL_MS)).then_some(())
-    });
+    wait_until("more than the request's time", || began.elapsed() > 2 * Duration::from_millis(STANDSTILL_MS));
     cluster.node(0).resume();
     let late = client.finish(&add).expect("an answer");
     assert_eq!((late.status, late.text().contains("\"applied\":\"no\"")), (503, true), "{late:?}");

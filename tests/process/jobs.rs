@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::commands::Shell;
 use crate::program::write;
-use support::cluster::{Cluster, ClusterOptions, wait_for};
+use support::cluster::{Cluster, ClusterOptions, wait_for, wait_until};
 use support::place::Place;
 
 /// The command for `keva watch`: it saves the value, and reports an error if two instances run at once.
@@ -78,9 +78,7 @@ fn a_command_gets_each_value_once() {
     cluster.start_node(0);
     (0..3).for_each(|_| put("other", &"x".repeat(60_000)));
     write(place.directory.join("go"), "");
-    wait_for("the watch is back", || {
-        place.ask("GET", "/metrics", "").1.contains("\nkeva_watchers 1\n").then_some(())
-    });
+    wait_until("the watch is back", || place.ask("GET", "/metrics", "").1.contains("\nkeva_watchers 1\n"));
     put("k", "two,");
     let got = || fs::read_to_string(place.directory.join("got")).ok();
     assert_eq!(wait_for("the next value", || got().filter(|got| got.contains("two"))), "one,two,");
@@ -190,7 +188,7 @@ fn a_held_key_exists_while_its_command_runs() {
     assert_eq!(wait_for("the key again", value), "192.0.2.7:80");
     // After this, the key is no longer renewed.
     hold.kill().and_then(|()| hold.wait()).expect("it runs");
-    wait_for("the key to go", || value().is_none().then_some(()));
+    wait_until("the key to go", || value().is_none());
     assert_eq!(shell.run_with(&["hold", "web/b", "x", "--", "sh", "-c", "exit 7"], b"").code, 7);
     assert_eq!(shell.run(&["ls", "web/"]), "");
 }

@@ -13,9 +13,9 @@ use rustix::process::Signal;
 
 use crate::program::write;
 use crate::signals::has_handlers;
-use support::cluster::{Cluster, report, wait_for};
+use support::cluster::{Cluster, report, wait_until};
 use support::http_client::HttpClient;
-use support::http_message::AnswerParser;
+use support::http_message::take_answer;
 use support::place::{Place, Running, check_end, runs};
 
 type Check = fn(&Place);
@@ -136,7 +136,7 @@ fn signals_are_passed_on(place: &Place) {
     // A process that waits for a lock holds nothing, so a signal ends it as usual.
     assert_eq!(place.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
     let child = place.start(&["lock", "busy", "--", "echo", "never"]);
-    wait_for("its handlers", || has_handlers(child.0.id()).then_some(()));
+    wait_until("its handlers", || has_handlers(child.0.id()));
     child.send(Signal::TERM);
     let (code, output, errors) = child.end();
     assert_eq!((code, &*output, &*errors), (None, "", "keva: ended by SIGTERM\n"));
@@ -234,7 +234,7 @@ fn the_value_fences(place: &Place) {
     // This imitates a renewal whose response is lost.
     assert_eq!(place.ask("PUT", "/v1/storage/key/fence?ttl=30s", value).0, 200);
     let last = revision();
-    wait_for("another renewal", || (revision() > last).then_some(()));
+    wait_until("another renewal", || revision() > last);
     write(place.directory.join("go"), "");
     check_end(child, 0, "", "");
     assert_eq!(place.ask("POST", "/v1/storage/txn", &transaction).0, 412);
@@ -258,7 +258,7 @@ fn a_job_runs_once(place: &Place) {
     place.check(&tries, 0, "", "");
     place.check(&tries, 0, "", "");
     assert_eq!(place.file("tries").as_deref(), Some("x\nx\nx\n"));
-    wait_for("the key goes away", || (place.ask("GET", "/v1/storage/key/job", "").0 == 204).then_some(()));
+    wait_until("the key goes away", || place.ask("GET", "/v1/storage/key/job", "").0 == 204);
 }
 
 /// As when a service is started again before its old process has exited.
@@ -282,7 +282,7 @@ fn the_latest_hold_wins(place: &Place) {
         thread::sleep(Duration::from_millis(20));
     }
     end(second, "second");
-    wait_for("the first value again", || (value() == "first").then_some(()));
+    wait_until("the first value again", || value() == "first");
     let third = hold("third", "10m");
     end(first, "first");
     assert_eq!(value(), "third");
@@ -311,7 +311,7 @@ fn answers_may_be_lost(place: &Place) {
     let command = ["--", "sh", "-c", "until test -e renewed; do sleep 0.01; done"];
     let lock = [&with(&["lock", "relayed", "--ttl", TTL, "--wait", "0s"])[..], &command].concat();
     let lock = place.start(&lock);
-    wait_for("two renewals", || (asked.load(Ordering::SeqCst) >= before + 6).then_some(()));
+    wait_until("two renewals", || asked.load(Ordering::SeqCst) >= before + 6);
     write(place.directory.join("renewed"), "");
     check_end(lock, 0, "", "");
     assert!(asked.load(Ordering::SeqCst) >= before + 8, "given back");
@@ -335,7 +335,7 @@ fn a_job_that_never_started_leaves_no_key(place: &Place) {
         place.check(&[&words("2s")[..], &run].concat(), 125, "", "whether it was done is unknown");
         assert_eq!(place.ask("GET", &path, "").0, 204, "{command}");
         let child = place.start(&[&words("1h")[..], &run].concat());
-        wait_for("the key", || (place.ask("GET", &path, "").0 == 200).then_some(()));
+        wait_until("the key", || place.ask("GET", &path, "").0 == 200);
         child.send(Signal::TERM);
         assert_eq!(child.end(), (None, String::new(), "keva: ended by SIGTERM\n".into()));
         assert_eq!(place.ask("GET", &path, "").0, 204, "{command}");
@@ -381,15 +381,13 @@ fn lose_answers(relay: &TcpListener, node: SocketAddr, is_lost: impl Fn(usize, &
         let copy = |stream: &TcpStream| stream.try_clone().expect("another handle of the socket");
         let (mut from, mut to) = (copy(&client), copy(&node));
         thread::spawn(move || std::io::copy(&mut from, &mut to));
-        let (mut answer, mut parsed, mut part) = (Vec::new(), Vec::new(), [0; 4096]);
-        let mut parser = AnswerParser::new(false);
-        while parser.parse(&mut parsed).expect("HTTP").is_none() {
+        let (mut answer, mut part) = (Vec::new(), [0; 4096]);
+        while take_answer(&mut answer.clone(), false).expect("HTTP").is_none() {
             let count = node.read(&mut part).expect("the node answers");
             if count == 0 {
                 break;
             }
             answer.extend_from_slice(&part[..count]);
-            parsed.extend_from_slice(&part[..count]);
         }
         if !is_lost(number, &method) {
             client.write_all(&answer).expect("the client waits");
@@ -435,7 +433,7 @@ fn a_lock_with_paused_nodes() {
     let mut client = cluster.client(leader);
     let mut revision = || client.ask("GET", "/v1/storage/key/k", &[], b"").etag().expect("the lock is there");
     let first = revision();
-    wait_for("a renewal by another node", || (revision() > first).then_some(()));
+    wait_until("a renewal by another node", || revision() > first);
     for node in cluster.others(frozen) {
         cluster.node(node).pause();
     }

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::program::{append_config, change_config, read, save_directory, start_all, write};
-use support::cluster::{Cluster, ClusterOptions, wait_for};
+use crate::program::{append_config, change_config, read, save_directory, write};
+use support::cluster::{Cluster, ClusterOptions, wait_for, wait_until};
 use support::disks::{empty_directory, file_names, flip_bit, get, put, stop, wait_said, write_some};
 use support::http_client::HttpClient;
 use support::loopback::LoopbackAddress;
@@ -16,8 +16,7 @@ use support::workload::{Writer, assert_all_there};
 
 /// `/v1/cluster` of the node `by`.
 fn page(cluster: &Cluster, by: usize) -> serde_json::Value {
-    let text = get(&mut cluster.client(by), "/v1/cluster").text();
-    serde_json::from_str(&text).expect("JSON")
+    get(&mut cluster.client(by), "/v1/cluster").json()
 }
 
 /// The members as the node `by` knows them: the name, and whether the member votes.
@@ -30,7 +29,7 @@ fn members(cluster: &Cluster, by: usize) -> Vec<(String, bool)> {
 fn wait_members(cluster: &Cluster, by: usize, expected: &[(&str, bool)]) {
     let expected: Vec<(String, bool)> =
         expected.iter().map(|(name, votes)| ((*name).into(), *votes)).collect();
-    wait_for(&format!("{expected:?}"), || (members(cluster, by) == expected).then_some(()));
+    wait_until(&format!("{expected:?}"), || members(cluster, by) == expected);
 }
 
 /// The files of three nodes. The first one runs, with a keva.toml that names no other node.
@@ -183,7 +182,7 @@ fn an_old_disk_of_the_first_node_evicts_no_member() {
 fn the_only_voter_is_rolled_back() {
     let mut cluster = Cluster::create(&ClusterOptions::new(2).wait_time("0.5"));
     append_config(&cluster, "votes = false\n");
-    start_all(&mut cluster);
+    cluster.start_all();
     let roll_back = save_directory(&mut cluster, 0);
     let mut kept = Vec::new();
     write_some(&mut cluster.client(0), "kept", 20, &mut kept);
@@ -281,7 +280,7 @@ fn a_host_is_replaced() {
 fn a_read_only_node() {
     let mut cluster = Cluster::create(&ClusterOptions::new(4).wait_time("0.5"));
     append_config(&cluster, "votes = false\n");
-    start_all(&mut cluster);
+    cluster.start_all();
     let all = [("host1", true), ("host2", true), ("host3", true), ("host4", false)];
     wait_members(&cluster, 3, &all);
     cluster.node(2).kill();
@@ -296,9 +295,9 @@ fn a_read_only_node() {
     flip_bit(&directory, "a-needle");
     cluster.start_node(3);
     assert_eq!(get(&mut cluster.client(3), "/v1/storage/key/k").text(), "a-needle");
-    wait_for("the damaged files to go", || {
+    wait_until("the damaged files to go", || {
         let is_damaged = |name: &String| name.starts_with("damaged-");
-        (!file_names(&directory).iter().any(is_damaged)).then_some(())
+        !file_names(&directory).iter().any(is_damaged)
     });
 }
 
@@ -406,8 +405,8 @@ fn two_survivors_are_recovered() {
     join_again(&mut cluster, &[1]);
     wait_members(&cluster, 0, &[("host1", true), ("host2", false)]);
     let value = || get(&mut cluster.client(1), "/v1/storage/key/k").text();
-    wait_for("its keys", || (value() == "host2").then_some(()));
-    wait_for("no other cluster", || (!problems(&cluster, 0).contains("two clusters")).then_some(()));
+    wait_until("its keys", || value() == "host2");
+    wait_until("no other cluster", || !problems(&cluster, 0).contains("two clusters"));
 }
 
 // A majority comes back after the last node was recovered without it. The test follows both ways that the nodes advise.
@@ -426,12 +425,12 @@ fn a_majority_returns_after_a_recovery() {
         wait_problem(&cluster, 2, "that of host1, host2");
         let refused = put(&mut cluster.client(0), "k", "old");
         assert!(refused.status == 503 && refused.text().contains("given-up"), "{}", refused.text());
-        let detail: serde_json::Value = serde_json::from_str(&refused.text()).expect("JSON");
+        let detail = refused.json();
         let command =
             detail["detail"].as_str().and_then(|it| it.split("run: keva ").nth(1)).expect("a command");
         assert_eq!(get(&mut cluster.client(1), "/v1/storage/key/k").status, 503);
         let stale = || get(&mut cluster.client(1), "/v1/storage/key/k?consistency=stale").text();
-        wait_for("its log to be applied", || (stale() == "before").then_some(()));
+        wait_until("its log to be applied", || stale() == "before");
         if is_kept {
             let (code, text) = run(&command.split(' ').collect::<Vec<&str>>());
             assert_eq!(code, Some(0), "{text}");
@@ -488,7 +487,7 @@ fn problems(cluster: &Cluster, by: usize) -> String {
 }
 
 fn wait_problem(cluster: &Cluster, by: usize, text: &str) {
-    wait_for(text, || problems(cluster, by).contains(text).then_some(()));
+    wait_until(text, || problems(cluster, by).contains(text));
 }
 
 fn strict_status(cluster: &Cluster, by: usize) -> (Option<i32>, String) {

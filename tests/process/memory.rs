@@ -1,8 +1,8 @@
 //! A node frees the memory of deleted keys, and refuses writes before it runs out of memory.
 
 use crate::program::{change_config, read};
-use support::cluster::{Cluster, wait_for};
-use support::round::Round;
+use support::cluster::{Cluster, wait_until};
+use support::disks::{get, put};
 
 static VALUE: [u8; 100_000] = [7; 100_000];
 
@@ -16,15 +16,15 @@ fn mebibytes(cluster: &mut Cluster, position: usize, name: &str) -> u64 {
 #[test]
 fn memory_comes_back() {
     let mut cluster = Cluster::start(1);
-    let mut round = Round::new(&cluster);
+    let mut client = cluster.client(0);
     for number in 0..1_000 {
         // The small values stay, and lie between the large ones in memory.
-        round.put(&format!("small/{number}"), "v");
-        assert_eq!(round.ask("PUT", &format!("/v1/storage/key/large/{number}"), &[], &VALUE).status, 200);
+        assert_eq!(put(&mut client, &format!("small/{number}"), "v").status, 200);
+        assert_eq!(client.ask("PUT", &format!("/v1/storage/key/large/{number}"), &[], &VALUE).status, 200);
     }
     assert!(mebibytes(&mut cluster, 0, "VmRSS:") > 95);
-    assert_eq!(round.ask("DELETE", "/v1/storage/keys?prefix=large/", &[], b"").status, 200);
-    wait_for("the memory to come back", || (mebibytes(&mut cluster, 0, "VmRSS:") < 60).then_some(()));
+    assert_eq!(client.ask("DELETE", "/v1/storage/keys?prefix=large/", &[], b"").status, 200);
+    wait_until("the memory to come back", || mebibytes(&mut cluster, 0, "VmRSS:") < 60);
 }
 
 /// Only one follower has the limit, but all nodes refuse writes.
@@ -37,8 +37,9 @@ fn no_voter_goes_past_its_limit() {
     change_config(&mut cluster, small, "[limits]\n", "[limits]\nmemory_max = '64MiB'\n");
     cluster.start_node(small);
 
-    let mut round = Round::new(&cluster);
-    let mut put = |number: u32| round.ask("PUT", &format!("/v1/storage/key/k{number}"), &[], &VALUE);
+    let mut clients = [0, 1, 2].map(|node| cluster.client(node));
+    let mut put =
+        |number: usize| clients[number % 3].ask("PUT", &format!("/v1/storage/key/k{number}"), &[], &VALUE);
     let taken = (0..700).take_while(|number| put(*number).status == 200).count();
     assert!((200..450).contains(&taken), "{taken} values were taken");
     // The bound moves a little with each measurement.
@@ -50,15 +51,12 @@ fn no_voter_goes_past_its_limit() {
     assert!(mebibytes(&mut cluster, small, "RssAnon:") < 64);
     assert_eq!(put(0).status, 200, "a value that does not grow");
     let problem = format!("host{} has reached its memory limit", small + 1);
-    wait_for("all nodes to say so", || {
-        let is_refused =
-            round.ask("PUT", &format!("/v1/storage/key/{}", fastrand::u64(..)), &[], &VALUE).status == 507;
-        let pages = round.ask_all("GET", "/v1/cluster", &[]);
-        (is_refused && pages.iter().all(|page| page.text().contains(&problem))).then_some(())
+    wait_until("all nodes to say so", || {
+        let is_refused = put(fastrand::usize(2_000..)).status == 507;
+        let pages = [0, 1, 2].map(|node| get(&mut cluster.client(node), "/v1/cluster"));
+        is_refused && pages.iter().all(|page| page.text().contains(&problem))
     });
-    assert_eq!(round.get("/v1/storage/key/k1").body, VALUE);
-    assert_eq!(round.ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
-    wait_for("free memory", || {
-        (round.ask("PUT", "/v1/storage/key/new", &[], &VALUE).status == 200).then_some(())
-    });
+    assert_eq!(get(&mut clients[0], "/v1/storage/key/k1").body, VALUE);
+    assert_eq!(clients[1].ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
+    wait_until("free memory", || clients[2].ask("PUT", "/v1/storage/key/new", &[], &VALUE).status == 200);
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use keva::limits::SNAPSHOT_PART_BYTES_MAX;
 
-use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for, wait_until};
 use support::http_client::{HttpClient, Request};
 use support::metrics::Metrics;
 
@@ -17,8 +17,7 @@ pub(crate) fn metrics(client: &mut HttpClient) -> Metrics {
     assert_eq!(answer.status, 200);
     assert_eq!(answer.header("Content-Type"), Some("text/plain; version=0.0.4; charset=utf-8"));
     assert!(answer.body.len() < PAGE_BYTES_MAX, "{} bytes", answer.body.len());
-    let text = String::from_utf8(answer.body).expect("the page is UTF-8");
-    Metrics::parse(&text).unwrap_or_else(|error| panic!("{error}\n{text}"))
+    Metrics::parse(&String::from_utf8(answer.body).expect("the page is UTF-8"))
 }
 
 /// How much a sample has grown.
@@ -47,9 +46,9 @@ fn numbers_follow_what_happens() {
     }
     // The first links are reconnected once the cluster has an ID. Their messages are sent again with a heartbeat.
     for follower in cluster.others(leader) {
-        wait_for("a follower to have everything", || {
+        wait_until("a follower to have everything", || {
             let applied = metrics(&mut cluster.client(follower)).value("keva_applied_index");
-            (applied == before.value("keva_applied_index") + 20.0).then_some(())
+            applied == before.value("keva_applied_index") + 20.0
         });
     }
     let after = metrics(&mut client);
@@ -157,10 +156,10 @@ fn disk_process_and_watchers_are_measured() {
     let (free, size) = (page.value("keva_disk_free_bytes"), page.value("keva_disk_bytes"));
     assert!(0.0 < free && free <= size, "{free} of {size} bytes are free");
     let process = format!("/proc/{}/fd", cluster.node(0).pid());
-    wait_for("as many descriptors as the system says", || {
+    wait_until("as many descriptors as the system says", || {
         let (page, descriptors) = (metrics(&mut client), fs::read_dir(&process).expect("it runs").count());
         let is_same = page.value("process_open_fds") == descriptors as f64;
-        (is_same && page.value("process_max_fds") > descriptors as f64).then_some(())
+        is_same && page.value("process_max_fds") > descriptors as f64
     });
     let memory = page.value("process_resident_memory_bytes");
     assert!((1e6..1e9).contains(&memory) && memory <= page.value("process_virtual_memory_bytes"), "{memory}");
@@ -181,10 +180,10 @@ fn turns_do_not_count_the_wait() {
         metrics(&mut client);
         metrics(&mut client).value("keva_turn_duration_seconds_sum{snapshot=\"none\"}")
     };
-    wait_for("less time in turns than there was nothing to do", || {
+    wait_until("less time in turns than there was nothing to do", || {
         let before = spent();
         std::thread::sleep(WAIT);
-        (spent() - before < WAIT.as_secs_f64() / 2.0).then_some(())
+        spent() - before < WAIT.as_secs_f64() / 2.0
     });
 }
 

@@ -46,12 +46,6 @@ pub(crate) fn change_config(cluster: &mut Cluster, node: usize, from: &str, to: 
     cluster.node(node).set_config_file(&file);
 }
 
-/// Starts all nodes and waits until they are ready.
-pub(crate) fn start_all(cluster: &mut Cluster) {
-    (0..cluster.len()).for_each(|node| cluster.node(node).start());
-    cluster.wait_all_ready();
-}
-
 /// Copies a node's working directory. The returned function puts the copy in the place of the directory.
 pub(crate) fn save_directory(cluster: &mut Cluster, node: usize) -> impl FnOnce() + use<> {
     let directory = cluster.node(node).working_directory().to_owned();

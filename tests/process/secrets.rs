@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use keva::limits::CLIENT_IDLE_MS_MIN;
 
 use crate::metrics::metrics;
-use crate::program::{change_config, read, start_all, write};
-use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, PATIENCE, report, wait_for};
+use crate::program::{change_config, read, write};
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, PATIENCE, report, wait_for, wait_until};
 use support::disks::{stop, wait_said};
 use support::node_process::NodeProcess;
 use support::workload::Writer;
@@ -32,7 +32,7 @@ pub(crate) fn create(options: &ClusterOptions) -> Cluster {
 
 fn cluster(options: &ClusterOptions) -> Cluster {
     let mut cluster = create(options);
-    start_all(&mut cluster);
+    cluster.start_all();
     cluster
 }
 
@@ -142,9 +142,9 @@ fn a_wrong_secret_is_reported() {
         cluster.node(2).start();
         wait_said(&mut cluster, 0, offset, &["WARN", word, "copy secret_file from one node"]);
         wait_said(&mut cluster, 2, own_offset, &["WARN", "has secret", "copy secret_file from one node"]);
-        wait_for("the reason in the status", || {
+        wait_until("the reason in the status", || {
             let status = cluster.client(0).ask("GET", "/v1/cluster", &[], b"").text();
-            (status.contains("host3 is not connected: ") && status.contains("host3 has ")).then_some(())
+            status.contains("host3 is not connected: ") && status.contains("host3 has ")
         });
     }
 }

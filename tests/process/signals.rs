@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::program::write;
-use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
 use support::disks::wait_said;
 use support::place::{Place, Running, check_end, runs};
 
@@ -43,7 +43,7 @@ fn every_command_ends_at_signals() {
     for words in waiting {
         for (signal, name) in [(Signal::TERM, "SIGTERM"), (Signal::INT, "SIGINT"), (Signal::HUP, "SIGHUP")] {
             let child = place.start(words);
-            wait_for("its handlers", || has_handlers(child.0.id()).then_some(()));
+            wait_until("its handlers", || has_handlers(child.0.id()));
             child.send(signal);
             let (code, _, errors) = child.end();
             assert_eq!((code, errors), (None, format!("keva: ended by {name}\n")), "{words:?}");
@@ -74,7 +74,7 @@ fn a_backup_that_is_ended_leaves_nothing() {
         .write_all(b"HTTP/1.1 200 OK\r\n\r\n{\"keva_snapshot\":1,\"revision\":1,\"keys\":9}\n")
         .expect("it reads");
     let draft = place.directory.join("part.part");
-    wait_for("the draft", || draft.exists().then_some(()));
+    wait_until("the draft", || draft.exists());
     child.send(Signal::TERM);
     assert_eq!(child.end().2, "keva: ended by SIGTERM\n");
     assert!(!draft.exists() && !place.directory.join("part").exists());
@@ -159,7 +159,7 @@ fn a_script_at_a_terminal_ends_as_a_whole() {
     let mut terminal = at_a_terminal(&place, "\"$KEVA\" lock seat --ttl 10m -- sh job.sh; echo $? > code");
     let inner = place.wait_file("inner");
     terminal.0.stdin.as_mut().expect("it is piped").write_all(b"\x03").expect("it reads");
-    wait_for("the end of what Ctrl-C does not reach", || (!runs(&inner)).then_some(()));
+    wait_until("the end of what Ctrl-C does not reach", || !runs(&inner));
     place.check(&["lock", "seat", "--", "true"], 0, "", "");
 }
 
@@ -251,7 +251,7 @@ fn a_node_handles_signals() {
                   echo $! > pid; wait $!; echo $? > code";
     let _terminal = at_a_terminal(&place, script);
     let pid = place.wait_file("pid");
-    wait_for("the node", || cluster.is_ready(0).then_some(()));
+    wait_until("the node", || cluster.is_ready(0));
     send(&pid, Signal::HUP);
     assert_eq!(place.wait_file("code"), "0\n");
     assert!(place.file("log").expect("it has said something").contains("stopping"));

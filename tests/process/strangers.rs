@@ -1,11 +1,11 @@
 //! Connections made by mistake: to another cluster, or to the wrong port. No data changes, and the message says what to do.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::Read;
 
-use crate::program::{change_config, start_all};
-use support::cluster::{Cluster, ClusterOptions, PATIENCE};
+use crate::program::change_config;
+use support::cluster::{Cluster, ClusterOptions};
 use support::disks::{get, stop, wait_said};
+use support::http_client::Connection;
 
 // If two nodes have each created a cluster, the log says that one of them needs an empty directory.
 #[test]
@@ -27,18 +27,16 @@ fn different_ports_in_two_files_do_no_harm() {
     let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.3"));
     let port = cluster.peer_address(2).port();
     change_config(&mut cluster, 2, &format!("'{port}'"), &format!("'{}'", port + 100));
-    start_all(&mut cluster);
+    cluster.start_all();
 }
 
 // An HTTP client at the peer port is told the right port. Log lines call nodes by their names, not by their IDs.
 #[test]
 fn http_at_the_port_for_nodes_is_sent_to_the_other_one() {
     let mut cluster = Cluster::start(3);
-    let mut stream = TcpStream::connect(cluster.peer_address(0)).expect("it listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a time");
-    stream.write_all(b"GET /v1/storage/key/x HTTP/1.1\r\nHost: x\r\n\r\n").expect("a request");
+    let request = "GET /v1/storage/key/x HTTP/1.1\r\nHost: x\r\n\r\n";
     let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer and an end");
+    Connection::raw(cluster.peer_address(0), request).stream.read_to_string(&mut answer).expect("an end");
     let port = format!("user_port {}", cluster.client_address(0).port());
     assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains(&port), "{answer}");
     for node in 0..3 {

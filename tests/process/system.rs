@@ -10,7 +10,7 @@ use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
 use crate::program::write;
 use crate::secrets::{SETTINGS, create};
-use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
 use support::failover::wait_acknowledged;
 use support::workload::{Writer, assert_all_there, assert_none_there, write_once};
 
@@ -292,10 +292,10 @@ fn cut_one_way(cluster: &mut Cluster, leader_is_deaf: bool) {
             add_rule(*other, &format!("ip saddr {} drop", ip(leader)));
         }
     }
-    wait_for("another leader", || {
+    wait_until("another leader", || {
         let names: Vec<_> = others.iter().map(|other| cluster.leader_by(*other)).collect();
         let old = format!("host{}", leader + 1);
-        names.iter().all(|name| name.as_ref().is_some_and(|name| *name != old)).then_some(())
+        names.iter().all(|name| name.as_ref().is_some_and(|name| *name != old))
     });
     let new = format!("new {leader_is_deaf}");
     wait_for("a write without the old leader", || {

@@ -1,7 +1,7 @@
 //! HTTPS on the client port: with curl, with the client commands, and with broken handshakes.
 
-use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -12,7 +12,8 @@ use keva::secrets::Secret;
 use keva::secrets::certificate::{authority_pem, server_certificate};
 
 use crate::program::{read, write};
-use support::cluster::{Cluster, ClusterOptions, PATIENCE};
+use support::cluster::{Cluster, ClusterOptions};
+use support::http_client::Connection;
 use support::node_process::NodeProcess;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\n";
@@ -151,7 +152,7 @@ fn a_token_goes_only_to_the_node() {
 #[test]
 fn strangers_are_cut_off() {
     let mut cluster = start("head_timeout = '1s'\n", "", &[]);
-    let connect = || TcpStream::connect(cluster.client_address(0)).expect("it listens");
+
     let alert = [0x15, 3, 3, 0, 2, 2];
     // Handshakes that are invalid, that are too long, or that stop in the middle.
     for (bytes, answer, at_least_ms) in [
@@ -160,13 +161,8 @@ fn strangers_are_cut_off() {
         ([&[0x16, 3, 1, 0x40, 0, 1, 0, 0xff, 0xff][..], &[0; 0x3fff]].concat(), &[], 0),
         (vec![0x16, 3, 1, 0, 100, 1], &[], 900),
     ] {
-        let (start, mut received) = (Instant::now(), Vec::new());
-        let mut stream = connect();
-        stream.write_all(&bytes).expect("it reads");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
-        // A client that sends more than the node reads gets a reset.
-        let end = stream.read_to_end(&mut received).map_err(|error| error.kind());
-        assert!(matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset)), "it is not cut off: {end:?}");
+        let start = Instant::now();
+        let received = Connection::raw(cluster.client_address(0), bytes).rest();
         assert!(received.starts_with(answer) && received.len() < 10, "{received:?}");
         assert!(start.elapsed() >= Duration::from_millis(at_least_ms), "{:?}", start.elapsed());
     }

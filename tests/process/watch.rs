@@ -1,10 +1,10 @@
 //! Streams of changes and waiting requests, over real sockets of real nodes.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
 
-use support::cluster::{Cluster, ClusterOptions, PATIENCE, wait_for};
-use support::http_client::{HttpClient, Request};
+use support::cluster::{Cluster, ClusterOptions, wait_for};
+use support::http_client::{Connection, HttpClient, Request};
 use support::workload::write_once;
 
 /// A client that reads a stream as it comes.
@@ -14,16 +14,9 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn send(address: SocketAddr, request: &str) -> Watcher {
-        let mut stream = TcpStream::connect(address).expect("connect");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-        stream.write_all(request.as_bytes()).expect("send");
-        Watcher { stream, received: Vec::new() }
-    }
-
     fn open(address: SocketAddr, target: &str, headers: &str) -> Watcher {
-        let mut watcher =
-            Watcher::send(address, &format!("GET {target} HTTP/1.1\r\nHost: h\r\n{headers}\r\n"));
+        let request = format!("GET {target} HTTP/1.1\r\nHost: h\r\n{headers}\r\n");
+        let mut watcher = Watcher { stream: Connection::raw(address, request).stream, received: Vec::new() };
         let head = watcher.read_until("\r\n\r\n");
         assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
         watcher

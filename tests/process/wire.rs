@@ -1,73 +1,14 @@
 //! Raw HTTP/1.1 over real sockets. The rules of the protocol are tested in tests/http.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::io::Write;
+use std::net::Shutdown;
 use std::time::Duration;
 
 use crate::program::read;
-use support::cluster::{Cluster, ClusterOptions, PATIENCE};
+use support::cluster::{Cluster, ClusterOptions};
+use support::disks::put;
 use support::failover::make_leader;
-use support::http_message::{Answer, AnswerParser};
-
-/// A connection to the node, and the bytes received on it.
-struct Wire {
-    stream: TcpStream,
-    received: Vec<u8>,
-}
-
-impl Wire {
-    fn connect(cluster: &Cluster) -> Wire {
-        let stream = TcpStream::connect(cluster.client_address(0)).expect("connect");
-        stream.set_nodelay(true).expect("a socket option");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
-        Wire { stream, received: Vec::new() }
-    }
-
-    fn send(&mut self, bytes: impl AsRef<[u8]>) {
-        self.stream.write_all(bytes.as_ref()).expect("send");
-    }
-
-    /// Receives more. False when the node has closed its end.
-    fn receive(&mut self) -> bool {
-        let mut buffer = [0; 16 << 10];
-        match self.stream.read(&mut buffer) {
-            Ok(count) => {
-                self.received.extend_from_slice(&buffer[..count]);
-                count > 0
-            }
-            Err(error) if error.kind() == ErrorKind::ConnectionReset => false,
-            Err(error) => {
-                panic!("no more bytes ({error}) after {:?}", String::from_utf8_lossy(&self.received))
-            }
-        }
-    }
-
-    fn answer(&mut self) -> Answer {
-        let mut parser = AnswerParser::new(false);
-        loop {
-            if let Some(answer) = parser.parse(&mut self.received).expect("a proper answer") {
-                return answer;
-            }
-            if !self.receive() {
-                return parser.parse_end(&mut self.received).expect("an answer before the end");
-            }
-        }
-    }
-
-    #[track_caller]
-    fn assert_closed(&mut self) {
-        while self.receive() {}
-        assert!(self.received.is_empty(), "unexpected: {:?}", String::from_utf8_lossy(&self.received));
-    }
-}
-
-fn put(wire: &mut Wire, key: &str, value: &str) {
-    wire.send(format!(
-        "PUT /v1/storage/key/{key} HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n{value}",
-        value.len()
-    ));
-    assert_eq!(wire.answer().status, 200);
-}
+use support::http_client::Connection;
 
 #[test]
 fn pipelined_requests_are_answered_in_order() {
@@ -75,7 +16,6 @@ fn pipelined_requests_are_answered_in_order() {
     let mut cluster = Cluster::start(3);
     make_leader(&cluster, 1);
     cluster.wait_all_ready();
-    let mut wire = Wire::connect(&cluster);
     let mut requests = String::new();
     for number in 0..200 {
         requests += &format!(
@@ -85,7 +25,7 @@ fn pipelined_requests_are_answered_in_order() {
              GET /v1/storage/key/none HTTP/1.1\r\nHost: x\r\n\r\n"
         );
     }
-    wire.send(requests);
+    let mut wire = Connection::raw(cluster.client_address(0), requests);
     for number in 0..200 {
         assert_eq!(wire.answer().text(), r#"{"done":"true"}"#);
         assert_eq!(
@@ -101,15 +41,15 @@ fn pipelined_requests_are_answered_in_order() {
 #[test]
 fn half_closed_client_gets_all_its_answers() {
     let cluster = Cluster::start(1);
-    let mut wire = Wire::connect(&cluster);
-    wire.send(
+    let mut wire = Connection::raw(
+        cluster.client_address(0),
         "PUT /v1/storage/key/half HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhello\
          GET /v1/storage/key/half HTTP/1.1\r\nHost: x\r\n\r\n",
     );
     wire.stream.shutdown(Shutdown::Write).expect("close one half");
     assert_eq!(wire.answer().status, 200);
     assert_eq!(wire.answer().text(), "hello");
-    wire.assert_closed();
+    assert_eq!(wire.rest(), b"");
 }
 
 /// A client that sends its whole body before it reads still gets the error response, however long the body is.
@@ -129,14 +69,13 @@ fn refusals_arrive_after_any_body() {
         ("GET /livez HTTP/1.1\r\nX: ".into(), 431),
         ("nonsense\r\n\r\n".into(), 400),
     ] {
-        let mut wire = Wire::connect(&cluster);
-        wire.send(head.as_bytes());
+        let mut wire = Connection::raw(cluster.client_address(0), head.as_bytes());
         for _ in 0..64 {
-            wire.send(&chunk);
+            wire.stream.write_all(&chunk).expect("the node reads");
         }
         assert_eq!(wire.answer().status, status, "{head}");
         wire.stream.shutdown(Shutdown::Write).expect("shut down");
-        wire.assert_closed();
+        assert_eq!(wire.rest(), b"");
     }
 }
 
@@ -144,15 +83,15 @@ fn refusals_arrive_after_any_body() {
 #[test]
 fn client_that_does_not_read_blocks_no_other() {
     let cluster = Cluster::start_with(&ClusterOptions::new(1).settings("[limits]\nstall_timeout = '1h'\n"));
-    let mut writer = Wire::connect(&cluster);
-    put(&mut writer, "big", &"x".repeat(1 << 20));
-    let mut lazy = Wire::connect(&cluster);
+    let mut writer = cluster.client(0);
+    assert_eq!(put(&mut writer, "big", &"x".repeat(1 << 20)).status, 200);
+    let mut lazy = Connection::raw(cluster.client_address(0), "");
     lazy.stream.set_write_timeout(Some(Duration::from_millis(500))).expect("a socket option");
     let request = b"GET /v1/storage/key/big HTTP/1.1\r\nHost: x\r\n\r\n".repeat(2_000);
     // The node stops reading when it cannot send: either all of this fits into the kernel's buffers, or it times out.
     let _ = lazy.stream.write_all(&request);
     for number in 0..50 {
-        put(&mut writer, "other", &number.to_string());
+        assert_eq!(put(&mut writer, "other", &number.to_string()).status, 200);
     }
 }
 
@@ -162,8 +101,10 @@ fn names_of_a_node() {
     let cluster = Cluster::start(1);
     let own = read("/proc/sys/kernel/hostname");
     for (host, status) in [("localhost", 204), ("h", 204), (own.trim(), 421), ("host1", 421)] {
-        let mut wire = Wire::connect(&cluster);
-        wire.send(format!("GET /v1/storage/key/k HTTP/1.1\r\nHost: {host}\r\n\r\n"));
+        let mut wire = Connection::raw(
+            cluster.client_address(0),
+            format!("GET /v1/storage/key/k HTTP/1.1\r\nHost: {host}\r\n\r\n"),
+        );
         assert_eq!(wire.answer().status, status, "{host}");
     }
 }

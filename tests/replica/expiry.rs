@@ -22,7 +22,7 @@ const LATE_MS: u64 = 10;
 /// Writes a key with a TTL, and returns when the client sent the request.
 fn write_with_ttl(cluster: &mut Cluster, id: NodeId, key: &str, ttl_ms: u64) -> Millis {
     let asked_at = cluster.now;
-    assert_eq!(cluster.ask(id, write_of(put_with_ttl(key, "v", Some(ttl_ms)))), WRITTEN);
+    assert_eq!(cluster.ask(id, write_of(put_with_ttl(key, "v", ttl_ms))), WRITTEN);
     asked_at
 }
 
@@ -61,7 +61,7 @@ fn many_keys_expire_in_few_rounds() {
     let (mut cluster, leader) = Cluster::with_leader(3, 21);
     let count = EXPIRIES_MAX * EXPIRIES_IN_FLIGHT_MAX + 1;
     let writes: Vec<_> = (0..count)
-        .map(|n| cluster.submit(leader, write_of(put_with_ttl(&format!("k{n}"), "v", Some(400))), TIMEOUT_MS))
+        .map(|n| cluster.submit(leader, write_of(put_with_ttl(&format!("k{n}"), "v", 400)), TIMEOUT_MS))
         .collect();
     for write in writes {
         assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
@@ -80,11 +80,10 @@ fn many_keys_expire_in_few_rounds() {
 /// Only the leader itself expires keys and advances the time.
 #[test]
 fn forwarded_expiries_and_ticks_are_dropped() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 7);
+    let (mut cluster, [leader, sender, _]) = Cluster::of_three(7);
     write_with_ttl(&mut cluster, leader, "k", 60_000);
     let revision = cluster.replica(leader).store().get("k").expect("just written").revision;
     cluster.settle();
-    let sender = cluster.others(leader)[0];
     let last_index = cluster.status(leader).last_index;
     for (origin, command) in [
         (sender, Command::Expire { keys: vec![("k".into(), revision)] }),
@@ -234,7 +233,7 @@ fn expiry_backs_off_on_a_disk_without_any_space() {
 fn a_ttl_starts_when_the_write_is_proposed() {
     let (mut cluster, only) = Cluster::with_leader(1, 15);
     let (before, after) = (cluster.clock(only), cluster.clock(only).after(10_000));
-    let request = write_of(put_with_ttl("k", "v", Some(500)));
+    let request = write_of(put_with_ttl("k", "v", 500));
     let replica = cluster.replica_mut(only);
     replica.submit(before, Ticket(1 << 40), request, after.after(1_000));
     replica.handle_deadline(before).expect("memory works");

@@ -156,8 +156,7 @@ fn a_new_process_is_listed_at_once() {
 /// A new node changes its address after the leader has added it, but before it has learned that.
 #[test]
 fn a_learner_may_move_before_it_is_reached() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 1);
-    let from = cluster.others(leader)[0];
+    let (mut cluster, [leader, from, _]) = Cluster::of_three(1);
     cluster.lose(|envelope| envelope.to == node(9));
     for (starts, address) in [(1, "here"), (2, "there")] {
         let process_id = ProcessId { incarnation: Incarnation(starts), process: starts };
@@ -220,9 +219,8 @@ fn a_given_up_cluster_refuses_writes() {
 #[test]
 fn a_follower_with_a_conflicting_configuration_stops() {
     for (is_seen_by_leader, difference) in [(false, 0), (true, 0), (false, 1), (true, 1)] {
-        let (mut cluster, leader) = Cluster::with_leader(3, 1);
+        let (mut cluster, [leader, follower, _]) = Cluster::of_three(1);
         cluster.settle();
-        let follower = cluster.others(leader)[0];
         let (from, to) = if is_seen_by_leader { (follower, leader) } else { (leader, follower) };
         let known = cluster.replica(from).membership().expect("it is a member");
         let greeting = PeerInfo {

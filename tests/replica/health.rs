@@ -10,11 +10,10 @@ use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS};
 
 /// A healthy cluster and its nodes, the leader first.
 fn healthy() -> (Cluster, [NodeId; 3]) {
-    let (mut cluster, leader) = Cluster::with_leader(3, 1);
+    let (mut cluster, ids) = Cluster::of_three(1);
     cluster.settle();
     cluster.run(2);
-    let others = cluster.others(leader);
-    (cluster, [leader, others[0], others[1]])
+    (cluster, ids)
 }
 
 fn troubles(cluster: &Cluster, id: NodeId) -> Vec<Trouble> {

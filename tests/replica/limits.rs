@@ -21,8 +21,7 @@ use support::memory_storage::MemoryStorage;
 
 /// A cluster, and an isolated follower that knows no leader.
 fn cut_off(seed: u64) -> (Cluster, keva::raft::types::NodeId) {
-    let (mut cluster, leader) = Cluster::with_leader(3, seed);
-    let id = cluster.others(leader)[0];
+    let (mut cluster, [_, id, _]) = Cluster::of_three(seed);
     cluster.isolate(id);
     cluster.run_until("it knows no leader", |cluster| cluster.status(id).leader.is_none());
     (cluster, id)
@@ -117,8 +116,7 @@ fn uncommitted_bytes_are_bounded() {
 /// Each message carries at least one write, however large that is.
 #[test]
 fn forwards_are_bounded() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 6);
-    let writer = cluster.others(leader)[0];
+    let (mut cluster, [_, writer, _]) = Cluster::of_three(6);
     let sizes =
         [FORWARD_BYTES_MAX / 3, FORWARD_BYTES_MAX / 3, 10, FORWARD_BYTES_MAX / 2, 2 * FORWARD_BYTES_MAX, 10];
     let values = sizes.map(|size| "v".repeat(size));

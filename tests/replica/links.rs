@@ -7,8 +7,7 @@ use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS};
 /// The followers never saw the link break, and still do not wait for an election timeout.
 #[test]
 fn a_leader_that_was_restarted_at_once_is_noticed() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 3);
-    let follower = cluster.others(leader)[0];
+    let (mut cluster, [leader, follower, _]) = Cluster::of_three(3);
     cluster.run(50);
     let (before, term) = (cluster.now, cluster.status(follower).term);
     cluster.end(leader);

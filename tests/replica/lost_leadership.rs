@@ -4,7 +4,7 @@ use keva::kv::command::Command;
 use keva::raft::message::Message;
 use keva::replica::io::{Outcome, Request};
 
-use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, is_forward, put_with_ttl, write_of};
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, is_forward, put, put_with_ttl, write_of};
 
 /// A forwarded write reaches only the leader's log, and is truncated there. That node leads again, and accepts it
 /// again.
@@ -12,9 +12,8 @@ use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, is_forward, put_with
 fn a_truncated_write_is_accepted_again() {
     let mut tried = 0;
     for seed in 0..12 {
-        let (mut cluster, old) = Cluster::with_leader(3, 300 + seed);
+        let (mut cluster, [old, writer, _]) = Cluster::of_three(300 + seed);
         cluster.write(old, "before", "v");
-        let writer = cluster.others(old)[0];
         cluster.lose(move |envelope| {
             envelope.from == old && matches!(envelope.message, Message::AppendEntries { .. })
         });
@@ -49,13 +48,13 @@ fn a_truncated_write_is_accepted_again() {
 fn a_truncated_expiry_blocks_no_later_one() {
     let (mut cluster, old) = Cluster::with_leader(3, 400);
     let asked_at = cluster.now;
-    assert_eq!(cluster.ask(old, write_of(put_with_ttl("k", "v", Some(1_000)))), WRITTEN);
+    assert_eq!(cluster.ask(old, write_of(put_with_ttl("k", "v", 1_000))), WRITTEN);
     cluster.settle();
     cluster.run(920 - (cluster.now - asked_at));
     cluster.isolate_as_lost(old);
     for number in 0..50 {
         // These time out before they could be sent again.
-        cluster.submit(old, write_of(put_with_ttl(&format!("lost{number}"), "v", None)), 50);
+        cluster.submit(old, write_of(put(&format!("lost{number}"), "v")), 50);
     }
     let new = cluster.await_leader();
     cluster.run(1_005 - (cluster.now - asked_at));
@@ -65,7 +64,7 @@ fn a_truncated_expiry_blocks_no_later_one() {
     cluster.heal();
     cluster.run(ELECTION_TIMEOUT_MS);
     assert_eq!(cluster.ask(new, Request::TransferLeader { to: Some(old) }), Outcome::Transferred(old));
-    assert_eq!(cluster.ask(old, write_of(put_with_ttl("k2", "v", Some(300)))), WRITTEN);
+    assert_eq!(cluster.ask(old, write_of(put_with_ttl("k2", "v", 300))), WRITTEN);
     cluster.run(400);
     assert!(cluster.replica(old).store().get("k2").is_none(), "the key has expired");
 }

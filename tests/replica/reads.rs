@@ -39,8 +39,7 @@ fn contexts_sent(cluster: &Cluster) -> Vec<ReadContext> {
 
 #[test]
 fn reads_of_a_turn_share_one_read_index() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 2);
-    let reader = cluster.others(leader)[0];
+    let (mut cluster, [_, reader, _]) = Cluster::of_three(2);
     let reads: Vec<_> = (0..100).map(|n| cluster.start_read(reader, &n.to_string())).collect();
     for read in reads {
         assert_eq!(value_in(&cluster.await_reply(read)), None);
@@ -51,8 +50,7 @@ fn reads_of_a_turn_share_one_read_index() {
 /// A read that waits when the leader crashes is confirmed by the next leader.
 #[test]
 fn reads_outlive_the_leader() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 3);
-    let [writer, reader] = cluster.others(leader)[..] else { panic!("three nodes") };
+    let (mut cluster, [leader, writer, reader]) = Cluster::of_three(3);
     cluster.write(writer, "k", "v");
     cluster.lose(is_read_index_response);
     let reads = [cluster.start_read(reader, "k"), cluster.start_read(leader, "k")];
@@ -69,8 +67,7 @@ fn reads_outlive_the_leader() {
 /// A restarted node never uses a read context of an earlier process.
 #[test]
 fn contexts_differ_between_incarnations() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 5);
-    let reader = cluster.others(leader)[0];
+    let (mut cluster, [_, reader, _]) = Cluster::of_three(5);
     for _ in 0..3 {
         cluster.read(reader, "k");
     }
@@ -92,8 +89,7 @@ fn contexts_differ_between_incarnations() {
 #[test]
 fn a_lost_answer_does_not_hold_reads_up() {
     for (calls_again, pause_ms) in [(false, ELECTION_TIMEOUT_MS + 10), (true, 10)] {
-        let (mut cluster, leader) = Cluster::with_leader(3, 7);
-        let reader = cluster.others(leader)[0];
+        let (mut cluster, [leader, reader, _]) = Cluster::of_three(7);
         cluster.lose(is_read_index_response);
         let read = cluster.start_read(reader, "k");
         cluster.run(10);
@@ -114,8 +110,7 @@ fn a_lost_answer_does_not_hold_reads_up() {
 /// Reads over the bound wait, and then share one more request.
 #[test]
 fn open_read_index_requests_are_bounded() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 8);
-    let reader = cluster.others(leader)[0];
+    let (mut cluster, [_, reader, _]) = Cluster::of_three(8);
     let held = hold_back_answers(&mut cluster);
     let mut reads = Vec::new();
     for _ in 0..50 {
@@ -139,8 +134,7 @@ fn open_read_index_requests_are_bounded() {
 /// A request frees its slot when all its reads have timed out.
 #[test]
 fn read_index_requests_without_readers_are_forgotten() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 9);
-    let reader = cluster.others(leader)[0];
+    let (mut cluster, [_, reader, _]) = Cluster::of_three(9);
     cluster.lose(is_read_index_response);
     for _ in 0..READ_CONTEXTS_ASKED_MAX {
         let read = cluster.submit(reader, read_of("k", Consistency::Linearizable), 3);

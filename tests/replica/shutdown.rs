@@ -15,8 +15,7 @@ fn a_leader_stops_without_failing_a_request() {
         let mut reads = Vec::new();
         for n in 0..100 {
             if n == 20 {
-                let now = cluster.clock(leader);
-                cluster.replica_mut(leader).start_shutdown(now);
+                cluster.start_shutdown(leader);
             }
             for id in cluster.ids() {
                 if n < 20 || id != leader {
@@ -48,8 +47,7 @@ fn a_stopping_node_finishes_its_requests() {
     cluster.write(leader, "old", "v");
     for id in [cluster.others(leader)[0], leader] {
         let early = cluster.start_write(id, "early", "v");
-        let now = cluster.clock(id);
-        cluster.replica_mut(id).start_shutdown(now);
+        cluster.start_shutdown(id);
         assert!(!cluster.replica(id).is_shut_down(), "a client waits");
         let (write, read) = (cluster.start_write(id, "late", "v"), cluster.start_read(id, "old"));
         let transfer_leader = cluster.submit(id, Request::TransferLeader { to: None }, TIMEOUT_MS);
@@ -64,11 +62,9 @@ fn a_stopping_node_finishes_its_requests() {
 /// During the attempt the leader holds forwarded writes back, and does not drop them.
 #[test]
 fn a_failed_transfer_does_not_block_the_stop() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 2);
-    let follower = cluster.others(leader)[0];
+    let (mut cluster, [leader, follower, _]) = Cluster::of_three(2);
     cluster.lose(|envelope| matches!(envelope.message, Message::TimeoutNow));
-    let now = cluster.clock(leader);
-    cluster.replica_mut(leader).start_shutdown(now);
+    cluster.start_shutdown(leader);
     cluster.run(2);
     assert!(!cluster.replica(leader).is_shut_down(), "the transfer is in progress");
     let write = cluster.start_write(follower, "k", "v");
@@ -85,9 +81,8 @@ fn a_failed_transfer_does_not_block_the_stop() {
 fn one_node_alone_stops_at_once() {
     let (mut cluster, leader) = Cluster::with_leader(1, 3);
     cluster.write(leader, "k", "v");
-    let now = cluster.clock(leader);
     assert!(!cluster.replica(leader).is_shut_down());
-    cluster.replica_mut(leader).start_shutdown(now);
+    cluster.start_shutdown(leader);
     assert!(cluster.replica(leader).is_shut_down());
     cluster.replica_mut(leader).close().expect("memory works");
     cluster.crash(leader);
@@ -99,10 +94,8 @@ fn one_node_alone_stops_at_once() {
 
 #[test]
 fn a_stopping_node_that_is_elected_transfers_leadership() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 4);
-    let [stopping, other] = cluster.others(leader)[..] else { panic!("three nodes") };
-    let now = cluster.clock(stopping);
-    cluster.replica_mut(stopping).start_shutdown(now);
+    let (mut cluster, [leader, stopping, other]) = Cluster::of_three(4);
+    cluster.start_shutdown(stopping);
     // The other one cannot win by itself.
     cluster.lose(move |envelope| {
         envelope.to == other && matches!(envelope.message, Message::PreVoteResponse { .. })

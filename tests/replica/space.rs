@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::{Command, Condition, Write};
+use keva::kv::command::Write;
 use keva::limits::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND, SNAPSHOT_CHUNK_BYTES};
 use keva::raft::message::Message;
 use keva::raft::types::NodeId;
@@ -11,6 +11,7 @@ use keva::replica::io::{NotApplied, Outcome, Request};
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, bulk, is_forward, not_applied, put, write_of,
 };
+use support::commands;
 
 fn set_full(cluster: &Cluster, ids: &[NodeId], full: bool) {
     for id in ids {
@@ -19,17 +20,11 @@ fn set_full(cluster: &Cluster, ids: &[NodeId], full: bool) {
 }
 
 fn delete(key: &str) -> Request {
-    write_of(Command::Delete { key: key.into(), condition: Condition::default() })
+    write_of(commands::delete(key))
 }
 
 fn put_typed(key: &str, value: &str, content_type: &str) -> Request {
-    write_of(Command::Put {
-        key: key.into(),
-        value: value.into(),
-        content_type: Some(content_type.into()),
-        condition: Condition::default(),
-        ttl_ms: None,
-    })
+    write_of(commands::typed(key, value.as_bytes(), Some(content_type)))
 }
 
 /// Every node at once refuses writes that need more space. Reads, deletes and writes that do not lengthen a value still
@@ -39,9 +34,7 @@ fn full_disks_refuse_growth_and_nothing_else() {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
     let ids = cluster.ids();
     let append = || {
-        let (key, value, condition) = ("log".into(), b"x".to_vec(), Condition::default());
-        let command =
-            Command::Append { key, value, content_type: None, condition, ttl_ms: None, bytes_max: 9 };
+        let command = commands::append("log", b"x", 9);
         Request::Write(Write { command, idempotency_key: Some("once".into()) })
     };
     let first = cluster.submit(leader, append(), TIMEOUT_MS);
@@ -94,8 +87,7 @@ fn full_disks_refuse_growth_and_nothing_else() {
 #[test]
 fn the_first_write_on_a_full_disk_is_refused() {
     for has_earlier_leader in [false, true] {
-        let (mut cluster, leader) = Cluster::with_leader(3, 1);
-        let origin = cluster.others(leader)[0];
+        let (mut cluster, [leader, origin, _]) = Cluster::of_three(1);
         cluster.write(origin, "k", "v");
         if has_earlier_leader {
             cluster.lose(move |envelope| envelope.to == leader && is_forward(envelope));
@@ -115,8 +107,7 @@ fn the_first_write_on_a_full_disk_is_refused() {
 /// A follower with a full disk could not learn the outcome of the write.
 #[test]
 fn a_full_follower_refuses_growth() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 2);
-    let follower = cluster.others(leader)[0];
+    let (mut cluster, [leader, follower, _]) = Cluster::of_three(2);
     set_full(&cluster, &[follower], true);
     let refused = cluster.start_write(follower, "k", "v");
     assert_eq!(cluster.await_reply(refused).outcome, not_applied(NotApplied::DiskFull));
@@ -199,8 +190,7 @@ fn a_full_leader_is_replaced() {
 /// A leader with a full disk refuses its waiting writes, even one that an earlier leader may have in its log.
 #[test]
 fn waiting_writes_are_definitely_refused() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 4);
-    let [writer, other] = cluster.others(leader)[..] else { panic!("three nodes") };
+    let (mut cluster, [leader, writer, other]) = Cluster::of_three(4);
     cluster.settle();
     cluster.lose(move |envelope| {
         is_forward(envelope)

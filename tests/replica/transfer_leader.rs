@@ -66,8 +66,7 @@ fn every_node_reports_the_refusal_of_the_leader() {
 /// A new leader waits for a target that it has not heard from yet.
 #[test]
 fn a_slow_node_takes_over_from_a_new_leader() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 8);
-    let [next, slow] = cluster.others(leader)[..] else { panic!("three nodes") };
+    let (mut cluster, [leader, next, slow]) = Cluster::of_three(8);
     cluster.pause(slow);
     assert_eq!(transfer_leader(&mut cluster, leader, Some(next)), Outcome::Transferred(next));
     let waits = start_transfer(&mut cluster, leader, Some(slow));
@@ -80,9 +79,8 @@ fn a_slow_node_takes_over_from_a_new_leader() {
 /// The leader refuses a target that is known to be down. It waits a limited time for one that has just failed.
 #[test]
 fn a_node_that_is_gone_does_not_take_over() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 4);
+    let (mut cluster, [leader, gone, asked]) = Cluster::of_three(4);
     cluster.write(leader, "k", "v");
-    let [gone, asked] = cluster.others(leader)[..] else { panic!("three nodes") };
     cluster.isolate(gone);
     cluster.write(leader, "k", "w");
     let just_seen = start_transfer(&mut cluster, asked, Some(gone));
@@ -121,8 +119,7 @@ fn a_node_far_behind_does_not_take_over() {
 /// A request that is lost with its link is sent again on the new link. If it never arrives, the outcome is unknown.
 #[test]
 fn a_lost_message() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 7);
-    let asked = cluster.others(leader)[0];
+    let (mut cluster, [leader, asked, _]) = Cluster::of_three(7);
     cluster.lose(|envelope| matches!(envelope.message, Message::TransferLeader { .. }));
     let lost = cluster.submit(asked, Request::TransferLeader { to: Some(asked) }, 50);
     assert_eq!(cluster.await_reply(lost).outcome, Outcome::OutcomeUnknown);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keva::kv::command::{Command, Operation, Transaction, Write};
+use keva::kv::command::{Command, Write};
 use keva::limits::{APPLY_BYTES_PER_TURN_MAX, HISTORY_BYTES_DEFAULT, READ_BYTES_PER_TURN_MAX};
 use keva::replica::io::{Consistency, KeyRange, Listing, NotApplied, Outcome, Reply, Request, Ticket};
 use keva::replica::replica::Replica;
@@ -10,6 +10,7 @@ use keva::util::time::Millis;
 
 use crate::cluster::{TIMEOUT_MS, not_applied, put, read_of};
 use crate::limits::{payload_of, restarted_on};
+use support::commands::{append, op_get, when};
 use support::memory_storage::MemoryStorage;
 
 const MEBIBYTE: usize = 1 << 20;
@@ -70,17 +71,9 @@ fn answers_of_one_turn_are_bounded() {
 #[test]
 fn what_entries_touch_is_bounded() {
     let value = "v".repeat(MEBIBYTE);
-    let get = |_| Operation::Get { key: "k".into() };
-    let read = Transaction { conditions: vec![], then: (0..2).map(get).collect(), otherwise: None };
-    let append = Command::Append {
-        key: "k".into(),
-        value: b"1".to_vec(),
-        content_type: None,
-        condition: Default::default(),
-        ttl_ms: None,
-        bytes_max: 2 * MEBIBYTE as u64,
-    };
-    for (command, bytes) in [(Command::Transaction(read), 2 * MEBIBYTE), (append, MEBIBYTE)] {
+    let read = when(vec![], vec![op_get("k"); 2]);
+    let append = append("k", b"1", 2 * MEBIBYTE as u64);
+    for (command, bytes) in [(read, 2 * MEBIBYTE), (append, MEBIBYTE)] {
         let first = payload_of(1, put("k", &value).into());
         let rest = (2..=20).map(|seq| payload_of(seq, command.clone().into()));
         let mut replica = restarted_on(&[first].into_iter().chain(rest).collect::<Vec<_>>());

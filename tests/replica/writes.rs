@@ -45,8 +45,7 @@ fn a_client_reads_its_own_write_on_every_node() {
 /// A forwarded write does not wait for the next heartbeat to learn that it is committed.
 #[test]
 fn a_write_takes_round_trips_not_heartbeats() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 3);
-    let follower = cluster.others(leader)[0];
+    let (mut cluster, [leader, follower, _]) = Cluster::of_three(3);
     for (id, limit) in [(leader, 3), (follower, 6)] {
         let before = cluster.now;
         cluster.write(id, "k", "v");
@@ -57,8 +56,7 @@ fn a_write_takes_round_trips_not_heartbeats() {
 /// A leader that has a write in its log does not append it again when the writer's link is reset.
 #[test]
 fn a_leader_filters_what_it_has_proposed() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 8);
-    let writer = cluster.others(leader)[0];
+    let (mut cluster, [leader, writer, _]) = Cluster::of_three(8);
     // Nothing can be committed, so the writes keep waiting.
     cluster.lose(is_append_response);
     let writes: Vec<_> = (0..3).map(|n| cluster.start_write(writer, &format!("k{n}"), "v")).collect();
@@ -82,8 +80,7 @@ fn a_leader_filters_what_it_has_proposed() {
 /// A write never runs after a later write of the same node has run, so its client gets a definite refusal.
 #[test]
 fn an_overtaken_write_is_surely_not_applied() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 9);
-    let writer = cluster.others(leader)[0];
+    let (mut cluster, [leader, writer, _]) = Cluster::of_three(9);
     cluster.lose(is_forward);
     let lost = cluster.start_write(writer, "lost", "v");
     cluster.run(5);
@@ -102,8 +99,7 @@ fn an_overtaken_write_is_surely_not_applied() {
 /// A delayed forward must not overwrite what other clients wrote after its own client gave up.
 #[test]
 fn a_forward_that_comes_too_late_is_dropped() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 12);
-    let writer = cluster.others(leader)[0];
+    let (mut cluster, [leader, writer, _]) = Cluster::of_three(12);
     for (pause, value) in [(0, "late"), (TIMEOUT_MS + STANDSTILL_MS + 10, "new")] {
         let held_up = Rc::new(RefCell::new(None));
         let hold = Rc::clone(&held_up);
@@ -123,8 +119,7 @@ fn a_forward_that_comes_too_late_is_dropped() {
 /// A leader appends only writes that it can decode and whose origin is the sender.
 #[test]
 fn a_leader_checks_forwarded_writes() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 11);
-    let [sender, other] = cluster.others(leader)[..] else { panic!("three nodes") };
+    let (mut cluster, [leader, sender, other]) = Cluster::of_three(11);
     let last_index = cluster.status(leader).last_index;
     let id = |origin| WriteId { origin, incarnation: Incarnation(1), seq: 1 };
     cluster.inject(forward(sender, leader, id(other), &put("k", "v")));
@@ -144,8 +139,7 @@ fn a_leader_checks_forwarded_writes() {
 /// A node that is not the leader does not pass a forwarded write on.
 #[test]
 fn a_follower_drops_forwards() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 12);
-    let [sender, follower] = cluster.others(leader)[..] else { panic!("three nodes") };
+    let (mut cluster, [_, sender, follower]) = Cluster::of_three(12);
     let id = WriteId { origin: sender, incarnation: Incarnation(1), seq: 1 };
     cluster.inject(forward(sender, follower, id, &put("k", "v")));
     cluster.run(30);
@@ -157,8 +151,7 @@ fn a_follower_drops_forwards() {
 /// A write that may be in a log is completed even if its client has gone. A write that was never sent is dropped.
 #[test]
 fn a_cancelled_write_continues_only_if_it_was_sent() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 14);
-    let writer = cluster.others(leader)[0];
+    let (mut cluster, [leader, writer, _]) = Cluster::of_three(14);
     let sent = cluster.start_write(writer, "sent", "v");
     // The first forward is lost, so the writer has to remember the write.
     cluster.lose(is_forward);
@@ -199,8 +192,7 @@ fn a_cancelled_request_is_never_answered() {
 /// A write that is applied in the turn of its deadline succeeds.
 #[test]
 fn an_answer_at_the_deadline_is_an_answer() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 17);
-    let follower = cluster.others(leader)[0];
+    let (mut cluster, [_, follower, _]) = Cluster::of_three(17);
     let before = cluster.now;
     cluster.write(follower, "k", "1");
     let takes = cluster.now - before;
@@ -214,8 +206,7 @@ fn an_answer_at_the_deadline_is_an_answer() {
 /// The node finds a leader in the turn of the deadline. It does not send the write, and reports it as not applied.
 #[test]
 fn a_write_is_not_sent_at_its_deadline() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 18);
-    let writer = cluster.others(leader)[0];
+    let (mut cluster, [leader, writer, _]) = Cluster::of_three(18);
     cluster.isolate(writer);
     cluster.run_until("the writer knows no leader", |cluster| cluster.status(writer).leader.is_none());
     let write = cluster.submit(writer, write_of(put("k", "v")), 3);
@@ -240,8 +231,7 @@ fn a_write_is_not_sent_at_its_deadline() {
 /// A new leader appends no writes until the entries of earlier terms are committed.
 #[test]
 fn a_new_leader_commits_what_it_inherited_first() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 19);
-    let next = cluster.others(leader)[0];
+    let (mut cluster, [leader, next, _]) = Cluster::of_three(19);
     cluster.crash(leader);
     let write = cluster.start_write(next, "k", "v");
     cluster.lose(is_append_response);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use keva::kv::command::{Command, Condition};
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::raft::entry::{Entry, EntryKind, encode_entry};
@@ -28,8 +27,7 @@ fn sample() -> (SimDisk, NodeId) {
     let own = storage.node_id();
     let members = [own, NodeId(2), NodeId(3)].map(|id| member(id, 1_000)).to_vec();
     let put = |seq| {
-        let (key, value, condition) = (format!("k{seq}"), b"v".to_vec(), Condition::default());
-        let command = Command::Put { key, value, content_type: None, condition, ttl_ms: None };
+        let command = support::commands::put(&format!("k{seq}"), "v");
         let id = WriteId { origin: own, incarnation: Incarnation(1), seq };
         Payload { id, time: LogicalTime(5), write: command.into() }.encode()
     };

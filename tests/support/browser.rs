@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::cluster::wait_for;
+use super::cluster::wait_until;
 
 /// A browser with one page. Dropping it ends the process.
 #[derive(Debug)]
@@ -76,9 +76,7 @@ impl Browser {
 
     /// Waits until the browser shows this URL.
     pub fn wait_address(&mut self, url: &str) {
-        wait_for(url, || {
-            (self.call("Target.getTargetInfo", json!({}))["targetInfo"]["url"] == url).then_some(())
-        });
+        wait_until(url, || self.call("Target.getTargetInfo", json!({}))["targetInfo"]["url"] == url);
     }
 
     /// Evaluates a script in the page, and returns its result.
@@ -91,7 +89,7 @@ impl Browser {
 
     /// Waits until something holds in the page.
     pub fn wait(&mut self, condition: &str) {
-        wait_for(condition, || (self.run(condition) == true).then_some(()));
+        wait_until(condition, || self.run(condition) == true);
     }
 }
 

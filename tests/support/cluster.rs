@@ -1,6 +1,5 @@
 //! A cluster of real processes on this machine.
 
-use std::fmt::Write as _;
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -45,9 +44,8 @@ pub struct Cluster {
 pub struct ClusterOptions {
     /// How many nodes.
     pub nodes: usize,
-    /// `wait_time` of each node, as written in the file. The last one applies to all further nodes. Empty means the
-    /// default.
-    pub wait_times: Vec<String>,
+    /// `wait_time` of each node, as written in the file.
+    pub wait_time: Option<String>,
     /// Whether the nodes reach one another through relays.
     pub relayed: bool,
     /// More lines for the top of the configuration file.
@@ -63,7 +61,7 @@ impl ClusterOptions {
     pub fn new(nodes: usize) -> ClusterOptions {
         ClusterOptions {
             nodes,
-            wait_times: Vec::new(),
+            wait_time: None,
             relayed: false,
             settings: String::new(),
             ips: Vec::new(),
@@ -74,28 +72,19 @@ impl ClusterOptions {
     /// With this `wait_time` for every node, as written in the file.
     #[must_use]
     pub fn wait_time(self, wait_time: &str) -> ClusterOptions {
-        self.wait_times(&[wait_time])
-    }
-
-    /// With these `wait_time`s for the first nodes, and the last one for all others.
-    #[must_use]
-    pub fn wait_times(mut self, wait_times: &[&str]) -> ClusterOptions {
-        self.wait_times = wait_times.iter().map(ToString::to_string).collect();
-        self
+        ClusterOptions { wait_time: Some(wait_time.into()), ..self }
     }
 
     /// With links between the nodes that can be taken down.
     #[must_use]
-    pub fn relayed(mut self) -> ClusterOptions {
-        self.relayed = true;
-        self
+    pub fn relayed(self) -> ClusterOptions {
+        ClusterOptions { relayed: true, ..self }
     }
 
     /// With these lines at the top of the configuration file.
     #[must_use]
-    pub fn settings(mut self, settings: &str) -> ClusterOptions {
-        self.settings = settings.to_owned();
-        self
+    pub fn settings(self, settings: &str) -> ClusterOptions {
+        ClusterOptions { settings: settings.into(), ..self }
     }
 }
 
@@ -146,11 +135,14 @@ impl Cluster {
     /// A running cluster in which every node is ready.
     pub fn start_with(options: &ClusterOptions) -> Cluster {
         let mut cluster = Cluster::create(options);
-        for position in 0..options.nodes {
-            cluster.nodes[position].start();
-        }
-        cluster.wait_all_ready();
+        cluster.start_all();
         cluster
+    }
+
+    /// Starts all nodes and waits until they are ready.
+    pub fn start_all(&mut self) {
+        self.nodes.iter_mut().for_each(NodeProcess::start);
+        self.wait_all_ready();
     }
 
     /// The file of the node with position `reader`. All nodes have the same one, unless there are relays.
@@ -171,16 +163,11 @@ impl Cluster {
             } else {
                 address.keva_port(position)
             };
-            write!(
-                text,
-                "\n[[node]]\nidentity = 'host{}'\naddress = '{}'\nkeva_port = '{keva_port}'\nuser_port = {}\n",
-                position + 1,
-                ip,
-                address.user_port(position)
-            )
-            .expect("writing to a string");
-            if let Some(wait_time) = options.wait_times.get(position).or(options.wait_times.last()) {
-                writeln!(text, "wait_time = {wait_time}").expect("writing to a string");
+            let (number, user_port) = (position + 1, address.user_port(position));
+            text += &format!("\n[[node]]\nidentity = 'host{number}'\naddress = '{ip}'\n");
+            text += &format!("keva_port = '{keva_port}'\nuser_port = {user_port}\n");
+            if let Some(wait_time) = &options.wait_time {
+                text += &format!("wait_time = {wait_time}\n");
             }
         }
         text
@@ -268,20 +255,10 @@ impl Cluster {
 
     /// Waits until the running ones of these nodes agree on a leader among them, and returns its position.
     pub fn wait_leader(&mut self, among: &[usize]) -> usize {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let names: Vec<Option<String>> = among.iter().map(|position| self.leader_by(*position)).collect();
-            if let Some(Some(name)) = names.first()
-                && names.iter().all(|other| other.as_ref() == Some(name))
-            {
-                let leader = among.iter().find(|position| self.nodes[**position].identity() == name);
-                if let Some(leader) = leader {
-                    return *leader;
-                }
-            }
-            assert!(Instant::now() < deadline, "no agreement on a leader: {names:?}");
-            std::thread::sleep(PAUSE);
-        }
+        wait_for(&format!("{among:?} to agree on a leader"), || {
+            let names: Vec<String> = among.iter().map(|node| self.leader_by(*node)).collect::<Option<_>>()?;
+            among.iter().copied().find(|node| names.iter().all(|name| name == self.nodes[*node].identity()))
+        })
     }
 
     /// The leader of a cluster in which every node runs.
@@ -337,6 +314,11 @@ pub fn wait_for<T>(what: &str, mut question: impl FnMut() -> Option<T>) -> T {
         assert!(Instant::now() < deadline, "waited {PATIENCE:?} for this: {what}");
         std::thread::sleep(PAUSE);
     }
+}
+
+/// Polls until `is_done`. Fails with `what` after [`PATIENCE`].
+pub fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    wait_for(what, || is_done().then_some(()));
 }
 
 /// Writes a line directly to standard error, because the test harness hides the output of passing tests.

@@ -15,13 +15,12 @@ pub const SMALL_FILES: &str = "[storage]\nsegment_size = '1MiB'\nsnapshot_log_si
 
 /// Writes a key, and returns whatever the answer is.
 pub fn put(client: &mut HttpClient, key: &str, value: &str) -> Answer {
-    let target = format!("/v1/storage/key/{key}");
-    client.request("PUT", &target, &[], value.as_bytes()).unwrap_or_else(|failure| panic!("{key}: {failure}"))
+    client.ask("PUT", &format!("/v1/storage/key/{key}"), &[], value.as_bytes())
 }
 
 /// Asks for something, and returns whatever the answer is.
 pub fn get(client: &mut HttpClient, target: &str) -> Answer {
-    client.request("GET", target, &[], b"").unwrap_or_else(|failure| panic!("{target}: {failure}"))
+    client.ask("GET", target, &[], b"")
 }
 
 /// Writes that must succeed.
@@ -48,12 +47,6 @@ pub fn stop(cluster: &mut Cluster, node: usize) {
     assert!(cluster.node(node).wait_exit().success());
 }
 
-/// Ends all nodes at the same moment.
-pub fn kill_all(cluster: &mut Cluster) {
-    let all: Vec<usize> = (0..cluster.len()).collect();
-    cluster.kill_at_once(&all);
-}
-
 /// Copies all files of a directory into a new one.
 pub fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir(to).expect("a new directory");
@@ -73,12 +66,6 @@ pub fn empty_directory(path: &Path) {
 pub fn file_names(path: &Path) -> Vec<String> {
     let files = std::fs::read_dir(path).expect("a directory");
     files.map(|file| file.expect("an entry").file_name().to_string_lossy().into_owned()).collect()
-}
-
-/// The total size of the files in a directory. Files may come and go meanwhile.
-pub fn directory_bytes(path: &Path) -> u64 {
-    let files = std::fs::read_dir(path).expect("a directory");
-    files.filter_map(|file| file.ok()?.metadata().ok()).map(|metadata| metadata.len()).sum()
 }
 
 /// Flips a bit in the first log file that holds `needle`. Returns the file's name and the offset.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::cluster::{Cluster, wait_for};
-use super::workload::{Acknowledged, FailedWrite, Writer, WriterReport};
+use super::cluster::{Cluster, wait_until};
+use super::workload::{FailedWrite, Writer, WriterReport};
 
 /// Writes that every client gets acknowledged before and after the leader goes.
 const WRITES_AROUND: usize = 30;
@@ -35,11 +35,6 @@ impl FailoverRound {
     /// What went wrong for clients of the other nodes.
     pub fn bystander_failures(&self) -> impl Iterator<Item = &FailedWrite> {
         self.bystanders.iter().flat_map(|report| &report.failed_writes)
-    }
-
-    /// All acknowledged writes.
-    pub fn acknowledged(&self) -> impl Iterator<Item = &Acknowledged> {
-        self.bystanders.iter().chain([&self.of_stopped_node]).flat_map(|report| &report.acknowledged)
     }
 }
 
@@ -82,13 +77,13 @@ pub fn run_round(cluster: &mut Cluster, stop_method: StopMethod, name: &str) -> 
 pub fn make_leader(cluster: &Cluster, wanted: usize) {
     let target = format!("/v1/cluster/leader?to=host{}", wanted + 1);
     let mut client = cluster.client(wanted);
-    wait_for("the node to lead", || (client.ask("POST", &target, &[], b"").status == 200).then_some(()));
+    wait_until("the node to lead", || client.ask("POST", &target, &[], b"").status == 200);
 }
 
 /// Waits until each writer has `WRITES_AROUND` more acknowledged writes than in `so_far`.
 pub fn wait_acknowledged(writers: &[Writer], so_far: &[usize]) {
     for (writer, before) in writers.iter().zip(so_far) {
-        wait_for("acknowledged writes", || (writer.acknowledged() >= before + WRITES_AROUND).then_some(()));
+        wait_until("acknowledged writes", || writer.acknowledged() >= before + WRITES_AROUND);
     }
 }
 

@@ -118,7 +118,7 @@ impl TestNode {
         }
     }
 
-    fn status(&self) -> ReplicaStatus {
+    pub fn status(&self) -> ReplicaStatus {
         ReplicaStatus {
             id: NodeId(1),
             role: RoleName::Leader,
@@ -227,15 +227,26 @@ impl Client {
     /// Answers and sends until nothing happens any more.
     pub fn run(&mut self) -> &mut Client {
         loop {
-            while let Some(Call { id, action }) = self.connection.next_call(self.now) {
-                self.calls.push(format!("{action:?}"));
-                let response = self.node.answer(action);
-                self.connection.respond(self.now, id, response);
-            }
+            self.answer_calls();
             if self.drain() == 0 {
                 return self;
             }
         }
+    }
+
+    /// Answers every call that the connection makes, and takes no output.
+    pub fn answer_calls(&mut self) {
+        while let Some(Call { id, action }) = self.connection.next_call(self.now) {
+            self.calls.push(format!("{action:?}"));
+            let response = self.node.answer(action);
+            self.connection.respond(self.now, id, response);
+        }
+    }
+
+    /// Gives the bytes to the connection, and returns its calls without answering them.
+    pub fn receive(&mut self, bytes: impl AsRef<[u8]>) -> Vec<Call> {
+        self.connection.receive(self.now, bytes.as_ref());
+        std::iter::from_fn(|| self.next_call()).collect()
     }
 
     /// Takes all output; gives the number of bytes.
@@ -288,6 +299,15 @@ impl Client {
     /// One request in parts, one response.
     pub fn tell(&mut self, method: &str, target: &str, headers: &str, body: &str) -> Answer {
         self.ask(request(method, target, headers, body))
+    }
+
+    /// The response to a request that does not reach the node, and leaves the connection open.
+    #[track_caller]
+    pub fn refusal(method: &str, target: &str, headers: &str, body: &str) -> Answer {
+        let mut client = Client::new();
+        let answer = client.tell(method, target, headers, body);
+        assert!(client.calls.is_empty() && !client.is_closing(), "{method} {target} {headers}");
+        answer
     }
 
     /// The action that a valid request becomes.

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use super::cluster::PATIENCE;
-use super::http_message::{Answer, AnswerParser};
+use super::http_message::{Answer, take_answer};
 
 /// Why there is no answer.
 #[derive(Debug)]
@@ -62,9 +62,10 @@ pub struct HttpClient {
     connection: Option<Connection>,
 }
 
+/// A connection to a node, and the bytes that were received and not yet taken.
 #[derive(Debug)]
-struct Connection {
-    stream: TcpStream,
+pub struct Connection {
+    pub stream: TcpStream,
     received: Vec<u8>,
 }
 
@@ -131,7 +132,7 @@ impl HttpClient {
         let mut connection = self.connection.take().expect("start comes before finish");
         let deadline = Instant::now() + self.timeout;
         let answer = connection.receive(request.is_head, deadline).map_err(Failure::Unknown)?;
-        if !answer.is_last() {
+        if answer.header("Connection") != Some("close") {
             self.connection = Some(connection);
         }
         Ok(answer)
@@ -139,6 +140,26 @@ impl HttpClient {
 }
 
 impl Connection {
+    /// Connects and sends these bytes as they are. Reads wait as long as tests wait for anything.
+    pub fn raw(address: SocketAddr, bytes: impl AsRef<[u8]>) -> Connection {
+        let mut connection = Connection::open(address, PATIENCE).expect("the node listens");
+        connection.stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
+        connection.stream.write_all(bytes.as_ref()).expect("the node reads");
+        connection
+    }
+
+    /// The next answer, which must not be one to `HEAD`.
+    pub fn answer(&mut self) -> Answer {
+        self.receive(false, Instant::now() + PATIENCE).expect("an answer")
+    }
+
+    /// Everything up to the end of the connection. A client that sends more than the node reads gets a reset there.
+    pub fn rest(mut self) -> Vec<u8> {
+        let end = self.stream.read_to_end(&mut self.received).map_err(|error| error.kind());
+        assert!(matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset)), "it does not end: {end:?}");
+        self.received
+    }
+
     fn open(address: SocketAddr, timeout: Duration) -> io::Result<Connection> {
         let stream = TcpStream::connect_timeout(&address, timeout)?;
         stream.set_nodelay(true)?;
@@ -157,10 +178,9 @@ impl Connection {
     }
 
     fn receive(&mut self, is_head: bool, deadline: Instant) -> io::Result<Answer> {
-        let mut parser = AnswerParser::new(is_head);
         let mut buffer = vec![0; 64 << 10];
         loop {
-            if let Some(answer) = parser.parse(&mut self.received)? {
+            if let Some(answer) = take_answer(&mut self.received, is_head)? {
                 return Ok(answer);
             }
             let left = deadline.saturating_duration_since(Instant::now());
@@ -169,7 +189,7 @@ impl Connection {
             }
             self.stream.set_read_timeout(Some(left))?;
             match self.stream.read(&mut buffer) {
-                Ok(0) => return parser.parse_end(&mut self.received),
+                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(count) => self.received.extend_from_slice(&buffer[..count]),
                 Err(error) if matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::WouldBlock) => {}
                 Err(error) => return Err(error),

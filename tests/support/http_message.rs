@@ -11,7 +11,6 @@ pub struct Answer {
     pub headers: Vec<(String, String)>,
     /// The body, without its framing.
     pub body: Vec<u8>,
-    is_http_1_0: bool,
 }
 
 impl Answer {
@@ -38,105 +37,34 @@ impl Answer {
         self.header("ETag")?.trim_start_matches("W/").strip_prefix('"')?.strip_suffix('"')?.parse().ok()
     }
 
-    /// Whether the connection ends after this answer.
-    pub fn is_last(&self) -> bool {
-        let says = |word: &str| {
-            self.header("Connection")
-                .is_some_and(|value| value.split(',').any(|item| item.trim().eq_ignore_ascii_case(word)))
-        };
-        says("close") || (self.is_http_1_0 && !says("keep-alive"))
+    /// The body as JSON.
+    pub fn json(&self) -> serde_json::Value {
+        serde_json::from_slice(&self.body).expect("the body is JSON")
     }
 }
 
-/// Reads answers out of a stream of bytes.
-#[derive(Debug)]
-pub struct AnswerParser {
-    is_head: bool,
-}
-
-enum Framing {
-    Length(usize),
-    Chunked,
-    UntilClose,
-}
-
-impl AnswerParser {
-    /// A parser for the answer to one request. Answers to `HEAD` have no body, whatever their header fields say.
-    pub fn new(is_head: bool) -> AnswerParser {
-        AnswerParser { is_head }
-    }
-
-    /// Takes one complete answer from the front of `bytes`, `None` when there is none yet. 100 is skipped.
-    pub fn parse(&mut self, bytes: &mut Vec<u8>) -> io::Result<Option<Answer>> {
-        loop {
-            let Some((mut answer, head_length, framing)) = self.parse_head(bytes)? else {
-                return Ok(None);
-            };
-            if answer.status == 100 {
-                bytes.drain(..head_length);
-                continue;
-            }
-            let length = match framing {
-                Framing::UntilClose => return Ok(None),
-                Framing::Length(length) => {
-                    if bytes.len() < head_length + length {
-                        return Ok(None);
-                    }
-                    answer.body = bytes[head_length..head_length + length].to_vec();
-                    length
-                }
-                Framing::Chunked => match parse_chunks(&bytes[head_length..], &mut answer.body)? {
-                    None => return Ok(None),
-                    Some(length) => length,
-                },
-            };
-            bytes.drain(..head_length + length);
-            return Ok(Some(answer));
-        }
-    }
-
-    /// The node has closed the connection: the last answer, if its body ends that way.
-    pub fn parse_end(&mut self, bytes: &mut Vec<u8>) -> io::Result<Answer> {
-        if let Some((mut answer, head_length, Framing::UntilClose)) = self.parse_head(bytes)? {
-            answer.body = bytes[head_length..].to_vec();
-            bytes.clear();
-            return Ok(answer);
-        }
-        let how_much = if bytes.is_empty() { "before the answer" } else { "in the middle of the answer" };
-        Err(io::Error::new(ErrorKind::UnexpectedEof, format!("connection closed {how_much}")))
-    }
-
-    fn parse_head(&self, bytes: &[u8]) -> io::Result<Option<(Answer, usize, Framing)>> {
-        let mut fields = [httparse::EMPTY_HEADER; 64];
-        let mut head = httparse::Response::new(&mut fields);
-        let length = match head.parse(bytes).map_err(malformed)? {
-            httparse::Status::Partial => return Ok(None),
-            httparse::Status::Complete(length) => length,
-        };
-        let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-        let answer = Answer {
-            status: head.code.expect("a complete head has a status"),
-            headers: head.headers.iter().map(|field| (field.name.to_owned(), text(field.value))).collect(),
-            body: Vec::new(),
-            is_http_1_0: head.version == Some(0),
-        };
-        let framing = self.framing(&answer)?;
-        Ok(Some((answer, length, framing)))
-    }
-
-    /// RFC 9112, section 6.3.
-    fn framing(&self, answer: &Answer) -> io::Result<Framing> {
-        if self.is_head || answer.status < 200 || matches!(answer.status, 204 | 304) {
-            return Ok(Framing::Length(0));
-        }
-        if answer.header("Transfer-Encoding").is_some_and(|value| value.eq_ignore_ascii_case("chunked")) {
-            return Ok(Framing::Chunked);
-        }
-        match answer.header("Content-Length") {
-            None => Ok(Framing::UntilClose),
-            Some(length) => Ok(Framing::Length(length.parse().map_err(malformed)?)),
-        }
-    }
+/// Takes one complete answer from the front of `bytes`, `None` when there is none yet. An answer to `HEAD` has no body,
+/// whatever its header fields say (RFC 9112, section 6.3).
+pub fn take_answer(bytes: &mut Vec<u8>, is_head: bool) -> io::Result<Option<Answer>> {
+    let mut fields = [httparse::EMPTY_HEADER; 64];
+    let mut head = httparse::Response::new(&mut fields);
+    let httparse::Status::Complete(start) = head.parse(bytes).map_err(malformed)? else { return Ok(None) };
+    let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
+    let headers = head.headers.iter().map(|field| (field.name.to_owned(), text(field.value))).collect();
+    let mut answer = Answer { status: head.code.expect("the head is complete"), headers, body: Vec::new() };
+    let length = if is_head || matches!(answer.status, 204 | 304) {
+        Some(0)
+    } else if answer.header("Transfer-Encoding") == Some("chunked") {
+        parse_chunks(&bytes[start..], &mut answer.body)?
+    } else {
+        let length: usize = answer.header("Content-Length").unwrap_or_default().parse().map_err(malformed)?;
+        let body = bytes.get(start..start + length);
+        answer.body = body.unwrap_or_default().to_vec();
+        body.map(<[u8]>::len)
+    };
+    let Some(length) = length else { return Ok(None) };
+    bytes.drain(..start + length);
+    Ok(Some(answer))
 }
 
 /// Takes a chunked body apart. Returns how many bytes it had, framing included, or `None` when it is not complete.

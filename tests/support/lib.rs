@@ -4,6 +4,7 @@
 pub mod browser;
 pub mod built;
 pub mod cluster;
+pub mod commands;
 pub mod disks;
 pub mod failover;
 pub mod history;
@@ -26,7 +27,7 @@ pub mod raft_cluster;
 pub mod raft_story;
 pub mod raft_text;
 pub mod relay;
-pub mod round;
+
 pub mod sim_disk;
 pub mod sim_region;
 pub mod storage_driver;

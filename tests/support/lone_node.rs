@@ -2,11 +2,11 @@
 
 use keva::raft::raft::Raft;
 use keva::raft::storage::Storage;
-use keva::raft::types::{Index, NodeId};
+use keva::raft::types::NodeId;
 use keva::util::time::Millis;
 
 use super::raft_cluster::config;
-use super::raft_text::{entry_text, envelope_text, parse_envelope};
+use super::raft_text::{envelope_text, parse_envelope};
 
 /// Node 1 of a cluster whose other nodes are played by the test.
 pub struct LoneNode<S: Storage> {
@@ -65,14 +65,6 @@ impl<S: Storage> LoneNode<S> {
         out.extend(self.raft.sync(self.now).expect("memory does not fail").messages);
         self.raft.drain_immediate(self.now, &mut out).expect("memory does not fail");
         out.iter().map(envelope_text).collect()
-    }
-
-    /// Its log, as text.
-    pub fn log(&self) -> String {
-        let storage = self.raft.storage();
-        let texts = (storage.log_start().index.0 + 1..=storage.last_index().0)
-            .map(|index| entry_text(storage.entry(Index(index)).expect("memory does not fail")));
-        texts.collect::<Vec<String>>().join(", ")
     }
 
     /// What it knows of a peer: match and next index.

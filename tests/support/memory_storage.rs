@@ -41,8 +41,7 @@ pub struct Space {
 pub struct Faults {
     /// This entry cannot be read.
     pub unreadable: Option<Index>,
-    /// Syncs fail.
-    pub failing_sync: Arc<AtomicBool>,
+
     /// A sync that begins does not end.
     pub hangs: Arc<AtomicBool>,
     /// No space for growth or for another snapshot.
@@ -312,9 +311,6 @@ impl Storage for MemoryStorage {
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
-        if self.faults.failing_sync.load(Ordering::SeqCst) {
-            return Err(StorageError::Refused("the disk of this test fails".into()));
-        }
         self.durable = self.written.clone();
 
         self.dirty = false;

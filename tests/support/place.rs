@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::cluster::{Cluster, wait_for};
+use super::cluster::{Cluster, wait_for, wait_until};
 use super::http_client::HttpClient;
 
 /// What one check works with: a cluster that it shares, and a directory of its own.
@@ -75,7 +75,7 @@ impl Running {
     /// Waits until it has ended. Returns its exit code, standard output and standard error, which must fit in the
     /// pipes.
     pub fn end(mut self) -> (Option<i32>, String, String) {
-        wait_for("the program ends", || (!self.is_running()).then_some(()));
+        wait_until("the program ends", || !self.is_running());
         let read = |pipe: Option<&mut dyn Read>| {
             let mut text = String::new();
             pipe.expect("it is piped").read_to_string(&mut text).expect("text");

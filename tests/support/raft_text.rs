@@ -53,33 +53,8 @@ pub fn members_text(configuration: &Configuration) -> String {
 }
 
 /// What a message is, by the name of its variant.
-pub fn kind(message: &Message) -> &'static str {
-    match message {
-        Message::PreVote { .. } => "PreVote",
-        Message::PreVoteResponse { .. } => "PreVoteResponse",
-        Message::RequestVote { .. } => "RequestVote",
-        Message::RequestVoteResponse { .. } => "RequestVoteResponse",
-        Message::AppendEntries { .. } => "AppendEntries",
-        Message::AppendEntriesResponse { .. } => "AppendEntriesResponse",
-        Message::Heartbeat { .. } => "Heartbeat",
-        Message::HeartbeatResponse { .. } => "HeartbeatResponse",
-        Message::InstallSnapshot { .. } => "InstallSnapshot",
-        Message::InstallSnapshotResponse { .. } => "InstallSnapshotResponse",
-        Message::RolledBack => "RolledBack",
-        Message::StartKnown { .. } => "StartKnown",
-        Message::Replaced => "Replaced",
-        Message::Removed => "Removed",
-        Message::Remove { .. } => "Remove",
-        Message::RemoveResponse { .. } => "RemoveResponse",
-        Message::ReadIndex { .. } => "ReadIndex",
-        Message::ReadIndexResponse { .. } => "ReadIndexResponse",
-        Message::TimeoutNow => "TimeoutNow",
-        Message::Forward { .. } => "Forward",
-        Message::TransferLeader { .. } => "HandOver",
-        Message::TransferLeaderResponse { .. } => "HandOverResponse",
-        Message::Join { .. } => "Join",
-        Message::JoinResponse { .. } => "JoinResponse",
-    }
+pub fn kind(message: &Message) -> String {
+    format!("{message:?}").chars().take_while(char::is_ascii_alphabetic).collect()
 }
 
 /// One line per envelope.
@@ -113,9 +88,7 @@ pub fn envelope_text(envelope: &Envelope) -> String {
         Message::HeartbeatResponse { round, is_full, .. } => {
             format!(" round={}{}", round.0, if *is_full { " full" } else { "" })
         }
-        Message::StartKnown { process_id } => format!(" start={}", process_id.incarnation),
-        Message::Remove { name } => format!(" name={name}"),
-        Message::RemoveResponse { name, error } => format!(" name={name} {error:?}"),
+
         Message::ReadIndex { context } => format!(" context={}", context.0),
         Message::ReadIndexResponse { context, index } => format!(" context={} index={index}", context.0),
         Message::InstallSnapshot { snapshot, offset, chunk } => {
@@ -134,11 +107,8 @@ pub fn envelope_text(envelope: &Envelope) -> String {
             format!(" {} {outcome}", snapshot_text(snapshot))
         }
         Message::RolledBack | Message::Replaced | Message::Removed | Message::TimeoutNow => String::new(),
-        Message::Forward { payloads } => format!(" payloads={}", payloads.len()),
-        Message::TransferLeader { to } => format!(" to={to:?}"),
-        Message::TransferLeaderResponse { to, error } => format!(" to={to:?} {error:?}"),
-        Message::Join { member } => format!(" {}", member.name),
-        Message::JoinResponse { id, error } => format!(" {id} {error:?}"),
+        // No story shows the others.
+        other => format!(" {other:?}"),
     };
     format!("{from}@{term} -> {to} {}{fields}", kind(message))
 }

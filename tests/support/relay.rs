@@ -65,13 +65,6 @@ impl Relays {
         self.hold(|sender, receiver| sender == node || receiver == node);
     }
 
-    /// Lets nothing through between these two.
-    pub fn separate(&self, one: usize, other: usize) {
-        self.hold(|sender, receiver| {
-            (sender, receiver) == (one, other) || (sender, receiver) == (other, one)
-        });
-    }
-
     /// Lets nothing through that any of the senders sends to any of the receivers. The other direction stays open.
     pub fn hold_one_way(&self, senders: &[usize], receivers: &[usize]) {
         self.hold(|sender, receiver| senders.contains(&sender) && receivers.contains(&receiver));

@@ -170,9 +170,7 @@ fn kind_of_refusal(answer: &Answer) -> FailureKind {
 /// the one that was promised. A write that took effect twice would have a later one.
 pub fn assert_all_there(client: &mut HttpClient, acknowledged: &[Acknowledged]) {
     for write in acknowledged {
-        let answer = client
-            .request("GET", &format!("/v1/storage/key/{}", write.key), &[], b"")
-            .unwrap_or_else(|failure| panic!("read {}: {failure}", write.key));
+        let answer = client.ask("GET", &format!("/v1/storage/key/{}", write.key), &[], b"");
         assert_eq!(answer.status, 200, "acknowledged write of {} is gone: {}", write.key, answer.text());
         assert_eq!(answer.text(), write.value, "value of {}", write.key);
         assert_eq!(answer.etag(), Some(write.revision), "revision of {}: was it written twice?", write.key);
@@ -184,9 +182,7 @@ pub fn assert_none_there(client: &mut HttpClient, failed_writes: &[FailedWrite])
     for failed_write in
         failed_writes.iter().filter(|failed_write| failed_write.kind == FailureKind::NotApplied)
     {
-        let answer = client
-            .request("GET", &format!("/v1/storage/key/{}", failed_write.key), &[], b"")
-            .unwrap_or_else(|failure| panic!("read {}: {failure}", failed_write.key));
+        let answer = client.ask("GET", &format!("/v1/storage/key/{}", failed_write.key), &[], b"");
         assert_eq!(answer.status, 204, "this write was said to have no effect, and it has: {failed_write}");
     }
 }

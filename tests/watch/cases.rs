@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keva::kv::command::{Command, Operation, Transaction};
+use keva::kv::command::Command;
 use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT_MS};
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
@@ -12,17 +12,7 @@ use keva::watch::{Format, Outlets, Subscription, WaitOutcome, WatchKind};
 
 use crate::reader::Reader;
 use crate::world::{Pipe, World, put};
-
-fn put_all(keys: &[&str]) -> Command {
-    let operation = |key: &&str| Operation::Put {
-        key: (*key).to_owned(),
-        value: b"t".to_vec(),
-        content_type: None,
-        ttl_ms: None,
-    };
-    let then = keys.iter().map(operation).collect();
-    Command::Transaction(Transaction { then, ..Transaction::default() })
-}
+use support::commands::{op_put, when};
 
 impl World {
     fn stream(&mut self, range: KeyRange, format: Format, since: Option<u64>) -> Ticket {
@@ -54,7 +44,7 @@ fn a_stream_from_revision_0() {
          id: 3\nevent: sync\ndata: {\"revision\":3}\n\n"
     );
     // Only the last event of the transaction that this stream sees has an id.
-    world.apply(put_all(&["a/1", "a/3", "b"]));
+    world.apply(when(vec![], ["a/1", "a/3", "b"].map(|key| op_put(key, "t")).into()));
     world.apply(Command::DeletePrefix { prefix: "a/".into() });
     assert_eq!(
         world.text(id),

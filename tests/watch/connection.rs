@@ -7,65 +7,34 @@ use keva::api::{Action, Render};
 use keva::http::response::Response;
 use keva::raft::types::Index;
 use keva::replica::io::KeyRange;
-use keva::server::client::{Call, ClientConnection, ClientContext};
+use keva::server::client::{Call, ClientConnection};
 use keva::util::time::Millis;
 use keva::watch::{Format, WatchKind};
+use support::http::Client;
 
 const WATCH: &str = "GET /v1/storage/key/k?watch HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
-struct Client {
-    connection: ClientConnection,
-    now: Millis,
-    sent: Vec<u8>,
+fn new_client() -> Client {
+    Client::with(Rc::default())
 }
 
-impl Client {
-    fn new() -> Client {
-        let now = Millis(1_000);
-        let context = Rc::new(ClientContext::default());
-        Client { connection: ClientConnection::new(now, context), now, sent: Vec::new() }
-    }
+/// Asks for a stream and answers with one.
+fn watching(request: &str) -> Client {
+    let mut client = new_client();
+    let call = client.receive(request).pop().expect("a request");
+    client.connection.respond(client.now, call.id, stream(&call));
+    client.drain();
+    client
+}
 
-    fn feed(&mut self, bytes: &str) -> Vec<Call> {
-        self.connection.receive(self.now, bytes.as_bytes());
-        std::iter::from_fn(|| self.connection.next_call(self.now)).collect()
-    }
+fn send(client: &mut Client, piece: &[u8]) {
+    client.connection.send_piece(client.now, &Arc::from(piece));
+}
 
-    fn drain(&mut self) -> &str {
-        self.take(usize::MAX);
-        std::str::from_utf8(&self.sent).expect("text")
-    }
-
-    fn take(&mut self, mut count: usize) {
-        while count > 0 && !self.connection.output().is_empty() {
-            let output = self.connection.output();
-            let part = &output[..output.len().min(count)];
-            count -= part.len();
-            self.sent.extend_from_slice(part);
-            let taken = part.len();
-            self.connection.sent(self.now, taken);
-        }
-    }
-
-    fn at(&mut self, millis: u64) {
-        self.now = Millis(millis);
-        self.connection.handle_deadline(self.now);
-    }
-
-    /// Asks for a stream and answers with one.
-    fn watching(request: &str) -> Client {
-        let mut client = Client::new();
-        let calls = client.feed(request);
-        let call = calls.last().expect("a request");
-        let response = stream(call);
-        client.connection.respond(client.now, call.id, response);
-        client.drain();
-        client
-    }
-
-    fn send(&mut self, piece: &[u8]) {
-        self.connection.send_piece(self.now, &Arc::from(piece));
-    }
+/// Takes all output, and returns everything that was sent so far.
+fn drain(client: &mut Client) -> &str {
+    client.drain();
+    std::str::from_utf8(&client.sent).expect("text")
 }
 
 fn stream(call: &Call) -> Response {
@@ -84,11 +53,11 @@ fn wire(text: &str) -> String {
 
 #[test]
 fn chunked_for_http_11() {
-    let mut client = Client::watching(WATCH);
-    client.send(b": 8\n\n");
-    client.send(b"id: 9\nevent: delete\ndata: {\"key\":\"k\",\"revision\":9}\n\n");
+    let mut client = watching(WATCH);
+    send(&mut client, b": 8\n\n");
+    send(&mut client, b"id: 9\nevent: delete\ndata: {\"key\":\"k\",\"revision\":9}\n\n");
     assert_eq!(
-        wire(client.drain()),
+        wire(drain(&mut client)),
         "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream; charset=utf-8\r\nTransfer-Encoding: chunked\r\n\
          X-Accel-Buffering: no\r\nX-Content-Type-Options: nosniff\r\nContent-Security-Policy: sandbox\r\n\
          Keva-Revision: 8\r\nCache-Control: no-store, no-transform\r\nVary: Accept\r\nConnection: close\r\n\r\n\
@@ -96,7 +65,7 @@ fn chunked_for_http_11() {
     );
     client.sent.clear();
     client.connection.start_shutdown(client.now);
-    assert_eq!(client.drain(), "0\r\n\r\n", "a clean stop ends the stream properly");
+    assert_eq!(drain(&mut client), "0\r\n\r\n", "a clean stop ends the stream properly");
     assert!(client.connection.wants_shutdown_write() && client.connection.stream_unsent_bytes().is_none());
 }
 
@@ -106,15 +75,15 @@ fn until_the_end_for_http_10() {
         let request = format!(
             "GET /v1/storage/key/k?watch&since=3 HTTP/1.0\r\nAccept: application/x-ndjson\r\n{keep_alive}\r\n"
         );
-        let mut client = Client::watching(&request);
-        client.send(b"{}\n");
-        let text = wire(client.drain());
+        let mut client = watching(&request);
+        send(&mut client, b"{}\n");
+        let text = wire(drain(&mut client));
         assert!(text.contains("Content-Type: application/x-ndjson; charset=utf-8\r\n"), "{text}");
         assert!(text.ends_with("Connection: close\r\n\r\n{}\n"), "{text}");
         assert!(!text.contains("chunked") && !text.contains("Content-Length"), "{text}");
         client.sent.clear();
         client.connection.start_shutdown(client.now);
-        assert_eq!(client.drain(), "");
+        assert_eq!(drain(&mut client), "");
         assert!(
             client.connection.wants_shutdown_write(),
             "the end of the connection is the end of the stream"
@@ -124,7 +93,7 @@ fn until_the_end_for_http_10() {
 
 #[test]
 fn head_gets_no_stream() {
-    let client = Client::watching(&WATCH.replace("GET", "HEAD"));
+    let client = watching(&WATCH.replace("GET", "HEAD"));
     assert_eq!(client.connection.stream_unsent_bytes(), None);
     let text = wire(std::str::from_utf8(&client.sent).unwrap());
     assert!(text.contains("Transfer-Encoding: chunked\r\n") && text.ends_with("\r\n\r\n"), "{text}");
@@ -134,12 +103,12 @@ fn head_gets_no_stream() {
 /// A stream starts after the earlier responses. No request after it is read.
 #[test]
 fn pipelines_end_with_a_stream() {
-    let mut client = Client::new();
+    let mut client = new_client();
     let get = "GET /v1/storage/key/a HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    let calls = client.feed(&(get.to_owned() + WATCH + get));
+    let calls = client.receive(get.to_owned() + WATCH + get);
     assert_eq!(calls.len(), 2, "nothing after the watch is read");
     client.connection.respond(client.now, calls[1].id, stream(&calls[1]));
-    assert_eq!(client.drain(), "", "not its turn yet");
+    assert_eq!(drain(&mut client), "", "not its turn yet");
     assert_eq!(client.connection.stream_unsent_bytes(), None);
     client.connection.respond(
         client.now,
@@ -147,10 +116,10 @@ fn pipelines_end_with_a_stream() {
         Response::empty(keva::http::status::Status::NO_CONTENT),
     );
     assert!(client.connection.stream_unsent_bytes().is_some());
-    let text = wire(client.drain());
+    let text = wire(drain(&mut client));
     assert_eq!(text.matches("HTTP/1.1 ").count(), 2, "{text}");
     assert!(client.connection.wants_input(), "only to see its end");
-    assert!(client.feed(get).is_empty());
+    assert!(client.receive(get).is_empty());
     client.connection.receive_end(client.now);
     assert!(client.connection.is_finished(), "the client has gone");
 }
@@ -160,15 +129,17 @@ fn pipelines_end_with_a_stream() {
 fn long_pieces() {
     let piece: Arc<[u8]> = (0..100_000u32).map(|number| b'a' + (number % 26) as u8).collect();
     for step in [1, 7, 4096, usize::MAX] {
-        let mut client = Client::watching(WATCH);
+        let mut client = watching(WATCH);
         client.sent.clear();
         client.connection.send_piece(client.now, &piece);
         assert_eq!(client.connection.stream_unsent_bytes(), None, "one long piece at a time");
         assert!(client.connection.memory_bytes() <= piece.len() / 2 + 4096, "it is shared");
         while !client.connection.output().is_empty() {
-            client.take(step);
+            let count = client.connection.output().len().min(step);
+            client.sent.extend_from_slice(&client.connection.output()[..count]);
+            client.connection.sent(client.now, count);
         }
-        client.send(b"end");
+        send(&mut client, b"end");
         client.drain();
         let mut expected = format!("{:x}\r\n", piece.len()).into_bytes();
         expected.extend_from_slice(&piece);
@@ -176,25 +147,25 @@ fn long_pieces() {
         assert!(client.sent == expected, "in steps of {step}");
     }
     // The last chunk comes after the event.
-    let mut client = Client::watching(WATCH);
+    let mut client = watching(WATCH);
     client.connection.send_piece(client.now, &piece);
     client.connection.start_shutdown(client.now);
     assert!(client.connection.stream_unsent_bytes().is_none());
-    assert!(client.drain().ends_with("\r\n0\r\n\r\n"));
+    assert!(drain(&mut client).ends_with("\r\n0\r\n\r\n"));
 }
 
 /// An idle stream has no timeout. A stream that is not read has one.
 #[test]
 fn only_unsent_bytes_have_a_deadline() {
-    let mut client = Client::watching(WATCH);
+    let mut client = watching(WATCH);
     assert_eq!(client.connection.next_deadline(), Millis::NEVER);
     client.at(10_000_000);
     assert!(client.connection.stream_unsent_bytes().is_some());
-    client.send(b": 1\n\n");
+    send(&mut client, b": 1\n\n");
     assert_eq!(client.connection.next_deadline(), Millis(10_030_000));
     client.drain();
     assert_eq!(client.connection.next_deadline(), Millis::NEVER);
-    client.send(b": 1\n\n");
+    send(&mut client, b": 1\n\n");
     client.at(10_030_000);
     assert!(client.connection.is_finished());
     assert_eq!(client.connection.stream_unsent_bytes(), None);
@@ -204,9 +175,9 @@ fn only_unsent_bytes_have_a_deadline() {
 #[test]
 fn idle_streams_hold_no_memory() {
     let many = "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(20) + WATCH;
-    let mut client = Client::watching(&many);
+    let mut client = watching(&many);
     assert_eq!(client.connection.memory_bytes(), 0);
-    client.send(&[b'x'; 10_000]);
+    send(&mut client, &[b'x'; 10_000]);
     client.drain();
     assert_eq!(client.connection.memory_bytes(), 0);
     let bytes = size_of::<ClientConnection>();
@@ -215,20 +186,20 @@ fn idle_streams_hold_no_memory() {
 
 #[test]
 fn an_aborted_stream_does_not_look_complete() {
-    let mut client = Client::watching(WATCH);
+    let mut client = watching(WATCH);
     client.connection.abort_stream();
     client.connection.start_shutdown(client.now);
-    assert!(client.connection.is_finished() && !client.drain().ends_with("0\r\n\r\n"));
+    assert!(client.connection.is_finished() && !drain(&mut client).ends_with("0\r\n\r\n"));
 }
 
 /// The parameters and headers of a request for a stream.
 #[test]
 fn parameters() {
     let ask = |target: &str, headers: &str| {
-        let mut client = Client::new();
+        let mut client = new_client();
         let calls = client
-            .feed(&format!("GET /v1/storage/key/{target} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n"));
-        let text = client.drain().to_owned();
+            .receive(format!("GET /v1/storage/key/{target} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n"));
+        let text = drain(&mut client).to_owned();
         calls.into_iter().next().ok_or(text)
     };
     let watch = |target: &str, headers: &str| match ask(target, headers).map(|call| call.action) {
@@ -288,7 +259,7 @@ fn parameters() {
 #[test]
 fn half_closed_clients_get_their_backup() {
     for closes_first in [true, false] {
-        let mut client = Client::new();
+        let mut client = new_client();
         client.connection.receive(client.now, b"GET /v1/snapshot HTTP/1.1\r\nHost: localhost\r\n\r\n");
         let call = client.connection.next_call(client.now).expect("a request");
         if closes_first {
@@ -298,9 +269,9 @@ fn half_closed_clients_get_their_backup() {
         if !closes_first {
             client.connection.receive_end(client.now);
         }
-        client.send(b"{}\n");
+        send(&mut client, b"{}\n");
         client.connection.end_stream(client.now);
-        assert!(client.drain().ends_with("\r\n\r\n3\r\n{}\n\r\n0\r\n\r\n"));
+        assert!(drain(&mut client).ends_with("\r\n\r\n3\r\n{}\n\r\n0\r\n\r\n"));
         assert!(client.connection.is_finished());
     }
 }

@@ -1,6 +1,5 @@
 //! Requests that wait for a change.
 
-use keva::kv::command::{Command, Condition};
 use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_MS};
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
@@ -8,10 +7,7 @@ use keva::util::time::Millis;
 use keva::watch::{Subscription, WaitFor, WaitOutcome, WatchKind};
 
 use crate::world::{World, put};
-
-fn delete(key: &str) -> Command {
-    Command::Delete { key: key.into(), condition: Condition::default() }
-}
+use support::commands::delete;
 
 impl World {
     fn wait(&mut self, range: KeyRange, wait_for: WaitFor, since: Option<u64>, until: u64) -> Ticket {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keva::kv::command::{Command, Condition};
+use keva::kv::command::Command;
 use keva::kv::history::History;
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
@@ -239,11 +239,5 @@ impl World {
 }
 
 pub(crate) fn put(key: &str, value: &[u8]) -> Command {
-    Command::Put {
-        key: key.into(),
-        value: value.into(),
-        content_type: None,
-        condition: Condition::default(),
-        ttl_ms: None,
-    }
+    support::commands::typed(key, value, None)
 }

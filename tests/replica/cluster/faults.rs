@@ -30,6 +30,12 @@ impl Cluster {
         self.links.retain(|(from, to), _| *from != id && *to != id);
     }
 
+    /// Begins a clean stop.
+    pub(crate) fn start_shutdown(&mut self, id: NodeId) {
+        let now = self.clock(id);
+        self.replica_mut(id).start_shutdown(now);
+    }
+
     pub(crate) fn isolate(&mut self, id: NodeId) {
         for other in self.others(id) {
             for link in [(id, other), (other, id)] {

@@ -138,6 +138,13 @@ impl Cluster {
         (cluster, leader)
     }
 
+    /// Three nodes, and their IDs with the leader first.
+    pub(crate) fn of_three(seed: u64) -> (Cluster, [NodeId; 3]) {
+        let (cluster, leader) = Cluster::with_leader(3, seed);
+        let others = cluster.others(leader);
+        (cluster, [leader, others[0], others[1]])
+    }
+
     pub(crate) fn ids(&self) -> Vec<NodeId> {
         self.nodes.keys().copied().collect()
     }

@@ -1,21 +1,12 @@
 //! Client requests to a [`Cluster`], and their replies.
 
-use keva::kv::command::{Command, Condition};
+use keva::kv::command::Command;
 use keva::kv::outcome::Applied;
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Consistency, NotApplied, Outcome, Reply, Request, Ticket};
 
 use super::{Cluster, TIMEOUT_MS};
-
-pub(crate) fn put(key: &str, value: &str) -> Command {
-    put_with_ttl(key, value, None)
-}
-
-/// A put with a TTL in milliseconds.
-pub(crate) fn put_with_ttl(key: &str, value: &str, ttl_ms: Option<u64>) -> Command {
-    let condition = Condition::default();
-    Command::Put { key: key.into(), value: value.into(), content_type: None, condition, ttl_ms }
-}
+pub(crate) use support::commands::{put, put_with_ttl};
 
 pub(crate) fn write_of(command: Command) -> Request {
     Request::Write(command.into())

@@ -38,7 +38,7 @@ pub struct Cluster {
     now: Millis,
     contexts: u64,
     /// How many messages of each kind were sent since the last [`Cluster::take_traffic`].
-    traffic: BTreeMap<&'static str, u64>,
+    traffic: BTreeMap<String, u64>,
     checks: Checks,
     lines: Vec<String>,
 }

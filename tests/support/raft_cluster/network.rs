@@ -30,7 +30,7 @@ impl Filter {
     fn matches(&self, envelope: &Envelope) -> bool {
         (self.to.is_empty() || self.to.contains(&envelope.to))
             && self.from.is_none_or(|from| from == envelope.from)
-            && self.kind.as_ref().is_none_or(|name| name == kind(&envelope.message))
+            && self.kind.as_ref().is_none_or(|name| *name == kind(&envelope.message))
     }
 }
 
@@ -141,7 +141,7 @@ impl Cluster {
     }
 
     /// How many messages of each kind were sent since the last call.
-    pub fn take_traffic(&mut self) -> BTreeMap<&'static str, u64> {
+    pub fn take_traffic(&mut self) -> BTreeMap<String, u64> {
         std::mem::take(&mut self.traffic)
     }
 }

@@ -1,0 +1,71 @@
+//! Short ways to build commands.
+
+use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction};
+use keva::raft::types::Index;
+
+pub fn put(key: &str, value: &str) -> Command {
+    put_if(key, value, Condition::default())
+}
+
+pub fn put_if(key: &str, value: &str, condition: Condition) -> Command {
+    Command::Put { key: key.into(), value: value.into(), content_type: None, condition, ttl_ms: None }
+}
+
+pub fn put_with_ttl(key: &str, value: &str, ttl_ms: u64) -> Command {
+    let (condition, ttl_ms) = (Condition::default(), Some(ttl_ms));
+    Command::Put { key: key.into(), value: value.into(), content_type: None, condition, ttl_ms }
+}
+
+pub fn typed(key: &str, value: &[u8], content_type: Option<&str>) -> Command {
+    let (content_type, condition) = (content_type.map(Into::into), Condition::default());
+    Command::Put { key: key.into(), value: value.into(), content_type, condition, ttl_ms: None }
+}
+
+pub fn delete(key: &str) -> Command {
+    Command::Delete { key: key.into(), condition: Condition::default() }
+}
+
+pub fn append(key: &str, value: &[u8], bytes_max: u64) -> Command {
+    Command::Append {
+        key: key.into(),
+        value: value.into(),
+        content_type: None,
+        condition: Condition::default(),
+        ttl_ms: None,
+        bytes_max,
+    }
+}
+
+pub fn add(key: &str, by: i64) -> Command {
+    Command::Add { key: key.into(), by, condition: Condition::default(), ttl_ms: None }
+}
+
+pub fn delete_prefix(prefix: &str) -> Command {
+    Command::DeletePrefix { prefix: prefix.into() }
+}
+
+pub fn expire(keys: &[(&str, u64)]) -> Command {
+    Command::Expire { keys: keys.iter().map(|(key, revision)| ((*key).into(), Index(*revision))).collect() }
+}
+
+/// A transaction without `otherwise`.
+pub fn when(conditions: Vec<(&str, Requirement)>, then: Vec<Operation>) -> Command {
+    let conditions = conditions.into_iter().map(|(key, requirement)| (key.into(), requirement)).collect();
+    Command::Transaction(Transaction { conditions, then, otherwise: None })
+}
+
+pub fn op_put(key: &str, value: &str) -> Operation {
+    Operation::Put { key: key.into(), value: value.into(), content_type: None, ttl_ms: None }
+}
+
+pub fn op_delete(key: &str) -> Operation {
+    Operation::Delete { key: key.into() }
+}
+
+pub fn op_get(key: &str) -> Operation {
+    Operation::Get { key: key.into() }
+}
+
+pub fn revisions(list: &[u64]) -> Option<Matcher> {
+    Some(Matcher::Revisions(list.iter().copied().map(Index).collect()))
+}
