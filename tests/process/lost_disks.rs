@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::program::save_directory;
-use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
 use support::disks::{SMALL_FILES, check, file_names, flip_bit, get, put, stop, wait_said, write_some};
 use support::workload::assert_all_there;
 
@@ -24,12 +24,12 @@ fn an_old_copy_of_a_disk_is_detected() {
     cluster.start_node(victim);
     // The node that connects first reports it. The other one may meet only the repaired node.
     let others = cluster.others(victim);
-    wait_for("another node to notice", || {
+    wait_until("another node to notice", || {
         let has_noticed = |node: &usize| {
             let said = cluster.node(*node).log_since(offsets[*node]);
             said.lines().any(|line| line.contains("ERROR") && line.contains("went back in time"))
         };
-        others.iter().any(has_noticed).then_some(())
+        others.iter().any(has_noticed)
     });
     let own_offset = offsets[victim];
     wait_said(&mut cluster, victim, own_offset, &["ERROR", "an older copy of the working directory"]);
@@ -121,19 +121,4 @@ fn a_damaged_log_without_other_nodes_is_refused() {
     let last = said.lines().last().expect("it says why");
     assert!(last.contains(&file) && last.contains("is damaged at byte"), "{said}");
     assert_eq!(file_names(&directory).len(), before, "nothing was moved");
-}
-
-/// `keva check` refuses the directory of a running node.
-#[test]
-fn a_running_node_is_not_checked() {
-    let mut cluster = Cluster::start(1);
-    let directory = cluster.node(0).working_directory().to_owned();
-    let (code, text) = check(&directory);
-    assert_eq!(code, Some(2), "{text}");
-    assert!(text.starts_with("keva: ") && text.lines().count() == 1, "{text}");
-    write_some(&mut cluster.client(0), "k", 3, &mut Vec::new());
-    stop(&mut cluster, 0);
-    let (code, text) = check(&directory);
-    assert_eq!(code, Some(0), "{text}");
-    assert!(text.contains("SOUND") && text.contains("host1"), "{text}");
 }

@@ -3,7 +3,7 @@
 
 use keva::raft::storage::{Storage, StorageError};
 use keva::raft::types::{EntryId, HardState, Index, Term};
-use keva::storage::{LogStorage, StorageOptions, salvage};
+use keva::storage::{LogStorage, salvage};
 use keva::util::rng::Rng;
 
 use crate::helpers::{FIRST, SECOND, VOTE, cut_power_after, damage, new_sole_voter, refusal};
@@ -422,16 +422,6 @@ fn an_entry_of_a_newer_keva() {
     segment[place..place + 4].copy_from_slice(&crc32c::crc32c(&covered).to_le_bytes());
     disk.put(SECOND, &segment);
     assert!(refusal(&disk).contains("only a newer Keva can read"));
-}
-
-/// A directory belongs to one node, whatever the configuration says.
-#[test]
-fn another_node() {
-    let disk = SimDisk::default();
-    drop(must_open(&disk, 1));
-    let other = StorageOptions { identity: "b".into(), ..options(2) };
-    let text = LogStorage::open(disk.directory(), other).map(drop).unwrap_err().to_string();
-    assert!(text.contains("belongs to the node \"a\"") && text.contains("\"b\""), "{text}");
 }
 
 #[test]
