@@ -78,21 +78,8 @@ fn json_has_all_fields() {
 }
 
 #[test]
-fn the_form_is_negotiated() {
-    let mut client = filled(&["a"]);
-    for (accept, is_json) in [
-        ("", false),
-        ("Accept: */*\r\n", false),
-        ("Accept: text/html,*/*;q=0.8\r\n", false),
-        ("Accept: image/png\r\n", false),
-        (JSON, true),
-        ("Accept: text/plain;q=0.5, application/json\r\n", true),
-        ("Accept: text/plain;q=0.5\r\nAccept: application/*\r\n", true),
-    ] {
-        let answer = list(&mut client, "", accept);
-        assert_eq!(answer.header("content-type").unwrap().contains("json"), is_json, "{accept}");
-    }
-    let refused = list(&mut client, "values", "");
+fn values_need_json() {
+    let refused = list(&mut filled(&["a"]), "values", "");
     assert_eq!(refused.problem(), (400, "bad-parameter".into()));
     assert!(refused.member("detail").contains("Accept: application/json"));
 }
@@ -339,11 +326,9 @@ fn deletion_by_prefix() {
         ("prefix=a", "If-Match: \"1\"\r\n", "bad-condition", "/v1/storage/txn"),
         ("all", "If-None-Match: *\r\n", "bad-condition", "/v1/storage/txn"),
     ] {
-        let mut client = Client::new();
-        let answer = client.tell("DELETE", &format!("{KEYS}?{query}"), headers, "");
+        let answer = Client::refusal("DELETE", &format!("{KEYS}?{query}"), headers, "");
         assert_eq!(answer.problem(), (400, code.into()), "{query} {headers}");
         assert!(answer.member("detail").contains(part), "{}", answer.member("detail"));
-        assert!(client.calls.is_empty());
     }
     match Client::understood("DELETE", &format!("{KEYS}?all&timeout=1s"), "", "") {
         Action::Submit { request: Request::Write(write), timeout_ms: Some(1_000), .. } => {

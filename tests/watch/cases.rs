@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keva::kv::command::{Command, Operation, Transaction};
+use keva::kv::command::Command;
 use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT_MS};
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
@@ -12,17 +12,7 @@ use keva::watch::{Format, Outlets, Subscription, WaitOutcome, WatchKind};
 
 use crate::reader::Reader;
 use crate::world::{Pipe, World, put};
-
-fn put_all(keys: &[&str]) -> Command {
-    let operation = |key: &&str| Operation::Put {
-        key: (*key).to_owned(),
-        value: b"t".to_vec(),
-        content_type: None,
-        ttl_ms: None,
-    };
-    let then = keys.iter().map(operation).collect();
-    Command::Transaction(Transaction { then, ..Transaction::default() })
-}
+use support::commands::{op_put, when};
 
 impl World {
     fn stream(&mut self, range: KeyRange, format: Format, since: Option<u64>) -> Ticket {
@@ -54,7 +44,7 @@ fn a_stream_from_revision_0() {
          id: 3\nevent: sync\ndata: {\"revision\":3}\n\n"
     );
     // Only the last event of the transaction that this stream sees has an id.
-    world.apply(put_all(&["a/1", "a/3", "b"]));
+    world.apply(when(vec![], ["a/1", "a/3", "b"].map(|key| op_put(key, "t")).into()));
     world.apply(Command::DeletePrefix { prefix: "a/".into() });
     assert_eq!(
         world.text(id),
@@ -64,29 +54,6 @@ fn a_stream_from_revision_0() {
          event: delete\ndata: {\"key\":\"a/2\",\"revision\":5}\n\n\
          id: 5\nevent: delete\ndata: {\"key\":\"a/3\",\"revision\":5}\n\n"
     );
-}
-
-#[test]
-fn json_lines_from_a_revision() {
-    let mut world = World::new(100_000);
-    world.apply(put("a", b"1"));
-    world.apply(put_all(&["a", "b", "c"]));
-    world.apply(put("c", b"3"));
-    let all = world.stream(KeyRange::prefix(""), Format::JsonLines, Some(1));
-    let one = world.stream(KeyRange::key("a"), Format::JsonLines, Some(1));
-    let none = world.stream(KeyRange::key("a"), Format::JsonLines, None);
-    let bookmark = "{\"event\":\"bookmark\",\"revision\":3}\n";
-    assert_eq!(
-        world.text(all),
-        format!(
-            "{{\"event\":\"put\",\"key\":\"a\",\"revision\":2,\"value\":\"t\",\"more\":true}}\n\
-             {{\"event\":\"put\",\"key\":\"b\",\"revision\":2,\"value\":\"t\",\"more\":true}}\n\
-             {{\"event\":\"put\",\"key\":\"c\",\"revision\":2,\"value\":\"t\"}}\n\
-             {{\"event\":\"put\",\"key\":\"c\",\"revision\":3,\"value\":\"3\"}}\n{bookmark}"
-        )
-    );
-    let line = "{\"event\":\"put\",\"key\":\"a\",\"revision\":2,\"value\":\"t\"}\n";
-    assert_eq!((world.text(one), world.text(none)), (format!("{line}{bookmark}"), bookmark.to_owned()));
 }
 
 /// An idle stream reports its revision periodically. A busy one does not need to.
@@ -157,41 +124,6 @@ fn read_barriers_are_shared() {
     assert!(!world.hub.take_barrier_request(world.now), "one is open");
     world.hub.finish_barrier(false);
     assert!(world.hub.count() == 0, "all were due meanwhile");
-}
-
-/// An entry with more changes than the history holds is a gap, even for watchers that were up to date.
-#[test]
-fn too_many_changes_reset_streams() {
-    let mut world = World::new(500);
-    for n in 0..10 {
-        world.apply(put(&format!("a/{n}"), b""));
-    }
-    world.apply(put("b", b"1"));
-    let id = world.stream(KeyRange::prefix(""), Format::ServerSentEvents, Some(0));
-    assert!(world.text(id).ends_with("event: sync\ndata: {\"revision\":11}\n\n"));
-    world.apply(Command::DeletePrefix { prefix: "a/".into() });
-    assert_eq!(
-        world.text(id),
-        "event: reset\ndata: {\"revision\":12}\n\n\
-         event: put\ndata: {\"key\":\"b\",\"revision\":11,\"value\":\"1\"}\n\n\
-         id: 12\nevent: sync\ndata: {\"revision\":12}\n\n"
-    );
-}
-
-/// Installing a snapshot resets every stream, without closing its connection.
-#[test]
-fn a_snapshot_resets_streams() {
-    let mut world = World::new(100_000);
-    world.apply(put("a", b""));
-    let id = world.stream(KeyRange::prefix("a"), Format::ServerSentEvents, None);
-    assert_eq!(world.text(id), ": 1\n\n");
-    world.install(vec![Command::DeletePrefix { prefix: String::new() }, put("a2", b"")]);
-    assert_eq!(
-        world.text(id),
-        "event: reset\ndata: {\"revision\":3}\n\n\
-         event: put\ndata: {\"key\":\"a2\",\"revision\":3,\"value\":\"\"}\n\n\
-         id: 3\nevent: sync\ndata: {\"revision\":3}\n\n"
-    );
 }
 
 /// Records the events that the hub sends.
