@@ -48,8 +48,8 @@ impl<S: Storage> Raft<S> {
         self.commit_index = self.commit_index.max(commit_index.min(verified));
         // The logs match, so a partly received snapshot is no longer needed. It may even be from an earlier leader.
         self.drop_installation()?;
-        // A message that only advances the commit index needs no response. Entries are acknowledged separately after
-        // the sync, and the leader probes if that acknowledgement is lost.
+        // Respond to entries and to probes. A message that only advances the commit index needs no response: the
+        // entries before it have their own acknowledgement, and the leader probes if that is lost.
         if verified > prev.index || entries.is_empty() && !advances_commit {
             self.acknowledge(from, verified);
         }
@@ -79,7 +79,7 @@ impl<S: Storage> Raft<S> {
                 Some(_) => {
                     let index = entry.index();
                     self.check_uncommitted(index)?;
-                    // Truncation may need a new file too.
+                    // Truncation starts a new segment. Reserving 0 bytes ensures that there is a file for it.
                     if !self.reserve_space(0)? {
                         return Ok(verified);
                     }
@@ -142,7 +142,8 @@ impl<S: Storage> Raft<S> {
             if !self.is_leader() {
                 self.check_uncommitted(config_index)?;
             }
-            // No entry has term 0, so a follower of any version sees a conflict with a committed entry and stops.
+            // The leader makes the follower stop, by sending term 0 for that index. No entry has term 0, so a follower
+            // of any version sees a conflict with a committed entry.
             let (prev, entries) = (EntryId::new(Term(0), config_index), Entries::default());
             self.send(peer, Message::AppendEntries { prev, entries, commit_index: Index(0) });
         }

@@ -55,8 +55,8 @@ pub struct Progress {
     /// Whether the peer's disk is full, according to its latest heartbeat response. `None` before the first one.
     pub(super) is_full: Option<bool>,
     /// Something was sent or acknowledged since the last periodic heartbeat. A heartbeat response while this is `false`
-    /// suggests that messages were lost. In Snapshot mode, such a response sets this too, so that each heartbeat
-    /// interval counts as silent at most once.
+    /// suggests that messages were lost. In Snapshot mode, such a response also sets this to `true`, so that the
+    /// snapshot sender is told of a possible loss at most once per heartbeat interval.
     was_active: bool,
     /// An empty AppendEntries is due, even if the window is full, to find out whether the messages in flight were lost.
     pub(super) needs_probe: bool,
@@ -121,7 +121,7 @@ impl Progress {
             snapshot_progress_at: None,
             backoff: Backoff::default(),
             smaller_than_snapshot: None,
-            // Even if the log is empty, the peer has to acknowledge an entry.
+            // At least 1: a peer that has acknowledged no entry must not count as keeping up.
             target: (now, next_index.prev().max(Index(1))),
             met_target: false,
         }

@@ -164,7 +164,8 @@ impl<S: Storage> Raft<S> {
     /// count towards any majority until it is in the configuration.
     ///
     /// # Errors
-    /// When storage fails, and [`StorageError::Refused`] when the leader contradicts a committed entry.
+    /// When storage fails, or a peer reports that this node was rolled back or replaced. [`StorageError::Refused`] when
+    /// the leader contradicts a committed entry.
     ///
     /// # Panics
     /// When two nodes claim to lead the same term.
@@ -201,7 +202,8 @@ impl<S: Storage> Raft<S> {
             }
             Message::HeartbeatResponse { round, is_full, moved, .. } => {
                 self.handle_heartbeat_response(now, from, round, is_full)?;
-                // `moved` also lists the members from whose data `keva recover` has made a new cluster (`is_separate`).
+                // `moved` lists the members that have a new address. It also lists those from whose data `keva recover`
+                // has made a new cluster (`is_separate`).
                 let separated = moved.iter().filter(|member| member.is_separate);
                 separated.map(|member| member.id).try_for_each(|id| self.handle_separation(now, id))?;
             }
@@ -216,7 +218,7 @@ impl<S: Storage> Raft<S> {
                 let reason = "another working directory has replaced this node in the cluster";
                 return Err(self.storage.start_over(reason.into()));
             }
-            // Senders stay below the limit on pending contexts. Requests beyond it are dropped.
+            // A peer may have `READ_CONTEXTS_MAX` unanswered requests. It keeps to that limit, so more are just dropped.
             Message::ReadIndex { context } => {
                 self.handle_forwarded_request(now, from);
                 self.register_read(from, context);
@@ -370,7 +372,7 @@ impl<S: Storage> Raft<S> {
     // ---- internals ------------------------------------------------------------------------------
 
     /// Queues a message. All outgoing messages pass through here, including those of `Replica`. A message that depends
-    /// on durable state is held until the next sync completes (paper, section 5.1).
+    /// on durable state is held until the next sync completes (paper, figure 2).
     pub fn send(&mut self, to: NodeId, message: Message) {
         let must_wait = message.requires_sync();
         let envelope = Envelope { from: self.config.id, to, term: self.hard_state.term, message };

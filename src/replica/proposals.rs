@@ -115,11 +115,11 @@ impl<S: NodeStorage> Replica<S> {
         self.propose(payload, time)
     }
 
-    /// Appends placeholders for the writes that did not fit on the disk, unless another voter with space can take over
-    /// as leader.
+    /// Appends one placeholder per origin, for its newest write that did not fit on the disk. Does nothing while another
+    /// voter with space can take over as leader.
     ///
-    /// Such writes may be in an earlier leader's log, so they cannot simply be refused. Once the placeholder is
-    /// applied, they can never take effect, and their origin reports the refusal.
+    /// Such a write may be in an earlier leader's log, so it cannot simply be refused. Once the placeholder is applied,
+    /// neither that write nor an earlier waiting one of its origin can take effect, and the origin reports the refusal.
     fn propose_placeholders(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
         if !self.leadership.refused.is_empty() && !self.raft.may_transfer_for_space(now) {
             for id in std::mem::take(&mut self.leadership.refused).into_values() {
@@ -166,8 +166,10 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Forwards the waiting writes to the leader. Skips those that this node has no disk space for: it could not learn
-    /// their outcome.
+    /// Forwards the waiting writes to the leader.
+    ///
+    /// No message starts with a write that this node has no disk space for, because the node could not learn its outcome.
+    /// Such a write is refused, or keeps waiting if it may already be in some log.
     pub(super) fn forward_waiting(&mut self, now: Millis, leader: NodeId) -> Result<(), StorageError> {
         loop {
             while (self.raft.falls_behind() || self.raft.storage().is_full())
@@ -185,13 +187,15 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Whether this write needs space on a full disk. The leader must store it, and so must this node to learn the outcome.
+    /// Whether the write grows the data while the leader's disk or this node's disk is full. This node's disk matters
+    /// because the node learns the outcome only by storing and applying the entry.
     pub(super) fn has_no_space_for(&self, write: &Write) -> bool {
         (self.raft.leader_is_full() || self.raft.storage().is_full()) && self.grows(write)
     }
 
-    /// See [`grows`]. A retry with the same idempotency key is never refused, even if the first attempt is not applied
-    /// yet. After a refusal, the client would conclude that nothing was written.
+    /// See [`grows`]. A retry with the same idempotency key does not count as growth if this node has applied the first
+    /// attempt, or has proposed it as the current leader. After a refusal, the client would conclude that nothing was
+    /// written. A follower does not recognize the retry until it has applied the first attempt.
     fn grows(&self, write: &Write) -> bool {
         let is_proposed = |key: &String| {
             self.leadership.idempotency_keys.iter().any(|(_, proposed)| **proposed == *key.as_bytes())

@@ -70,7 +70,8 @@ pub struct Replica<S: NodeStorage> {
     /// Replies that the next [`Replica::sync`] returns.
     pub(super) replies: Vec<Reply>,
 
-    /// The term and leader that the offered writes and read queries were sent to. See [`Replica::check_leader_change`].
+    /// The term and leader that the waiting writes and `ReadIndex` requests were sent to. See
+    /// [`Replica::check_leader_change`].
     term_and_leader: (Term, Option<NodeId>),
     /// What this node tracks while it is the leader. Reset when `term_and_leader` changes.
     pub(super) leadership: Leadership,
@@ -254,7 +255,7 @@ impl<S: NodeStorage> Replica<S> {
     pub fn cancel(&mut self, ticket: Ticket) {
         self.replies.retain(|reply| reply.ticket != ticket);
         let _ = self.writes.cancel(ticket) || self.reads.cancel(ticket);
-        // A change that the leader was already asked for is not withdrawn.
+        // A transfer or removal continues if the leader was already asked for it.
         self.cluster_requests.cancel(ticket);
     }
 
@@ -354,8 +355,8 @@ impl<S: NodeStorage> Replica<S> {
         Ok(TurnOutput { messages: synced.messages, replies: std::mem::take(&mut self.replies) })
     }
 
-    /// Begins a clean shutdown: transfers leadership, and lets the waiting requests finish, including those still in
-    /// transit.
+    /// Begins a clean shutdown: transfers leadership, and lets the waiting requests finish. Requests that are submitted
+    /// later are still accepted, except transfers.
     pub fn start_shutdown(&mut self, now: Millis) {
         self.stopping = true;
         self.maybe_transfer(now);

@@ -50,8 +50,8 @@ struct PendingWrite {
 }
 
 /// The command that a leader appends under the ID of a write that it refuses: an empty transaction. Nodes of every
-/// version can apply it. It tells the origin the reason: `otherwise` is set for out of memory, and absent for a full
-/// disk.
+/// version can apply it. The transaction's else branch (the field `otherwise`) tells the origin the reason: an empty
+/// branch means out of memory, and no branch means a full disk.
 pub(crate) fn placeholder(reason: NotApplied) -> Command {
     let otherwise = (reason == NotApplied::OutOfMemory).then(Vec::new);
     Command::Transaction(Transaction { otherwise, ..Transaction::default() })

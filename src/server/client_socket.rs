@@ -12,6 +12,8 @@ use crate::server::client::{Call, ClientConnection};
 use crate::util::time::Millis;
 
 /// Moves bytes between a socket and its [`ClientConnection`], and orders the connection's requests.
+///
+/// "The table" below is [`Clients`](crate::server::clients::Clients), which holds all of these sockets.
 #[derive(Debug)]
 pub(super) struct ClientSocket {
     pub(super) socket: Box<dyn Socket>,
@@ -44,7 +46,8 @@ pub(super) struct ClientSocket {
 #[derive(Clone, Copy, Debug)]
 struct Stream {
     ticket: Ticket,
-    /// The producer waits to hear that there is buffer space: data is queued, or the stream has just started.
+    /// The watch or backup that fills this stream must be told when the buffer has space. Set when the stream starts and
+    /// whenever data is queued, even if the buffer is not really full.
     is_full: bool,
 }
 

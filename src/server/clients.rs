@@ -105,8 +105,8 @@ impl Clients {
             self.close_least_valuable(now);
         }
         if self.table.count() >= most {
-            // Otherwise thousands of refused clients that never disconnect would keep a health check waiting in the
-            // listen backlog.
+            // Close the surplus connections (accepted only to be refused with 503) that are done. If they stayed open,
+            // thousands of clients that never disconnect would keep a health check waiting in the listen backlog.
             let spent = self.table.iter().filter(|(_, it)| it.connection.is_closable_surplus(now));
             let surplus: Vec<Key> = spent.map(|(key, _)| key).collect();
             surplus.into_iter().for_each(|key| self.close(key));
@@ -117,10 +117,10 @@ impl Clients {
     /// Closes the least valuable connection. A large table closes several at once, because the scan is expensive. The
     /// order is:
     ///
-    /// - connections without a required token, idle or not, oldest first;
-    /// - idle connections, longest idle first;
-    /// - new connections that have not sent their token yet. These join the first group if more than half of the allowed
-    ///   connections have no token.
+    /// 1. connections that have not sent a required token within [`CLIENT_IDLE_MS_MIN`], idle or not, oldest first;
+    /// 2. connections that have been idle for at least that time, longest idle first;
+    /// 3. younger connections that have not sent their token yet. These join the first group if more than half of the
+    ///    allowed connections have no token.
     fn close_least_valuable(&mut self, now: Millis) {
         let without_token =
             self.table.iter().filter(|(_, it)| it.connection.unauthenticated_since().is_some()).count();

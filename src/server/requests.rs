@@ -17,7 +17,7 @@ use crate::server::node::Node;
 use crate::util::time::Millis;
 use crate::watch::{Outlets, WaitOutcome};
 
-/// The ticket of the hub's read barriers. Clients' tickets start at 1.
+/// The ticket for the read barriers of the hub, which tracks all watches and waits. Clients' tickets start at 1.
 pub(super) const HUB_TICKET: Ticket = Ticket(0);
 
 impl<S: NodeStorage> Node<S> {
@@ -55,8 +55,7 @@ impl<S: NodeStorage> Node<S> {
                         .subscription()
                         .is_some_and(|subscription| subscription.begins_at_once(revision)) =>
             {
-                // The subscription can begin without a read barrier. `Reached` is the outcome of a barrier that was
-                // passed.
+                // This subscription needs no read barrier, so continue as if one had succeeded (`Reached`).
                 Some(Outcome::Reached)
             }
             _ => None,

@@ -9,6 +9,8 @@
 //!  | record | record | ... | anything up to the stale end, then zeros |
 //! ```
 //!
+//! - `stamp` gives the file's type, its format version and its owner (a node ID).
+//! - `salt` is a random number that is mixed into the checksum of every record in this segment.
 //! - `seq` orders the segments and is never reused.
 //! - `base index` is the index of the first record. `base term` and `chain crc` are the term and the record crc of the
 //!   entry before it.
@@ -19,8 +21,10 @@
 //!
 //! The file of an old segment is reused as it is, because zeroing it would cost as much as writing the log. Up to
 //! `stale end` it holds bytes from its previous use. They never pass as records, because no two segments have the same
-//! salt. So in that part, only a record whose checksum matches this segment's salt shows that something was written.
-//! After `stale end`, any non-zero byte shows it. In a new file, `stale end` is 0.
+//! salt. In a new file, `stale end` is 0.
+//!
+//! Recovery must know how far the current use of the file has written. Before `stale end`, only a record whose checksum
+//! matches this segment's salt counts as written. After `stale end`, any non-zero byte counts.
 
 use crate::limits::{COUNTER_MAX, LOG_BUFFER_BYTES_MAX};
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entry};
@@ -277,7 +281,7 @@ impl<D: Directory> Segment<D> {
         self.find_offset(last.next()).unwrap_or(self.end)
     }
 
-    /// The bytes from the entry of `index` to the end of its record. Not checked.
+    /// The encoded entry at `index`, followed by the padding of its record. No checksum is verified.
     pub(crate) fn entry_bytes(&self, index: Index) -> &[u8] {
         let (offset, end) = (self.offset(index), self.end_of(index));
         let (start, written) = (offset + RECORD_PREFIX_BYTES, self.end - self.unwritten.len());
@@ -293,8 +297,8 @@ impl<D: Directory> Segment<D> {
         self.end_of(last) - SEGMENT_HEADER_BYTES
     }
 
-    /// Disk space of the entries after `covered`, in bytes. A sealed segment with no covered entry counts with its
-    /// whole file.
+    /// Disk space of the entries after the index `covered`, in bytes. A sealed segment takes no more records, so its whole
+    /// file counts if all its entries are after `covered`.
     pub(crate) fn bytes_after(&self, covered: Index, is_sealed: bool) -> usize {
         if is_sealed && self.header.base_index > covered {
             return self.file.size();
@@ -320,7 +324,7 @@ impl<D: Directory> Segment<D> {
     pub(crate) fn write(&mut self) -> Result<(), StorageError> {
         /// Growing a buffer copies it, so the next one has capacity for a batch this many times as large as the last.
         const HEADROOM: usize = 4;
-        /// The buffer is written only after it has reached the limit, so its last record can exceed the limit.
+        /// The limit is checked after a record is added, so the buffer can exceed it by its last record.
         const CAPACITY_MAX: usize = LOG_BUFFER_BYTES_MAX + LOG_BUFFER_BYTES_MAX / 8;
         let next = Vec::with_capacity((HEADROOM * self.unwritten.len()).min(CAPACITY_MAX));
         let records = std::mem::replace(&mut self.unwritten, next);

@@ -5,8 +5,8 @@
 //! synchronous writes and a slightly earlier crash could also produce, and recovery needs no extra cases. Anything that
 //! relies on durability waits for the end of its batch (`WriteBehind::is_busy`).
 //!
-//! Reads do not wait: queued writes are read from memory. Operations that need a result, such as creating a file, run
-//! immediately, unless a queued change affects the same name.
+//! Reads do not wait: queued writes are read from memory. A file is created or opened immediately, unless a queued change
+//! affects the same name. Listing the files and resizing a file wait for all queued changes.
 //!
 //! Until `WriteBehind::start_helper` is called, every change is executed immediately.
 
@@ -48,7 +48,7 @@ struct Queue<D: Directory> {
     next: u64,
     /// The names that the batch in flight changes, if there is one.
     in_flight: Option<Vec<String>>,
-    /// A check has failed since the last [`WriteBehind::take_mismatch`].
+    /// The next result of [`WriteBehind::take_mismatch`].
     has_mismatch: bool,
 }
 
@@ -272,7 +272,7 @@ impl<D: Directory> WriteBehind<D> {
         result.map_err(|error| io_error("write to the files in", self.path(""))(error))
     }
 
-    /// Whether an [`OpenFile::check`] has failed since the last call.
+    /// Whether, since the last call, an [`OpenFile::check`] has failed or an [`OpenFile::fill`] has found the disk full.
     pub(crate) fn take_mismatch(&self) -> bool {
         std::mem::take(&mut self.0.borrow_mut().has_mismatch)
     }

@@ -211,8 +211,8 @@ impl<D: Directory> LogStorage<D> {
             return Ok(true);
         }
         let checks_passed = !self.background.take_mismatch();
-        // If the batch filled a spare file, a failure means that the disk is full. Otherwise it means that the snapshot
-        // was not read back as it was written.
+        // A mismatch has two meanings. After a batch that filled a spare file, the disk is full. After any other batch,
+        // the snapshot was not read back as it was written.
         if !self.log.spare.on_filled(checks_passed)? && !checks_passed {
             self.snapshots.is_corrupt = true;
         }
@@ -221,8 +221,8 @@ impl<D: Directory> LogStorage<D> {
     }
 
     fn try_to_begin_draft(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
-        // A log that lacks the entry will restart after it, in a new file. Reserve that file first, so that the draft
-        // does not fail at the end for lack of space.
+        // If the log lacks the snapshot's last entry, it will restart after that entry, in a new file. Reserve that file
+        // first, so that the draft (the unfinished snapshot file) does not fail at the end for lack of space.
         self.log.spare.try_again();
         let has_space = self.log.has(last) || self.log.reserve(0, Purpose::Essential)?;
         Ok(has_space && self.snapshots.begin(last, bytes)?)
@@ -356,7 +356,7 @@ impl<D: Directory> Storage for LogStorage<D> {
             if storage.log.reserve(bytes, purpose)? {
                 return Ok(true);
             }
-            // A large entry does not fit in a spare file of the usual size, so give up those files for their space.
+            // A large entry does not fit in a spare file of the usual size. Remove all but one of them to free space.
             let is_freeing = storage.log.spare.shorten(1)? | storage.is_freeing;
             if !is_freeing && !storage.remove_set_aside()? {
                 return Ok(false);
@@ -485,6 +485,7 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn is_dirty(&self) -> bool {
+        // Changes are queued, and the helper has not received them yet.
         let is_written = self.directory.has_changes();
         is_written || self.hard_state_dirty || self.log.is_dirty() || self.hard_state_file.is_copy_dirty
     }
