@@ -20,10 +20,12 @@
 //! A write that a transaction can express needs only a route that builds that transaction. For a new command:
 //!
 //! 1. `kv/command.rs`: add a variant to [`Command`](crate::kv::command::Command). Apply it in `kv/execute.rs`, and say in
-//!    `replica/needs_space.rs` whether it needs space.
+//!    `replica/needs_space.rs` whether it needs space. If it carries a setting of the node, as `Append` does, leave that out
+//!    of `fingerprint` in `kv/idempotency.rs`.
 //! 2. `raft/members.rs`: raise [`LEVEL`](crate::raft::members::LEVEL), and refuse the command while the `level` of the
 //!    cluster's configuration is lower. Nodes of an older release cannot apply it, so it must not reach the log until
-//!    all members are upgraded.
+//!    all members are upgraded. No command needs this yet: the first one adds the check to `refusal` in
+//!    `replica/replica.rs`, with a new [`NotApplied`](crate::replica::io::NotApplied) that `api/failure.rs` answers with 503.
 //! 3. `api/key.rs` (one key) or `api/route.rs` (a new path): build the command. If it has a body, add it to
 //!    [`Action::body_bytes_max`] and [`Action::set_body`].
 //! 4. `api/access.rs`: name the keys that it changes in `check_command`. If it has a new kind of result, build the
@@ -34,6 +36,8 @@
 //! - Document the operation in `api/openapi.json`, `api/root.txt` and `help/api.md`.
 //! - Add one test: to `tests/http/api.rs` for a read, to `tests/http/writes.rs` for a write. These tests use no sockets.
 //!   A new path or method also needs a line in `ROWS` in `tests/http/rights.rs`, which is compared with `openapi.json`.
+//! - For a new command, add samples of the new level as `tests/decoders/formats.rs` describes. `cargo check --all-targets` shows
+//!   the models in the tests that must learn the command.
 
 mod access;
 pub mod action;

@@ -42,7 +42,7 @@ A running cluster can catch up by at most {GAP_MAX} revisions. If the gap is lar
       creates the first node of a new cluster in an empty directory. Start this node as usual. Then start the other nodes with \
 empty directories, and they join it.
   keva restore --merge FILE
-      writes the keys anyway. Clients that remember a revision must start from scratch."
+      writes the keys anyway. Clients that remember a revision must read the keys again."
     )
 }
 
@@ -167,7 +167,7 @@ impl Restore {
             _ if self.merge => {
                 warn(&format!(
                     "revisions continue after {reached}, not after {revision} as in the backup: clients that remember a revision \
-                     must start from scratch"
+                     must read the keys again"
                 ));
                 Ok(())
             }

@@ -277,7 +277,11 @@ impl Command {
         match self {
             Command::Put { value, .. } | Command::Append { value, .. } => value.len(),
             Command::Transaction(transaction) => transaction.bytes(),
-            _ => 0,
+            Command::Delete { .. }
+            | Command::Add { .. }
+            | Command::DeletePrefix { .. }
+            | Command::Expire { .. }
+            | Command::Tick => 0,
         }
     }
 

@@ -30,7 +30,8 @@ const TIME: std::ops::Range<usize> = 24..32;
 const IS_DEADLINE: u64 = 1 << 62;
 
 /// The version of the command encoding, of the validation rules, and of the limits that affect outcomes. All nodes must
-/// agree on these: see `limits`.
+/// agree on these: see `limits`. Entries of other versions are refused, so a new command raises
+/// `raft::members::LEVEL` instead.
 const VERSION: u8 = 1;
 
 /// Why a payload cannot be decoded.

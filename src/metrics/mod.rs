@@ -8,7 +8,10 @@
 //! 1. Find the value in [`NodeView`](crate::api::NodeView). If it is not there yet:
 //!    - To count something about requests, add a `Cell<u64>` to [`Responses`] and increment it where the event happens.
 //!    - For the state of the replica or the disk, add a field to [`ReplicaStatus`](crate::replica::io::ReplicaStatus) or
-//!      [`StorageUse`]. All three types are part of the view already.
+//!      [`StorageUse`]. All three types are part of the view already. The tests build a `ReplicaStatus` too, as
+//!      `cargo check --all-targets` shows.
+//!    - To count something in the state machine, add a field to `kv::store::Store`, keep it in `Store::replace`, and report it
+//!      in `ReplicaStatus`. It also counts the entries that are applied again after a restart.
 //! 2. `api/metrics.rs`: add a line such as `page.counter(name, help, value)` or `page.gauge(name, help, value)` to one of
 //!    the `describe_` functions. The naming rules are at the top of that file.
 //! 3. Add one test that checks the sample in the output of `describe(StatusPage::Metrics, &view)`, as

@@ -129,6 +129,9 @@ impl<S: NodeStorage> Node<S> {
         if reply.ticket == HUB_TICKET {
             return self.hub.finish_barrier(reply.outcome == Outcome::Reached);
         }
+        if matches!(reply.outcome, Outcome::NotApplied(NotApplied::OutOfMemory)) {
+            self.tracker.log_out_of_memory(self.now);
+        }
         // The connection may have closed in this turn.
         let Some(how) = self.clients.take_render(reply.ticket) else { return };
         let (ticket, can_begin) =

@@ -2,6 +2,7 @@
 
 use crate::limits::RECOVERY_PROGRESS_MS;
 use crate::logging;
+use crate::net::throttle::Throttle;
 use crate::raft::members::{Configuration, Member};
 use crate::raft::types::{Index, NodeId, Term};
 use crate::replica::io::{MemberStatus, ReplicaStatus, RoleName};
@@ -21,6 +22,7 @@ pub(super) struct StatusTracker {
     member_status: MemberStatus,
     is_full: bool,
     leader_is_full: bool,
+    memory_warnings: Throttle,
     /// When the progress of the log replay was last logged. `None`: the replay is complete.
     replay_logged_at: Option<Millis>,
 }
@@ -40,6 +42,7 @@ impl StatusTracker {
             member_status: MemberStatus::default(),
             is_full: false,
             leader_is_full: false,
+            memory_warnings: Throttle::default(),
             replay_logged_at: Some(Millis(0)),
         }
     }
@@ -79,6 +82,15 @@ impl StatusTracker {
         self.log_replay(now, status);
         self.log_health(status);
         self.update_role(status)
+    }
+
+    /// A write was refused for lack of memory. Near the limit that comes and goes, so the status may not show it later.
+    pub(super) fn log_out_of_memory(&mut self, now: Millis) {
+        if self.memory_warnings.permits(now) {
+            log::warn!(
+                "refused a write with 507: a voter has reached its memory limit; see memory_max in keva.toml"
+            );
+        }
     }
 
     /// Replaying a long log at startup takes time, so the progress is logged.
@@ -124,7 +136,9 @@ impl StatusTracker {
             new if new == old => {}
             MemberStatus::Voter => log::info!("this node is now a voter"),
             MemberStatus::Learner => {
-                log::info!("this node is a learner: it gets a vote when it has caught up")
+                log::info!(
+                    "this node is a learner: it can get a vote when it has caught up; see keva help members"
+                )
             }
             MemberStatus::Spare => log::info!(
                 "this node is a spare: it gets a vote when a voter is removed or a second spare joins"

@@ -43,11 +43,12 @@ fn no_voter_goes_past_its_limit() {
     let taken = (0..700).take_while(|number| put(*number).status == 200).count();
     assert!((200..450).contains(&taken), "{taken} values were taken");
     // The bound moves a little with each measurement.
-    let backoff: Vec<_> = (1_000..1_300).map(&mut put).filter(|answer| answer.status != 200).collect();
-    assert!(backoff.len() > 100, "{} were refused", backoff.len());
-    for refusal in backoff {
+    let refusals: Vec<_> = (1_000..1_300).map(&mut put).filter(|answer| answer.status != 200).collect();
+    assert!(refusals.len() > 100, "{} were refused", refusals.len());
+    for refusal in refusals {
         assert!(refusal.status == 507 && refusal.text().contains("memory_max"), "{refusal:?}");
     }
+    assert!((0..3).any(|node| cluster.node(node).log().contains("has reached its memory limit")));
     assert!(mebibytes(&mut cluster, small, "RssAnon:") < 64);
     assert_eq!(put(0).status, 200, "a value that does not grow");
     let problem = format!("host{} has reached its memory limit", small + 1);
