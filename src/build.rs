@@ -97,7 +97,7 @@ fn to_cells(events: &[Event<'_>]) -> String {
         }
         match event {
             Event::Text(text) if is_code => {
-                out.extend(text.lines().map(|it| format!("  {}\n", it.replace('\t', "  "))))
+                out.extend(text.lines().map(|it| format!("  {}\n", it.replace('\t', "  "))));
             }
             Event::Text(text) | Event::Code(text) | Event::InlineHtml(text) => out += text,
             Event::SoftBreak | Event::HardBreak => out += " ",

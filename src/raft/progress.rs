@@ -5,7 +5,7 @@
 //!    ... known to match | sent, not acknowledged | not sent yet |
 //! ```
 //!
-//! How the leader sends depends on the [`ProgressMode`]:
+//! How the leader sends depends on the `ProgressMode`:
 //!
 //! | from | event | to |
 //! |---|---|---|

@@ -29,7 +29,7 @@ impl<S: NodeStorage> Node<S> {
             }
             Action::Describe(page) => self.respond(ticket, describe(page, &self.view())),
             Action::TransferLeader { to, timeout_ms } => {
-                self.transfer_leader(ticket, to.as_deref(), timeout_ms)
+                self.transfer_leader(ticket, to.as_deref(), timeout_ms);
             }
             Action::Answer(response) => self.respond(ticket, response),
         }

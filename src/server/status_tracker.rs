@@ -138,7 +138,7 @@ impl StatusTracker {
             MemberStatus::Learner => {
                 log::info!(
                     "this node is a learner: it can get a vote when it has caught up; see keva help members"
-                )
+                );
             }
             MemberStatus::Spare => log::info!(
                 "this node is a spare: it gets a vote when a voter is removed or a second spare joins"

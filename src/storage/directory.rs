@@ -154,7 +154,7 @@ impl<D: Directory> DiskChange<D> {
                     result => result?,
                 },
                 DiskChange::Check(file, offset, len, crc) => {
-                    checks_passed &= file.check(*offset, *len, *crc)?
+                    checks_passed &= file.check(*offset, *len, *crc)?;
                 }
                 DiskChange::Rename(from, to) => directory.rename(from, to)?,
                 DiskChange::Remove(name) => directory.remove(name)?,

@@ -68,7 +68,7 @@ pub(crate) fn set_aside<D: Directory>(
         match parse_set_aside_name(name) {
             Some((earlier, _)) if earlier != number => directory.remove(name)?,
             None if belongs_to_the_log(name) => {
-                directory.rename(name, &format!("{PREFIX}{number}-{name}"))?
+                directory.rename(name, &format!("{PREFIX}{number}-{name}"))?;
             }
             _ => {}
         }

@@ -133,7 +133,6 @@ fn divergent_disks(rng: &mut Rng, count: usize) -> Vec<Disk> {
         .collect()
 }
 
-
 /// The other implementation also learns the commit index from requests for votes and from refusals. So a node without a
 /// leader may be ahead of ours, until there is a leader again.
 fn forget_news_from_votes(ours: &[View], theirs: &mut [View]) {

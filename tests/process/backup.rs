@@ -39,7 +39,7 @@ fn fill(client: &mut HttpClient) {
 fn saved(cluster: &Cluster, node: usize) {
     let (code, stdout, stderr) =
         keva(cluster.directory(), cluster.client_address(node), &["backup", "saved"]);
-    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING), ""));
+    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{FILLING}\n"), ""));
 }
 
 /// Another user of the directory could have created the `.part` file: to read the backup, or to overwrite another file.
@@ -117,7 +117,7 @@ fn backups_of_a_running_cluster() {
     assert_eq!(code, 1, "{stderr}");
     assert!(!directory.join("none").exists() && !directory.join("none.part").exists());
     let (code, stdout, stderr) = keva(&directory, endpoint, &["backup", "--stale", "rescued"]);
-    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{}\n", FILLING), ""));
+    assert_eq!((code, stdout, stderr.as_str()), (0, format!("{FILLING}\n"), ""));
 }
 
 /// Backups to a pipe, a socket, a symbolic link and a locked file. None of these is damaged.

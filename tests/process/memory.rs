@@ -48,7 +48,7 @@ fn no_voter_goes_past_its_limit() {
     for refusal in refusals {
         assert!(refusal.status == 507 && refusal.text().contains("memory_max"), "{refusal:?}");
     }
-    assert!((0..3).any(|node| cluster.node(node).log().contains("has reached its memory limit")));
+    assert!((0..3).any(|node| cluster.node(node).log_since(0).contains("has reached its memory limit")));
     assert!(mebibytes(&mut cluster, small, "RssAnon:") < 64);
     assert_eq!(put(0).status, 200, "a value that does not grow");
     let problem = format!("host{} has reached its memory limit", small + 1);

@@ -155,7 +155,7 @@ fn check_gap(saved: &Path) {
     assert!(code == 1 && said.contains("keva restore --working-directory"), "{said}");
     assert_eq!(keva(&["keys", "--endpoint", &endpoint]).1, "", "nothing was written");
     let (code, _, said) = keva(&[&restore[..], &["--merge"]].concat());
-    assert!(code == 0 && said.contains("must start from scratch"), "{said}");
+    assert!(code == 0 && said.contains("must read the keys again"), "{said}");
 }
 
 /// The way of an operator from an old directory to a new cluster of three nodes.

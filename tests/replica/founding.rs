@@ -15,7 +15,7 @@ use support::memory_storage::MemoryStorage;
 
 /// The settings of node 1 before it belongs to a cluster.
 fn new_config(bootstrap: BootstrapConfig) -> ReplicaConfig {
-    let mut config = ReplicaConfig { bootstrap: bootstrap, digest: 11, ..config(node(1), 1) };
+    let mut config = ReplicaConfig { bootstrap, digest: 11, ..config(node(1), 1) };
     config.raft.founders = None;
     config
 }

@@ -159,7 +159,7 @@ impl Node {
                 env.checks.harms.on_met(index, *peer, *process_id);
             }
             Some(PeerEvent::Greeted(other)) => {
-                env.trace(|| format!("node{} is greeted: {other:?}", index + 1))
+                env.trace(|| format!("node{} is greeted: {other:?}", index + 1));
             }
             Some(PeerEvent::OtherVersion { name }) => panic!("{name} is reported to run another version"),
             Some(PeerEvent::Separated { peer }) => {

@@ -1,5 +1,10 @@
 //! What several test programs share: clusters of real processes, simulated disks, clients and checkers.
-#![allow(missing_docs, reason = "only tests use this library")]
+#![allow(
+    missing_docs,
+    clippy::len_without_is_empty,
+    clippy::new_without_default,
+    reason = "only tests use this library"
+)]
 
 pub mod browser;
 pub mod built;
