@@ -216,3 +216,15 @@ fn frame_stream() {
     let corpus: Vec<_> = (0..200).map(|number| frame(&mut rng, number % KINDS)).collect();
     drive("frame_stream", 16, |rng| one(rng, &corpus));
 }
+
+#[test]
+fn every_kind_of_message_equals_its_decoded_form() {
+    let rng = &mut Rng::new(8);
+    for number in 0..20 * KINDS {
+        let message = message(rng, number % KINDS);
+        let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: Term(number), message };
+        let mut bytes = Vec::new();
+        encode_frame(&envelope, &mut bytes);
+        assert_eq!(decode(&pieces(rng, &bytes)), (vec![envelope], Ok(false)));
+    }
+}

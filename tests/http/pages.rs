@@ -97,6 +97,31 @@ fn the_first_page_is_text_for_shells_and_html_for_browsers() {
 }
 
 #[test]
+fn the_first_page_lists_the_main_paths() {
+    let page = Client::new().tell("GET", "/", "", "");
+    for path in [
+        "/v1/storage/key/KEY",
+        "/v1/storage/keys",
+        "/v1/storage/txn",
+        "/v1/cluster",
+        "/v1/cluster/leader",
+        "/v1/version",
+        "/v1/openapi.json",
+        "/livez",
+        "/readyz",
+    ] {
+        assert!(page.text().contains(path), "{path}");
+    }
+}
+
+#[test]
+fn the_version_page_has_the_version_of_the_program() {
+    let answer = Client::new().tell("GET", "/v1/version", "", "");
+    let page: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
+    assert_eq!(page["version"], env!("KEVA_VERSION"));
+}
+
+#[test]
 fn the_html_page_says_how_the_cluster_is_without_its_script() {
     let mut nodes = [node(1, "a<b"), node(2, "<script>alert(1)</script>"), node(3, "c\"'&")];
     nodes[1].address = "fd00::2".into();

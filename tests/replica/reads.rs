@@ -158,3 +158,21 @@ fn a_read_before_the_first_election_is_answered_after_it() {
     cluster.run(1);
     assert!(cluster.reply(read).is_some());
 }
+
+#[test]
+fn every_read_has_its_own_deadline() {
+    let mut cluster = Cluster::new(3, 10);
+    let id = cluster.ids()[0];
+    for other in cluster.others(id) {
+        cluster.end(other);
+    }
+    let read = || read_of("k", Consistency::Linearizable);
+    let reads = [40, 10, 30, 20, 10].map(|timeout_ms| (timeout_ms, cluster.submit(id, read(), timeout_ms)));
+    for elapsed_ms in 1..=40 {
+        cluster.run(1);
+        for (timeout_ms, read) in reads {
+            let expected = (elapsed_ms >= timeout_ms).then_some(not_applied(NotApplied::NoLeader));
+            assert_eq!(cluster.outcome(read), expected, "after {elapsed_ms} of {timeout_ms} ms");
+        }
+    }
+}

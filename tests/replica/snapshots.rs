@@ -235,3 +235,24 @@ fn a_snapshot_that_cannot_be_read_is_refused() {
     let newer = refused(&bytes);
     assert!(newer.contains("version 9") && newer.contains("Upgrade this node"), "{newer}");
 }
+
+/// After a restart, the history has each change after the snapshot once, and does not claim to have earlier ones.
+#[test]
+fn a_restart_restores_the_history_after_the_snapshot() {
+    let (mut cluster, id) = Cluster::with_snapshots(1, 5, 2_000, 1_000);
+    let mut writes: Vec<_> =
+        (0..50).map(|n| (cluster.write(id, &n.to_string(), &"v".repeat(60)), n.to_string())).collect();
+    cluster.end(id);
+    cluster.start(id);
+    cluster.await_leader();
+    cluster.settle();
+    let snapshot = cluster.status(id).snapshot.expect("it has one").last.index;
+    writes.retain(|(revision, _)| *revision > snapshot);
+    assert!(!writes.is_empty(), "some writes are only in the log");
+    writes.push((cluster.write(id, "newest", "v"), "newest".into()));
+    let history = cluster.replica(id).history();
+    let first = history.number_after(snapshot).expect("the history starts at the snapshot");
+    assert_eq!((first, history.number_after(Index(1))), (history.first_number(), None));
+    let changes = (first..history.next_number()).map(|number| history.get(number).expect("it is kept"));
+    assert_eq!(changes.map(|change| (change.revision, change.key.to_string())).collect::<Vec<_>>(), writes);
+}

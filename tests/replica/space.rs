@@ -6,10 +6,10 @@ use keva::kv::command::Write;
 use keva::limits::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND, SNAPSHOT_CHUNK_BYTES};
 use keva::raft::message::Message;
 use keva::raft::types::NodeId;
-use keva::replica::io::{NotApplied, Outcome, Request};
+use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
 
 use crate::cluster::{
-    Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, bulk, is_forward, not_applied, put, write_of,
+    Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, bulk, is_forward, not_applied, put, read_of, write_of,
 };
 use support::commands;
 
@@ -230,4 +230,39 @@ fn the_voter_with_the_least_memory_decides() {
     }
     assert_eq!(cluster.ask(small, delete("k")), WRITTEN);
     cluster.write(small, "other", "v");
+}
+
+/// A follower with no space at all cannot append. It refuses writes at once, and also linearizable reads after it has
+/// missed a write. It catches up when there is space again.
+#[test]
+fn a_node_that_cannot_follow_says_so_at_once() {
+    let (mut cluster, [_, node, _]) = Cluster::of_three(6);
+    let set_no_space = |cluster: &Cluster, on| cluster.faults(node).no_space.store(on, Ordering::SeqCst);
+    let assert_behind = |cluster: &mut Cluster, request| {
+        let ticket = cluster.submit(node, request, TIMEOUT_MS);
+        cluster.run(10);
+        assert_eq!(cluster.outcome(ticket), Some(not_applied(NotApplied::Behind)));
+    };
+    cluster.write(node, "k", "old");
+    cluster.settle();
+    set_no_space(&cluster, true);
+    assert_behind(&mut cluster, delete("k"));
+    assert_eq!(cluster.read(node, "k"), Some("old".into()), "it has missed no write yet");
+
+    set_no_space(&cluster, false);
+    let write = cluster.start_write(node, "k", "new");
+    cluster.run(1);
+    set_no_space(&cluster, true);
+    cluster.run(10);
+    assert_eq!(cluster.outcome(write), Some(Outcome::OutcomeUnknown), "it was already forwarded");
+    for request in [write_of(put("k", "v")), read_of("k", Consistency::Linearizable), Request::Barrier] {
+        assert_behind(&mut cluster, request);
+    }
+    assert_eq!(cluster.read_stale(node, "k"), Some("old".into()));
+    assert!(cluster.status(node).falls_behind);
+
+    set_no_space(&cluster, false);
+    cluster.run(ELECTION_TIMEOUT_MS);
+    assert_eq!(cluster.read(node, "k"), Some("new".into()));
+    assert_eq!(cluster.ask(node, delete("k")), WRITTEN);
 }

@@ -132,3 +132,11 @@ fn a_lost_message() {
     cluster.connect(asked, leader);
     assert_eq!(cluster.await_reply(saved).outcome, Outcome::Transferred(asked));
 }
+
+#[test]
+fn a_single_node_keeps_its_leadership() {
+    let (mut cluster, leader) = Cluster::with_leader(1, 5);
+    assert_eq!(transfer_leader(&mut cluster, leader, Some(leader)), Outcome::Transferred(leader));
+    let outcome = transfer_leader(&mut cluster, leader, None);
+    assert_eq!(outcome, Outcome::NotTransferred(None, TransferError::NoSuccessor));
+}

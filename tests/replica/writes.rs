@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use keva::kv::command::Command;
+use keva::kv::command::{Command, Write};
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::limits::STANDSTILL_MS;
@@ -13,7 +13,8 @@ use keva::replica::io::{InFlight, NotApplied, Outcome, Request};
 use keva::util::time::LogicalTime;
 
 use crate::cluster::{
-    Cluster, TIMEOUT_MS, WRITTEN, is_append_response, is_forward, node, not_applied, put, write_of,
+    Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_append_response, is_forward, node, not_applied,
+    put, write_of,
 };
 
 fn payload(id: WriteId, command: &Command) -> Vec<u8> {
@@ -244,4 +245,48 @@ fn a_new_leader_commits_what_it_inherited_first() {
     }
     cluster.heal();
     assert_eq!(cluster.await_reply(write).outcome, WRITTEN);
+}
+
+/// A write from before its node's restart arrives after a newer one. The leader that proposed the newer write does not
+/// append it, and neither does the next leader.
+#[test]
+fn a_late_forward_of_an_earlier_incarnation_is_dropped() {
+    let (mut cluster, [leader, writer, _]) = Cluster::of_three(10);
+    cluster.write(writer, "k", "old");
+    let late = WriteId { origin: writer, incarnation: cluster.incarnation(writer), seq: 7 };
+    cluster.crash(writer);
+    cluster.run(5);
+    cluster.start(writer);
+    cluster.await_leader();
+    cluster.write(writer, "k", "new");
+    let assert_dropped = |cluster: &mut Cluster| {
+        let leader = cluster.await_leader();
+        // The restart and the election append entries of their own.
+        cluster.run(ELECTION_TIMEOUT_MS);
+        let last_index = cluster.status(leader).last_index;
+        cluster.inject(forward(writer, leader, late, &put("k", "late")));
+        cluster.run(20);
+        assert_eq!(cluster.status(leader).last_index, last_index);
+        assert_eq!(cluster.read(writer, "k"), Some("new".into()));
+    };
+    assert_dropped(&mut cluster);
+    cluster.crash(leader);
+    cluster.run(1);
+    assert_dropped(&mut cluster);
+}
+
+/// The first write with the same idempotency key continues to wait.
+#[test]
+fn a_repeated_write_has_its_own_deadline() {
+    let (mut cluster, [leader, writer, _]) = Cluster::of_three(2);
+    let write = || Request::Write(Write { command: put("k", "v"), idempotency_key: Some("a".into()) });
+    cluster.lose(is_forward);
+    let [first, repeat] = [TIMEOUT_MS, 10].map(|timeout_ms| cluster.submit(writer, write(), timeout_ms));
+    cluster.run(9);
+    assert_eq!(cluster.outcome(repeat), None);
+    cluster.run(1);
+    assert_eq!((cluster.outcome(first), cluster.outcome(repeat)), (None, Some(Outcome::OutcomeUnknown)));
+    cluster.heal();
+    cluster.connect(writer, leader);
+    assert_eq!(cluster.await_reply(first).outcome, WRITTEN);
 }
