@@ -131,7 +131,7 @@ check_release() {
 }
 
 check_demo() {
-    # An address of its own, so that it does not meet a cluster that somebody tries out, or another check.
+    # An address of its own, so that it does not collide with a running cluster or another check.
     local address=127.$((RANDOM % 254 + 1)).$((RANDOM % 256)).$((RANDOM % 254 + 1))
     KEVA_BIN=$target/release/keva scripts/cluster.sh --address "$address" demo
 }

@@ -118,7 +118,7 @@ impl<S: Storage> Raft<S> {
         Err(StorageError::Refused(format!(
             "the leader's entry {index} differs from the one that is committed here. Most likely, the working directory of the \
              leader or of another node was replaced by an older copy. This node keeps its data. Restore the newest directory \
-             on that node, or stop the other nodes and make a new cluster from this one with keva recover. See keva help disks"
+             on the replaced node, or stop the other nodes and make a new cluster from this one with keva recover. See keva help disks"
         )))
     }
 
@@ -216,7 +216,9 @@ impl<S: Storage> Raft<S> {
         let Some(progress) = self.role.progress_mut(from) else { return };
         progress.last_contact = now;
         if match_index > last_index {
-            log::warn!("ignoring a response from {from} for {match_index}: the log ends at {last_index}");
+            log::warn!(
+                "ignoring a response from {from} for entry {match_index}: the last entry is {last_index}"
+            );
         } else if progress.on_accepted(now, match_index, floor) {
             self.maybe_commit();
         }

@@ -486,8 +486,8 @@ impl<D: Directory> Storage for LogStorage<D> {
 
     fn is_dirty(&self) -> bool {
         // Changes are queued, and the helper has not received them yet.
-        let is_written = self.directory.has_changes();
-        is_written || self.hard_state_dirty || self.log.is_dirty() || self.hard_state_file.is_copy_dirty
+        let is_queued = self.directory.has_changes();
+        is_queued || self.hard_state_dirty || self.log.is_dirty() || self.hard_state_file.is_copy_dirty
     }
 
     fn begin_sync(&mut self) -> Result<(), StorageError> {
