@@ -15,8 +15,8 @@ use crate::util::time::{LogicalTime, Millis};
 impl<S: Storage> Raft<S> {
     // ---- follower -------------------------------------------------------------------------------
 
-    /// Appends the entries if the log contains `prev`, and then advances the commit index. The order matters: an entry
-    /// that this message truncates must not be committed.
+    /// Appends the entries if the log contains `prev`, and then advances the commit index. In the opposite order, the
+    /// commit index could cover an old entry that this message is about to replace.
     pub(super) fn handle_append_entries(
         &mut self,
         from: NodeId,

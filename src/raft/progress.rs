@@ -355,7 +355,7 @@ impl Progress {
         }
     }
 
-    /// The peer was disconnected, however briefly. It keeps up again once it has reached `last_index`.
+    /// Records that the peer was disconnected, even for a moment. `keeps_up` is `false` until it has reached `last_index`.
     pub(super) fn start_catching_up(&mut self, last_index: Index) {
         (self.met_target, self.target.1) = (false, last_index);
     }

@@ -218,7 +218,8 @@ impl<S: Storage> Raft<S> {
                 let reason = "another working directory has replaced this node in the cluster";
                 return Err(self.storage.start_over(reason.into()));
             }
-            // A peer may have `READ_CONTEXTS_MAX` unanswered requests. It keeps to that limit, so more are just dropped.
+            // The leader drops a request if the peer already has `READ_CONTEXTS_MAX` unanswered ones. That needs no reply,
+            // because a peer never has more than `READ_CONTEXTS_ASKED_MAX` open, which is lower.
             Message::ReadIndex { context } => {
                 self.handle_forwarded_request(now, from);
                 self.register_read(from, context);

@@ -168,8 +168,9 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Forwards the waiting writes to the leader.
     ///
-    /// No message starts with a write that this node has no disk space for, because the node could not learn its outcome.
-    /// Such a write is refused, or keeps waiting if it may already be in some log.
+    /// This node learns the outcome of a write only by storing and applying its entry. So a write that does not fit on
+    /// this node's disk is refused, or keeps waiting if it may already be in some log. Only the first write of each
+    /// message is checked.
     pub(super) fn forward_waiting(&mut self, now: Millis, leader: NodeId) -> Result<(), StorageError> {
         loop {
             while (self.raft.falls_behind() || self.raft.storage().is_full())
@@ -194,8 +195,8 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// See [`grows`]. A retry with the same idempotency key does not count as growth if this node has applied the first
-    /// attempt, or has proposed it as the current leader. After a refusal, the client would conclude that nothing was
-    /// written. A follower does not recognize the retry until it has applied the first attempt.
+    /// attempt, or has proposed it as the current leader. If such a retry were refused, the client would wrongly
+    /// conclude that nothing was written. A follower does not recognize the retry until it has applied the first attempt.
     fn grows(&self, write: &Write) -> bool {
         let is_proposed = |key: &String| {
             self.leadership.idempotency_keys.iter().any(|(_, proposed)| **proposed == *key.as_bytes())

@@ -31,8 +31,7 @@ pub struct ReplicaConfig {
     pub bootstrap: BootstrapConfig,
     /// See [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
     pub digest: u64,
-    /// The minimum log size in bytes at which a snapshot is taken. With more data, the threshold is a third of the
-    /// data's size.
+    /// A snapshot is normally due when the log has this many bytes or a third of the data's size, whichever is larger.
     pub snapshot_log_bytes: u64,
     /// Bytes of past changes that are kept for watches.
     pub history_bytes: usize,
@@ -95,7 +94,8 @@ impl<S: NodeStorage> Replica<S> {
     /// in the first turns.
     ///
     /// # Errors
-    /// When the storage fails, or this version of Keva cannot read the snapshot.
+    /// When the storage fails, this version of Keva cannot read the snapshot, or the stored cluster does not match the
+    /// settings.
     ///
     /// # Panics
     /// When the incarnation of this node is 0.
@@ -145,7 +145,8 @@ impl<S: NodeStorage> Replica<S> {
     /// Handles a message from a peer. The link's handshake has verified the sender.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// When the storage fails, the message shows that this node was rolled back or replaced, or the leader contradicts a
+    /// committed entry.
     pub fn handle_envelope(&mut self, now: Millis, envelope: Envelope) -> Result<(), StorageError> {
         let (from, term) = (envelope.from, envelope.term);
         match envelope.message {
@@ -262,7 +263,7 @@ impl<S: NodeStorage> Replica<S> {
     /// Runs the timers that are due. Called after the turn's input, so that a message that has arrived prevents a timeout.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// When the storage fails. `StorageError::Removed` when the cluster has removed this node.
     pub fn handle_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
         // The client that asked for the removal is answered first.
         if self.is_removed && self.replies.is_empty() {
@@ -423,8 +424,8 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.into_storage()
     }
 
-    /// Must be called after anything that may change the term or the leader. Writes and queries sent to an earlier
-    /// leader may be lost, and [`Leadership`] is valid for one leadership only.
+    /// Must be called after anything that may change the term or the leader. Writes and `ReadIndex` requests sent to
+    /// an earlier leader may be lost, and [`Leadership`] is valid for one leadership only.
     pub(super) fn check_leader_change(&mut self) {
         let term_and_leader = (self.raft.term(), self.raft.leader());
         if term_and_leader == self.term_and_leader {

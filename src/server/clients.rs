@@ -619,7 +619,8 @@ mod tests {
         }
     }
 
-    /// A connection that only watches takes at most 2 KiB, including its share of the hub and the tables.
+    /// A connection that only watches should take at most 2 KiB. This checks its socket and its pending request, which
+    /// must leave the rest for its share of the hub.
     #[test]
     fn an_idle_connection_is_small() {
         let (socket, waiting) = (size_of::<ClientSocket>(), size_of::<PendingRequest>());

@@ -178,7 +178,8 @@ impl<S: NodeStorage> Node<S> {
         if !self.hub.has_capacity() {
             return self.refuse_subscription(ticket);
         }
-        // The revision is unknown even after asking the leader: it belongs to another cluster, or its data was lost.
+        // If `since` is above `applied` even after the read barrier, it is from another cluster or its data was lost.
+        // Such a revision is treated like `since=0`.
         watch.subscription.since =
             watch.subscription.since.map(|since| if since > applied { Index(0) } else { since });
         self.hub.follow(self.now, ticket, watch.subscription, history, store);

@@ -254,7 +254,7 @@ impl<D: Directory> Segment<D> {
         Ok(())
     }
 
-    /// Rewrites the records that start at `index`, and returns their size in bytes. They may have been read from the
+    /// Rewrites all records from `index` to the end, and returns their size in bytes. They may have been read from the
     /// page cache after the kernel failed to write them to the disk. A sync covers them only if they are written again.
     pub(crate) fn rewrite_from(&mut self, index: Index) -> Result<usize, StorageError> {
         let start = self.find_offset(index).unwrap_or(self.end);

@@ -1,9 +1,9 @@
 //! A directory whose changes a helper thread executes, so that the event loop does not wait for the disk.
 //!
 //! Changes to files and names are queued, and passed to the helper in batches (`WriteBehind::begin`). The helper
-//! executes them one by one, in exactly the order of the calls. So after a crash the disk is in a state that
-//! synchronous writes and a slightly earlier crash could also produce, and recovery needs no extra cases. Anything that
-//! relies on durability waits for the end of its batch (`WriteBehind::is_busy`).
+//! executes them one by one, in exactly the order of the calls. So a crash leaves the disk as if there were no queue and
+//! the crash had happened a little earlier. Recovery therefore needs no extra cases for the queue. Anything that relies
+//! on durability waits for the end of its batch (`WriteBehind::is_busy`).
 //!
 //! Reads do not wait: queued writes are read from memory. A file is created or opened immediately, unless a queued change
 //! affects the same name. Listing the files and resizing a file wait for all queued changes.
@@ -331,7 +331,8 @@ impl<D: Directory> OpenFile<D> {
         self.region.release();
     }
 
-    /// Writes at `offset`. Durable after [`OpenFile::sync`]: see [`Writer`](super::region::Writer).
+    /// Writes at `offset`. Durable once the helper has executed a later [`OpenFile::sync`]: see
+    /// [`Writer`](super::region::Writer).
     pub(crate) fn write_at(&mut self, offset: usize, bytes: &[u8]) -> Result<(), StorageError> {
         self.write_owned(offset, bytes.to_vec())
     }

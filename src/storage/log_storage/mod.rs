@@ -356,7 +356,7 @@ impl<D: Directory> Storage for LogStorage<D> {
             if storage.log.reserve(bytes, purpose)? {
                 return Ok(true);
             }
-            // A large entry does not fit in a spare file of the usual size. Remove all but one of them to free space.
+            // There is no space. The entry may be too large for the spare files, so remove all but one to free their space.
             let is_freeing = storage.log.spare.shorten(1)? | storage.is_freeing;
             if !is_freeing && !storage.remove_set_aside()? {
                 return Ok(false);
