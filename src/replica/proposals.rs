@@ -101,9 +101,11 @@ impl<S: NodeStorage> Replica<S> {
         Ok(true)
     }
 
-    /// Appends a client's write. If a voter has no memory for it, a placeholder with the same ID is appended instead.
-    /// Once that is applied, the write can never take effect, even if an earlier leader had it, and its origin reports
-    /// the refusal.
+    /// Appends a client's write. If the write grows the data and a voter has no memory for it, appends a placeholder
+    /// instead: an empty transaction with the ID of the write.
+    ///
+    /// Once the placeholder is applied, the write can never take effect, even if it is in an earlier leader's log. The
+    /// origin of the write then reports the refusal to its client.
     fn propose_write(&mut self, payload: &mut [u8], time: LogicalTime) -> Result<Proposal, StorageError> {
         if self.out_of_memory(payload.len()).next().is_some()
             && let Ok(Payload { id, write, .. }) = Payload::decode(payload)
@@ -169,8 +171,8 @@ impl<S: NodeStorage> Replica<S> {
     /// Forwards the waiting writes to the leader.
     ///
     /// This node learns the outcome of a write only by storing and applying its entry. So a write that does not fit on
-    /// this node's disk is refused, or keeps waiting if it may already be in some log. Only the first write of each
-    /// message is checked.
+    /// this node's disk is refused, or keeps waiting if it may already be in some log. The space is checked only for the
+    /// first write of each `Forward` message: if that write fits, the others in the message are sent without a check.
     pub(super) fn forward_waiting(&mut self, now: Millis, leader: NodeId) -> Result<(), StorageError> {
         loop {
             while (self.raft.falls_behind() || self.raft.storage().is_full())

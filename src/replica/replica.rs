@@ -47,7 +47,7 @@ pub struct Replica<S: NodeStorage> {
     pub(super) raft: Raft<S>,
     /// The state machine. Its applied index never decreases, and never exceeds Raft's commit index.
     pub(super) store: Store,
-    /// The leader's snapshot while it is being loaded. Nothing is applied to `store` until it has been replaced.
+    /// The leader's snapshot while it is being loaded. No entry is applied until this snapshot has replaced `store`.
     pub(super) restoring: Option<Restoring>,
     /// The latest changes to `store`, without gaps, for watches.
     pub(super) history: History,
@@ -62,7 +62,7 @@ pub struct Replica<S: NodeStorage> {
 
     /// Client writes that wait for their entry to be applied.
     pub(super) writes: Writes,
-    /// All other client requests, while they wait for their read index.
+    /// All other client requests. Each waits here until its read index is known and applied. A stale read needs no index.
     pub(super) reads: Reads,
     /// Transfers and removals that have left `reads`, and wait until the leader or the configuration has changed.
     pub(super) cluster_requests: ClusterRequests,
@@ -116,7 +116,8 @@ impl<S: NodeStorage> Replica<S> {
             // Sequence numbers start at a random value: after a disk was replaced by an older copy, an incarnation may
             // be used twice, but a write ID must not.
             writes: Writes::new(id, incarnation, seed >> (u64::BITS - WRITE_SEQ_START_BITS)),
-            // After an election timeout without a response, this node would give up on the leader anyway.
+            // A `ReadIndex` request is repeated after one election timeout without a response. After that much
+            // silence, this node would give up on the leader anyway.
             reads: Reads::new(before_first, election_timeout_ms),
             leadership: Leadership::default(),
             cluster_requests: ClusterRequests::default(),
@@ -251,8 +252,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Drops the request of a client that has gone; no reply follows. A write that may be in some log continues, any
-    /// other is dropped. Unknown tickets are ignored, because their reply may just have been sent.
+    /// Drops the request of a client that has gone; no reply follows. A write continues only if it may already be in
+    /// some log. Unknown tickets are ignored, because their reply may just have been sent.
     pub fn cancel(&mut self, ticket: Ticket) {
         self.replies.retain(|reply| reply.ticket != ticket);
         let _ = self.writes.cancel(ticket) || self.reads.cancel(ticket);
@@ -279,7 +280,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// When the next turn is due without any input. 0 when work is left over.
+    /// The time at which the next turn must run, even if no input arrives. 0 (immediately) if work is left over.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
         let left_over = self.restoring.is_some()
@@ -448,7 +449,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Fails the waiting requests while the disk has no space for the leader's entries: they could only time out.
+    /// While the disk has no space for the leader's entries, ends the requests that could only time out. Reads fail if
+    /// their read index is above the commit index. Writes that may be in some log end with an unknown outcome.
     fn give_up_when_behind(&mut self) {
         if self.raft.falls_behind() {
             let revision = self.store.applied_index();

@@ -46,7 +46,7 @@ struct Queue<D: Directory> {
     bytes: usize,
     /// The number of the next batch, starting at 1.
     next: u64,
-    /// The names that the batch in flight changes, if there is one.
+    /// The file names in the renames and removals of the batch that the helper is executing. `None`: no batch is running.
     in_flight: Option<Vec<String>>,
     /// The next result of [`WriteBehind::take_mismatch`].
     has_mismatch: bool,
@@ -119,7 +119,8 @@ impl<D: Directory> WriteBehind<D> {
         })))
     }
 
-    /// The same directory with a separate queue and helper, so that neither waits for the other's work.
+    /// The same directory with a separate queue, so that neither queue waits for the other's work. The new queue has no
+    /// helper until `start_helper` is called on it.
     pub(crate) fn with_own_helper(&self) -> WriteBehind<D> {
         WriteBehind::new(self.0.borrow().directory.clone())
     }
@@ -378,7 +379,8 @@ impl<D: Directory> OpenFile<D> {
         changed.map_err(io_error(action, &self.path))
     }
 
-    /// Declares that no write follows, and releases the resources for writing.
+    /// Declares that no write follows. The resources that writing needs are released now if all writes have finished,
+    /// and otherwise by a later call of `free_written_buffers`.
     pub(crate) fn seal(&mut self) {
         self.is_sealed = true;
         self.free_written_buffers();
