@@ -198,7 +198,7 @@ impl<D: Directory> WriteBehind<D> {
 
     /// Queues a sync of the directory, which makes the file names durable.
     pub(crate) fn sync_names(&self) -> Result<(), StorageError> {
-        self.change(DiskChange::SyncNames, "sync the names in", "")
+        self.change(DiskChange::SyncNames, "sync the directory", "")
     }
 
     fn change(&self, change: DiskChange<D>, action: &str, name: &str) -> Result<(), StorageError> {
@@ -405,7 +405,7 @@ impl<D: Directory> OpenFile<D> {
     /// Otherwise this file was renamed.
     pub(crate) fn misplaced(&self, what: &str, is_there: bool, names: &str) -> StorageError {
         if is_there {
-            let detail = format!("it has the header of {what}, which was not written there");
+            let detail = format!("it has the header of {what}: the disk wrote that block to the wrong file");
             return self.damaged(0, detail);
         }
         StorageError::Refused(format!(
