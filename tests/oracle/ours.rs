@@ -80,7 +80,8 @@ pub(crate) fn turn(raft: &mut Raft<MemoryStorage>, now: Millis) -> Vec<Envelope>
         raft.drain_immediate(now, &mut out).expect("memory does not fail");
         out.extend(raft.sync(now).expect("memory does not fail").messages);
         raft.drain_immediate(now, &mut out).expect("memory does not fail");
-        if raft.next_deadline() != Millis(0) {
+        // A new leader has appended an entry. A timer that is due is left to the schedule.
+        if !raft.storage().is_dirty() {
             return out;
         }
     }

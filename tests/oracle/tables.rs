@@ -191,7 +191,10 @@ fn appends_over_random_logs() {
         let their_result = their_answer(theirs::turn(&mut their));
         let what =
             format!("row {row}: {disk:?} gets {prev}..{end} of {leader_log:?} with commit {leader_commit}");
-        assert!(our_result.is_some(), "{what}");
+        // Keva does not answer a message that only raises the commit index.
+        let is_news = prev == end && our.commit_index().0 > commit;
+        assert_eq!(our_result.is_none(), is_news, "{what}");
+        let our_result = our_result.or(Some(Answer::Accepted(prev as u64)));
         assert_eq!(our_result, their_result, "{what}");
         assert_eq!(ours::log(&our), theirs::log(&their), "{what}");
         assert_eq!(our.commit_index().0, their.raft.raft_log.committed, "{what}");
