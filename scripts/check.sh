@@ -31,12 +31,12 @@ Stages, in the order in which they run. Where a script is named, it has --help a
   commit:  documentation  links in the documentation of the code
            tests          all tests: units, Raft stories, real processes, the examples of README and help, short runs of
                           the simulator and of chaos
-           model          every state of the smallest clusters
            api            answers to generated requests, against /v1/openapi.json (api.sh)
            browser        the page at / in Chromium
            alerts         the rules for Prometheus, while nodes are killed
            upgrade        nodes and commands of the oldest supported release, mixed with these
-  night:   simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
+  night:   model          every state of the smallest clusters
+           simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
            mutants        planted bugs, one for each safety rule: the checks must find each (mutants.sh)
            states         every state of small clusters (model.sh)
            oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
@@ -56,8 +56,8 @@ EOF
 
 # Each stage is a function named check_STAGE.
 readonly LINTS=(format scripts lints)
-readonly COMMIT=("${LINTS[@]}" documentation tests model api browser alerts upgrade)
-readonly NIGHT=("${COMMIT[@]}" simulator mutants states oracle chaos powercut fuzz)
+readonly COMMIT=("${LINTS[@]}" documentation tests api browser alerts upgrade)
+readonly NIGHT=("${COMMIT[@]}" model simulator mutants states oracle chaos powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release demo package container fresh)
 # Enough for the simulator to meet each of the rare events that it counts.
 readonly NIGHT_SEEDS=10000
@@ -297,6 +297,8 @@ check_upgrade() {
         rm -rf -- "$source"
         mkdir -p -- "$source"
         git archive "$commit" | tar -x -C "$source"
+        # Otherwise cargo takes it for a part of this workspace.
+        printf '\n[workspace]\n' >>"$source/Cargo.toml"
         # Most of what it needs was compiled for today's.
         cargo build --locked --bin keva --manifest-path "$source/Cargo.toml"
         cp -- "$target/debug/keva" "$program"
