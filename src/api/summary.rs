@@ -71,11 +71,8 @@ impl Summary {
                 )
             }
             None if status.member_status == MemberStatus::New && status.configuration_index.0 == 0 => {
-                let advice = "; if all nodes are new and were started with --join, restart one, and only one, with no \
-                              option but --working-directory, then restart it with its usual options";
-                // If a cluster exists already, this advice would create a second one.
-                let advice = if refused.is_empty() && status.knows_no_cluster { advice } else { "" };
-                format!("reads and writes do not work: this node has no cluster yet{advice}")
+                let reason = status.founding_obstacle.as_ref().map_or(String::new(), |it| format!("; {it}"));
+                format!("reads and writes do not work: this node has no cluster yet{reason}")
             }
             None => String::from("reads and writes do not work: the nodes have no leader yet"),
             Some(0) if count == 1 => String::from("healthy: reads and writes work, but depend on one node"),

@@ -48,7 +48,7 @@ pub struct NodeArguments {
     #[arg(long, value_name = "IDENTITY", env = "KEVA_NODE_IDENTITY", hide_env_values = true)]
     pub node_identity: Option<String>,
 
-    /// Join the cluster of these nodes; the list may include this node
+    /// Join the cluster of these hosts; if all are new and have this list, with themselves in it, they create one
     #[arg(long, value_name = "HOST[:KEVA_PORT],...", value_delimiter = ',')]
     #[arg(env = "KEVA_JOIN", hide_env_values = true)]
     pub join: Vec<String>,
@@ -93,7 +93,7 @@ pub struct Config {
     pub trusts_network: bool,
     /// All nodes in file order: at most `NODES_MAX`, with distinct identities and ports. With `--join`, only this node.
     pub nodes: Vec<NodeConfig>,
-    /// The hosts and `keva_port`s from `--join`. A node with contacts never bootstraps a cluster.
+    /// The hosts and `keva_port`s from `--join`. They found a cluster if all of them are new.
     pub contacts: Vec<(String, u16)>,
     /// Limits for clients.
     pub limits: LimitSettings,

@@ -436,6 +436,9 @@ pub const FOUNDING_PAUSE_MS: u64 = 30_000;
 /// Milliseconds that a new node waits before it bootstraps a cluster, if it is alone in its file and other hosts can reach
 /// it. It may have lost its data, and then its former peers connect to it.
 pub const LONE_PAUSE_MS: u64 = 2_000;
+/// Election timeouts that the new hosts of a `--join` list wait for a call from an existing cluster, but at least
+/// [`LONE_PAUSE_MS`]. By default this is longer than [`ADDRESS_TIMEOUT_MS`], so that a caller has tried each address.
+pub const LIST_PAUSE_TIMEOUTS: u64 = 5;
 /// A member that has been silent for this many milliseconds is replaced by a new node with the same identity. A new node at
 /// the same address replaces it at once.
 pub const REPLACEMENT_SILENCE_MS: u64 = 30_000;

@@ -146,17 +146,31 @@ impl Peers {
     /// directory of this node.
     ///
     /// All nodes that the member knows may be gone, and the current members do not dial it. Then only this node can tell it
-    /// so. Or this node is new and knows no other node.
+    /// so. Or this node is new, and knows no other node or only new ones.
     pub(super) fn call_back(&mut self, now: Millis, hello: &Hello) {
         let index_of = |peers: &[Peer]| peers.iter().position(|peer| peer.id == hello.member.id);
         if self.identity.check(&Hello { to: None, ..hello.clone() }).is_ok()
-            && (self.identity.membership.is_some() || self.configured.is_empty())
+            && (self.identity.membership.is_some() || self.configured.is_empty() || self.is_about_to_found)
             && index_of(&self.peers).is_none()
             && self.admit(now, &hello.member).is_ok()
             && let Some(index) = index_of(&self.peers)
             && self.peers[index].outgoing_link().is_none()
         {
             self.dial(now, index);
+        }
+    }
+
+    /// The contact `dialled` leads to this node. If that is news, all other peers are greeted again to learn it.
+    pub(super) fn claim_position(&mut self, now: Millis, dialled: NodeId) {
+        let name = self.peer_mut(dialled).name.clone();
+        let position = self.configured.iter().position(|other| other.name.eq_ignore_ascii_case(&name));
+        if let (Some(position), Some(claim), None) =
+            (position, &mut self.identity.claim, self.identity.membership)
+            && claim.positions & 1 << position == 0
+        {
+            claim.positions |= 1 << position;
+            self.events.push_back(PeerEvent::FoundSelf(*claim));
+            self.replace_links(now, |peer| peer.id != dialled);
         }
     }
 

@@ -20,6 +20,7 @@ use crate::limits::{COUNTER_MAX, GREETING_BYTES_MAX, GREETING_TEXT_BYTES_MAX};
 use crate::raft::members::{Member, Membership};
 use crate::raft::types::NodeId;
 use crate::replica::bootstrap::PeerInfo;
+use crate::replica::join_list::ListClaim;
 use crate::secrets::Keyring;
 use crate::util::bytes::{u16_at, u32_at};
 
@@ -50,6 +51,9 @@ pub struct Hello {
     pub cluster_name: Option<String>,
     /// A hash of the node names in the sender's configuration.
     pub digest: u64,
+    /// The sender's `--join` list, while it has no cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claim: Option<ListClaim>,
     /// The sender has set aside files from an earlier run.
     pub has_lost_data: bool,
     /// The sender's program version, for display only.
@@ -65,6 +69,7 @@ impl Hello {
             seen_at: self.seen_at.to_canonical().to_string(),
             membership: self.membership,
             digest: self.digest,
+            claim: self.claim,
             has_lost_data: self.has_lost_data,
         }
     }
@@ -115,6 +120,8 @@ pub struct Identity {
     pub cluster_name: Option<String>,
     /// See [`Hello::digest`].
     pub digest: u64,
+    /// See [`Hello::claim`].
+    pub claim: Option<ListClaim>,
     /// See [`Hello::has_lost_data`].
     pub has_lost_data: bool,
     /// A peer must know one of these secrets, if there are any.
@@ -132,6 +139,7 @@ impl Identity {
             membership: self.membership,
             cluster_name: self.cluster_name.clone(),
             digest: self.digest,
+            claim: self.claim.filter(|_| self.membership.is_none()),
             has_lost_data: self.has_lost_data,
             version: env!("KEVA_VERSION").into(),
         }
@@ -336,6 +344,7 @@ mod tests {
             membership: Some(CLUSTER),
             cluster_name: Some("home".into()),
             digest: 11,
+            claim: None,
             has_lost_data: false,
             secrets: Keyring::default(),
         }

@@ -216,6 +216,9 @@ impl Peers {
         let is_known = is_self || self.peers.iter().any(|peer| peer.id == id);
         let own_name = self.identity.own.name.clone();
         let remote = self.link_mut(key).remote;
+        if is_self {
+            self.claim_position(now, dialled);
+        }
         let peer = self.peer_mut(dialled);
         let is_contact = peer.is_contact();
         if is_contact && is_known || is_self && peer.name == own_name {
@@ -241,10 +244,11 @@ impl Peers {
             }
             return Err(LinkError::RefusedHere(reason));
         }
-        if is_contact {
+        let has_cluster = self.identity.membership.is_some();
+        // A `--join` list has no names: until there is a cluster, each of its hosts may change its name.
+        if is_contact || !has_cluster && self.identity.claim.is_some() {
             self.peer_mut(dialled).set_name(&hello.member.name);
         }
-        let has_cluster = self.identity.membership.is_some();
         let peer = self.peer_mut(dialled);
         let is_other = peer.is_id_known && has_cluster && hello.member.id != dialled;
         if peer.name != hello.member.name || is_other {

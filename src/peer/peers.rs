@@ -25,6 +25,7 @@ use crate::raft::members::Member;
 use crate::raft::message::{Envelope, Message};
 use crate::raft::types::{NodeId, ProcessId};
 use crate::replica::bootstrap::PeerInfo;
+use crate::replica::join_list::ListClaim;
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
@@ -43,6 +44,8 @@ pub enum PeerEvent {
     },
     /// Another node has greeted this one, with this information about itself.
     Greeted(Box<PeerInfo>),
+    /// An address from `--join` leads to this node.
+    FoundSelf(ListClaim),
     /// A configured node answers with another protocol version.
     OtherVersion {
         /// Its name in this node's keva.toml.
@@ -75,6 +78,8 @@ pub struct Peers {
     readable: Vec<Key>,
     /// Events for the replica, oldest first.
     pub events: VecDeque<PeerEvent>,
+    /// This node is about to found a cluster, so it dials back any member of an existing one: see `call_back`.
+    pub is_about_to_found: bool,
     /// The address at which a peer last reached this node, if it differs from the configured one.
     pub(super) own_address: Option<String>,
     /// The other nodes and the addresses to join, from this node's keva.toml or flags. These addresses are tried first,
@@ -118,6 +123,7 @@ impl Peers {
             links: Slab::default(),
             readable: Vec::new(),
             events: VecDeque::new(),
+            is_about_to_found: false,
             own_address: None,
             configured: configured.to_vec(),
             redial_backoff_ms_max: heartbeat_ms.clamp(PEER_REDIAL_MS_MIN, PEER_REDIAL_MS_MAX),

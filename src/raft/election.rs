@@ -19,7 +19,18 @@ impl<S: Storage> Raft<S> {
     /// Whether this node is a member and has disk space for a leader's first entry. A learner may campaign too: after a
     /// crash, the newest log may be on a learner that was about to be promoted.
     pub(super) fn may_campaign(&mut self) -> Result<bool> {
-        Ok(self.is_member() && self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Essential)?)
+        let is_eligible = self.is_member() && self.may_lead(self.config.id, self.last_id());
+        Ok(is_eligible && self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Essential)?)
+    }
+
+    /// Whether a candidate whose log ends with `last` would found a cluster, and needs all votes for that.
+    fn needs_all_votes(&self, last: EntryId) -> bool {
+        self.config.is_founding_unanimous && last.index == Index(0)
+    }
+
+    /// In a unanimous founding, only the first voter may lead. A node that is not ready has no founders, and so refuses.
+    fn may_lead(&self, candidate: NodeId, last: EntryId) -> bool {
+        !self.needs_all_votes(last) || self.members.latest().voters().next() == Some(candidate)
     }
 
     /// The election timer has fired.
@@ -77,7 +88,10 @@ impl<S: Storage> Raft<S> {
             Role::Candidate(votes) => (votes, false),
             Role::Follower(_) | Role::Leader(_) => return Ok(()),
         };
-        match vote_result(self.members.latest().voters(), votes) {
+        let members = self.members.latest();
+        let has_all = || members.members().iter().all(|member| votes.get(&member.id) == Some(&true));
+        match vote_result(members.voters(), votes) {
+            VoteResult::Won if self.needs_all_votes(self.last_id()) && !has_all() => Ok(()),
             VoteResult::Pending => Ok(()),
             VoteResult::Won if is_pre_vote => self.become_candidate(now, false),
             VoteResult::Won => self.become_leader(now),
@@ -145,7 +159,10 @@ impl<S: Storage> Raft<S> {
                 && self.vote().is_none_or(|vote| vote == from));
         // Membership is not checked, neither this node's nor the candidate's: the candidate's log may hold a newer
         // configuration.
-        let granted = vote_is_free && self.is_up_to_date(last) && !self.has_live_leader(now);
+        let granted = vote_is_free
+            && self.is_up_to_date(last)
+            && self.may_lead(from, last)
+            && !self.has_live_leader(now);
         self.send(from, Message::PreVoteResponse { campaign_term, granted });
     }
 
@@ -177,7 +194,7 @@ impl<S: Storage> Raft<S> {
             Some(vote) => vote == from,
             None => self.leader().is_none(),
         };
-        let granted = vote_is_free && self.is_up_to_date(last);
+        let granted = vote_is_free && self.is_up_to_date(last) && self.may_lead(from, last);
         if granted {
             if self.vote().is_none() {
                 self.set_hard_state(self.term(), Some(from))?;

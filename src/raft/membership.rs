@@ -6,6 +6,10 @@
 //! winner writes them as the first log entry. Each node votes once per term and any two majorities overlap, so only one
 //! initial configuration is ever committed. On a node that wrote a different one, the leader's entry overwrites it.
 //!
+//! Nodes that were started with the same `--join` list use that command for life, also after the loss of a disk. So their
+//! first leader needs the vote of every founder. A node that has any entry refuses that vote, so no second cluster is
+//! founded while one disk of the first is left. Only one founder campaigns, because two candidates would block each other.
+//!
 //! # Changing the configuration
 //!
 //! The leader writes the next configuration only when the current one is committed, and when it has committed an entry

@@ -41,6 +41,8 @@ pub struct Config {
     pub seed: u64,
     /// The initial configuration, if this node may found a cluster: see [`Raft::set_founders`].
     pub founders: Option<Configuration>,
+    /// Whether the first leader needs the votes of all founders, not only of a majority.
+    pub is_founding_unanimous: bool,
 }
 
 /// Why a proposal failed. In every case, nothing was appended.

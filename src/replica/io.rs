@@ -219,8 +219,8 @@ pub struct ReplicaStatus {
     pub join_error: Option<JoinError>,
     /// The members from whose data new clusters were made (`keva recover`).
     pub separated: Vec<NodeId>,
-    /// Neither this node nor any node that has greeted it belongs to a cluster.
-    pub knows_no_cluster: bool,
+    /// Why the hosts of the `--join` list have not founded a cluster yet. `None` once a cluster is known.
+    pub founding_obstacle: Option<String>,
     /// The hosts of keva.toml that a new node waits for before it founds a cluster. Empty on a member.
     pub awaits: Vec<String>,
     /// The leader's disk has no space for more data, as far as this node knows.

@@ -33,4 +33,4 @@ mod snapshots;
 mod status;
 mod writes;
 
-pub use cluster::bootstrap;
+pub use cluster::{bootstrap, join_list};

@@ -244,6 +244,7 @@ impl<S: NodeStorage> Node<S> {
                 self.replica.handle_peer_connected(self.now, peer, process_id);
             }
             Some(PeerEvent::Greeted(other)) => self.replica.handle_peer_info(self.now, *other)?,
+            Some(PeerEvent::FoundSelf(claim)) => self.replica.handle_own_claim(self.now, claim)?,
             Some(PeerEvent::OtherVersion { name }) => self.replica.handle_other_version(&name),
             Some(PeerEvent::Separated { peer }) => self.replica.handle_separation(self.now, peer)?,
             Some(PeerEvent::Lost { peer }) => self.replica.handle_peer_lost(self.now, peer),
@@ -284,6 +285,7 @@ impl<S: NodeStorage> Node<S> {
         let (index, configuration) = (raft.configuration_index(), raft.configuration());
         let membership = self.replica.membership();
         self.peers.set_membership(self.now, membership);
+        self.peers.is_about_to_found = self.replica.is_about_to_found();
         let members_changed = membership.is_some() && self.tracker.update_members(index, configuration);
         if members_changed {
             self.peers.set_members(self.now, configuration.members());

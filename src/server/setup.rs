@@ -1,5 +1,6 @@
 //! The parameters that a node starts with, and the errors that can end it.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use rustix::io::fcntl_dupfd_cloexec;
@@ -9,13 +10,14 @@ use crate::api::{Access, HostNames};
 use crate::config::{AccessSettings, Config, NodeConfig, ROOT, Rights, host_and_port};
 use crate::limits::{
     BACKUP_PIECE_BYTES, CLIENTS_REFUSED_MAX, COMMIT_NEWS_PAUSE_MS, DESCRIPTORS_RESERVED, FOUNDING_PAUSE_MS,
-    HISTORY_BYTES_MIN, KEYS_PER_TURN_MAX, LONE_PAUSE_MS, SNAPSHOT_SLICE_BYTES,
+    HISTORY_BYTES_MIN, KEYS_PER_TURN_MAX, LIST_PAUSE_TIMEOUTS, LONE_PAUSE_MS, SNAPSHOT_SLICE_BYTES,
 };
 use crate::peer::greeting::Identity;
 use crate::raft::members::{ADDRESS_UNKNOWN, Member};
 use crate::raft::types::{ClusterId, NodeId, ProcessId};
 use crate::replica::bootstrap::BootstrapConfig;
 use crate::replica::io::{RaftConfig, StorageError};
+use crate::replica::join_list::ListClaim;
 use crate::replica::replica::ReplicaConfig;
 use crate::secrets::Token;
 use crate::server::client::ClientContext;
@@ -113,6 +115,7 @@ impl<S> NodeSetup<'_, S> {
                 seed: self.seed,
                 commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
                 founders: None,
+                is_founding_unanimous: !self.config.contacts.is_empty(),
             },
             bootstrap: self.bootstrap_config(),
             digest: self.digest(),
@@ -128,9 +131,13 @@ impl<S> NodeSetup<'_, S> {
         BootstrapConfig {
             own: self.node.member(self.id, self.process_id),
             others: self.others().into_iter().filter(|other| other.may_vote).collect(),
+            join_list: self.join_list(),
             cluster_name: self.config.cluster.clone(),
             cluster: ClusterId(Rng::new(self.seed).range(1, u64::MAX)),
             pause_ms: match (is_one_host, self.config.nodes.len()) {
+                _ if !self.config.contacts.is_empty() => {
+                    LONE_PAUSE_MS.max(LIST_PAUSE_TIMEOUTS * self.node.wait_time_ms)
+                }
                 (true, 1) => 0,
                 (true, _) => self.node.wait_time_ms,
                 (false, 1) => LONE_PAUSE_MS,
@@ -150,13 +157,26 @@ impl<S> NodeSetup<'_, S> {
     /// The nodes and addresses to dial until the log provides the membership.
     pub(super) fn dial_targets(&self) -> Vec<Member> {
         let mut rng = Rng::new(self.seed.wrapping_add(3));
-        let contact = |(host, port): &(String, u16)| Member {
-            name: format!("{host}:{port}"),
+        let contact = |(name, (host, port)): (String, &(String, u16))| Member {
+            name,
             address: host.clone(),
             keva_port: *port,
             ..self.node.member(NodeId(rng.range(1, u64::MAX)), ProcessId::default())
         };
-        self.others().into_iter().chain(self.config.contacts.iter().map(contact)).collect()
+        self.others().into_iter().chain(self.contacts().into_iter().map(contact)).collect()
+    }
+
+    /// The hosts from `--join`, by `host:port`. Their order, case and repetition on the command line do not matter.
+    fn contacts(&self) -> BTreeMap<String, &(String, u16)> {
+        self.config
+            .contacts
+            .iter()
+            .map(|it| (format!("{}:{}", it.0.to_ascii_lowercase(), it.1), it))
+            .collect()
+    }
+
+    fn join_list(&self) -> Vec<String> {
+        self.contacts().into_keys().collect()
     }
 
     /// See [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
@@ -171,6 +191,7 @@ impl<S> NodeSetup<'_, S> {
             membership: None,
             cluster_name: self.config.cluster.clone(),
             digest: self.digest(),
+            claim: ListClaim::new(&self.join_list()),
             has_lost_data: self.has_lost_data,
             secrets: self.config.secrets.clone(),
         }

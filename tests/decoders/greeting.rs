@@ -22,6 +22,7 @@ fn identity(node: u64) -> Identity {
         membership: membership(7),
         cluster_name: Some("home".into()),
         digest: 11,
+        claim: None,
         has_lost_data: false,
         secrets: Keyring::default(),
     }

@@ -31,15 +31,17 @@ fn what_is_wrong_is_in_the_summary() {
         (leaderless, "no leader", false, None),
         (waiting, "waits up to 30 seconds for c", false, None),
         (refused, "this node has no cluster yet", false, Some("another node of this name is alive")),
-        (ReplicaStatus { knows_no_cluster: true, ..new }, "this node has no cluster yet", false, None),
+        (
+            ReplicaStatus { founding_obstacle: Some("waiting for c".into()), ..new },
+            "no cluster yet; waiting for c",
+            false,
+            None,
+        ),
     ] {
         let member = |node| Member::new(Millis(1_000), &status, &nodes, node, Some(LINK));
         let members = nodes.iter().map(member).collect();
         let json = json(&describe(StatusPage::Cluster, &view(status.clone(), members)));
         assert!(json["summary"].as_str().is_some_and(|text| text.contains(summary)), "{json}");
-        // A node that has met a cluster would create a second one if it followed this advice.
-        let advises = json["summary"].as_str().is_some_and(|text| text.contains("restart one"));
-        assert_eq!(advises, status.knows_no_cluster, "{json}");
         assert_eq!(json["works"], works, "{json}");
         let first = json["problems"][0].as_str();
         assert_eq!(first.is_some(), problem.is_some(), "{json}");

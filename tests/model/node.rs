@@ -52,6 +52,7 @@ impl Node {
             commit_delay_ms: 0,
             seed: id.0,
             founders: founders.clone(),
+            is_founding_unanimous: false,
         };
         let raft = Raft::new(config, disk, clock).expect("the disk is sound");
         Node { raft, clock, founders, hash: OnceLock::new() }

@@ -41,6 +41,7 @@ pub(crate) fn start(node: Node, count: usize, storage: MemoryStorage, now: Milli
         seed: node as u64,
         commit_delay_ms: 0,
         founders: Some(voters(count as u64, WAIT_TIME_MS)),
+        is_founding_unanimous: false,
     };
     Raft::new(config, storage, now).expect("the disk is sound")
 }

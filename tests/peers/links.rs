@@ -132,6 +132,7 @@ pub(crate) fn identity(node: u64, incarnation: u64) -> Identity {
         membership: membership(7),
         cluster_name: None,
         digest: 11,
+        claim: None,
         has_lost_data: false,
         secrets: Keyring::default(),
     }

@@ -61,6 +61,7 @@ fn timeouts_differ() {
                 seed: id,
                 commit_delay_ms: 0,
                 founders: Some(voters(6, timeout)),
+                is_founding_unanimous: false,
             };
             Raft::new(config, MemoryStorage::default(), Millis(0)).expect("an empty disk is sound")
         })

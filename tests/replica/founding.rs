@@ -6,6 +6,7 @@ use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
 use keva::replica::bootstrap::{BootstrapConfig, PeerInfo};
 use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
+use keva::replica::join_list::ListClaim;
 use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::Millis;
 
@@ -42,7 +43,7 @@ fn a_member_is_not_started_alone() {
 /// What node 2 announces. It is new, too.
 fn second(has_lost_data: bool) -> PeerInfo {
     let member = member(node(2), ELECTION_TIMEOUT_MS);
-    PeerInfo { member, seen_at: "here".into(), membership: None, digest: 11, has_lost_data }
+    PeerInfo { member, seen_at: "here".into(), membership: None, digest: 11, claim: None, has_lost_data }
 }
 
 /// New nodes do not bootstrap an empty cluster if one of them has lost data that the operator may still want.
@@ -83,16 +84,73 @@ fn the_wait_for_a_missing_node_starts_with_a_majority() {
     }
 }
 
+/// Node 1 with the `--join` list a, b, c, d. It has found itself at `positions`.
+fn listed_node(positions: u16) -> (Replica<MemoryStorage>, ListClaim) {
+    let join_list = ["a", "b", "c", "d"].map(String::from).to_vec();
+    let claim = ListClaim::new(&join_list).expect("a list");
+    let alone = bootstrap(node(1), &voters(1, ELECTION_TIMEOUT_MS));
+    let config =
+        ReplicaConfig { digest: 0, ..new_config(BootstrapConfig { join_list, pause_ms: 1_000, ..alone }) };
+    let mut replica = Replica::new(config, MemoryStorage::default(), Millis(0)).expect("a good disk");
+    replica.handle_own_claim(Millis(0), ListClaim { positions, ..claim }).expect("a good disk");
+    (replica, claim)
+}
+
+/// What the hosts of a `--join` list have said, oldest first, and the members or the obstacle that follow from it.
+#[test]
+fn a_complete_list_of_new_hosts_founds_a_cluster_after_a_pause() {
+    let claim = listed_node(0).1;
+    let host = |id, positions| PeerInfo {
+        member: member(node(id), ELECTION_TIMEOUT_MS),
+        digest: 0,
+        claim: Some(ListClaim { positions, ..claim }),
+        ..second(false)
+    };
+    let (b, c, d) = (host(2, 2), host(3, 4), host(4, 8));
+    let other_list = PeerInfo { claim: Some(ListClaim { digest: 1, positions: 8 }), ..d.clone() };
+    let has_cluster = PeerInfo { membership: membership(7), claim: None, ..d.clone() };
+    let emptied =
+        PeerInfo { member: Member { address: d.member.address.clone(), ..host(5, 8).member }, ..d.clone() };
+    let namesake = PeerInfo { member: Member { name: "n1".into(), ..d.member.clone() }, ..d.clone() };
+    let (had_data, caller) = (PeerInfo { has_lost_data: true, ..d.clone() }, host(9, 0));
+    let member_calls = PeerInfo { membership: membership(7), ..caller.clone() };
+    let rows: [(u16, &[&PeerInfo], &str); 14] = [
+        (1, &[&b, &c, &d], "n1 n2 n3 (n4)"),
+        (9, &[&b, &c], "n1 n2 n3"),
+        (1, &[&b, &c, &d, &caller], "n1 n2 n3 (n4)"),
+        (1, &[&b, &c, &d, &host(5, 8)], "n1 n2 n3 (n5)"),
+        (1, &[&b, &c, &has_cluster, &emptied], "n1 n2 n3 (n5)"),
+        (1, &[&b, &c, &namesake, &d], "n1 n2 n3 (n4)"),
+        (1, &[&b], "waiting for c, d; a new cluster needs all"),
+        (1, &[&b, &c, &other_list], "waiting for d; n4 has another --join list"),
+        (1, &[&b, &c, &namesake], "the host at host-n4 is called n1 too"),
+        (1, &[&b, &c, &had_data], "n4 held data before"),
+        (0, &[&b, &c, &host(4, 9)], "this node is not in its --join list"),
+        (15, &[], "--join names only this host"),
+        (1, &[&b, &c, &has_cluster], "joins"),
+        (1, &[&b, &c, &d, &member_calls], "joins"),
+    ];
+    for (positions, met, expected) in rows {
+        let mut replica = listed_node(positions).0;
+        met.iter()
+            .for_each(|it| replica.handle_peer_info(Millis(5_000), (*it).clone()).expect("a good disk"));
+        replica.handle_deadline(Millis(5_999)).expect("a good disk");
+        assert!(!replica.raft().is_member(), "{expected}: before the end of the pause");
+        replica.handle_deadline(Millis(6_000)).expect("a good disk");
+        let name = |it: &Member| if it.votes { it.name.clone() } else { format!("({})", it.name) };
+        let members: Vec<String> = replica.raft().configuration().members().iter().map(name).collect();
+        let obstacle = replica.status().founding_obstacle.unwrap_or("joins".into());
+        let result = if members.is_empty() { obstacle } else { members.join(" ") };
+        assert!(result.starts_with(expected), "{result}, not {expected}");
+    }
+}
+
 /// A node has found its cluster, but the leader does not connect to it.
 #[test]
 fn an_unanswered_join_is_reported() {
     let mut replica = new_node(3, 1_000, false);
     let there = PeerInfo { membership: membership(7), ..second(false) };
-    assert!(!replica.status().knows_no_cluster, "it has met no other node");
-    replica.handle_peer_info(Millis(0), second(false)).expect("a good disk");
-    assert!(replica.status().knows_no_cluster);
     replica.handle_peer_info(Millis(0), there).expect("a good disk");
-    assert!(!replica.status().knows_no_cluster, "it would cut itself off with a cluster of its own");
     for count in 0..JOIN_ERRORS_BEFORE_WARNING.into() {
         assert_eq!(replica.status().join_error, None);
         replica.handle_deadline(Millis((1 + count) * JOIN_PAUSE_MS)).expect("a good disk");
@@ -104,8 +162,14 @@ fn an_unanswered_join_is_reported() {
 fn introduce(cluster: &mut Cluster, id: NodeId, starts: u64, to: &[NodeId]) -> ProcessId {
     let process_id = ProcessId { incarnation: Incarnation(starts), process: starts };
     let member = Member { process_id, level_max: LEVEL + 1, ..member(id, ELECTION_TIMEOUT_MS) };
-    let other =
-        PeerInfo { member, seen_at: "here".into(), membership: None, digest: 0, has_lost_data: false };
+    let other = PeerInfo {
+        member,
+        seen_at: "here".into(),
+        membership: None,
+        digest: 0,
+        claim: None,
+        has_lost_data: false,
+    };
     for id in to {
         let now = cluster.clock(*id);
         cluster.replica_mut(*id).handle_peer_info(now, other.clone()).expect("memory works");

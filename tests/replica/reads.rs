@@ -99,7 +99,14 @@ fn a_lost_answer_does_not_hold_reads_up() {
             let member = member(leader, ELECTION_TIMEOUT_MS);
             let (now, membership) = (cluster.clock(reader), cluster.replica(leader).membership());
             let digest = 0;
-            let call = PeerInfo { member, seen_at: String::new(), membership, digest, has_lost_data: false };
+            let call = PeerInfo {
+                member,
+                seen_at: String::new(),
+                membership,
+                digest,
+                claim: None,
+                has_lost_data: false,
+            };
             cluster.replica_mut(reader).handle_peer_info(now, call).expect("memory works");
         }
         assert_eq!(value_in(&cluster.await_reply(read)), None);

@@ -7,7 +7,7 @@ use keva::replica::io::MemberStatus;
 use keva::storage::RecoveryReport;
 
 use crate::checks::Harm;
-use crate::env::Event;
+use crate::env::{Env, Event};
 use crate::faults::{Death, Order};
 use crate::marks::Mark;
 use crate::node::{Clock, host_index, name_of};
@@ -47,6 +47,24 @@ impl World {
         self.recent[node] = None;
         let host = &mut self.nodes[node];
         (host.has_refused, host.rot, host.is_removed, host.was_emptied) = (false, None, false, true);
+    }
+
+    /// [`Class::OneLine`]: empties the disks of a minority while the first leader is elected and its entry is in flight.
+    pub(crate) fn maybe_lose_founder(&mut self, node: usize) {
+        let Env { plan, checks, .. } = &self.env;
+        let is_founding = plan.classes.has(Class::OneLine) && checks.record.len() == 0 && !checks.is_calm;
+        let has_voted =
+            self.nodes[node].process.as_ref().is_some_and(|it| it.node.replica.raft().term().0 > 0);
+        if !is_founding || !has_voted || self.faults.rng(Class::OneLine).u32(..10) > 0 {
+            return;
+        }
+        let victim = self.faults.rng(Class::OneLine).usize(..plan.nodes);
+        let harmed =
+            (0..plan.nodes).filter(|other| *other == victim || !checks.harms.is_sound(*other)).count();
+        if 2 * harmed < plan.nodes - usize::from(plan.read_only.is_some()) {
+            self.env.mark(Mark::FounderLost);
+            self.orders.push(Order::Wipe(victim));
+        }
     }
 
     /// Copies a disk now and then while its process runs.
@@ -201,6 +219,8 @@ impl World {
         let is_only_one = (0..plan.founders).all(|other| other == node || plan.read_only == Some(other));
         // A node that was removed meanwhile would dial the old address, and no peer dials a removed node.
         let can_lose = is_only_one || plan.classes.has(Class::Removals);
+        // Hosts whose lists differ found no cluster.
+        let can_lose = can_lose || plan.classes.has(Class::OneLine) && self.env.checks.record.len() == 0;
         let may_move = plan.classes.has(Class::Movement) && !can_lose && !self.env.checks.is_calm;
         let is_mover = node as u64 == plan.seed % plan.nodes as u64;
         if may_move && is_mover && self.faults.rng(Class::Movement).bool() {

@@ -223,7 +223,8 @@ impl Node {
         let classes = plan.classes;
         let moves = [Class::Growth, Class::Removals, Class::Namesake, Class::Survivor];
         let is_new = self.was_emptied && moves.into_iter().any(|class| classes.has(class));
-        let joins = env.checks.record.len() > 0 && (classes.has(Class::Contacts) || is_new);
+        let joins = classes.has(Class::OneLine)
+            || env.checks.record.len() > 0 && (classes.has(Class::Contacts) || is_new);
         let others = (0..plan.founders).filter(|node| !joins && *node != self.index);
         let network = env.network.borrow();
         let mut nodes: Vec<NodeConfig> =

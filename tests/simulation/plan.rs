@@ -7,8 +7,8 @@ use std::fmt;
 
 use fastrand::Rng;
 use keva::limits::{
-    BACKUP_PIECE_BYTES, HEARTBEAT_INTERVAL_MS_MAX, HEARTBEATS_PER_ELECTION_TIMEOUT, SNAPSHOT_SLICE_BYTES,
-    VALUE_BYTES_DEFAULT,
+    BACKUP_PIECE_BYTES, HEARTBEAT_INTERVAL_MS_MAX, HEARTBEATS_PER_ELECTION_TIMEOUT, LONE_PAUSE_MS,
+    SNAPSHOT_SLICE_BYTES, VALUE_BYTES_DEFAULT,
 };
 
 use crate::faults::{LONG, LONG_RUN_US};
@@ -118,13 +118,15 @@ pub(crate) enum Class {
     LongPause,
     /// Links are cut for seconds. TCP retransmits with backoff, and so resumes late.
     LongCut,
+    /// All hosts start with the same `--join` list from the beginning. Some lose their disks while they found the cluster.
+    OneLine,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 3] = [Class::Backups, Class::HandOvers, Class::Removals];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 50] = [
+pub(crate) const CLASSES: [Class; 51] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -175,6 +177,7 @@ pub(crate) const CLASSES: [Class; 50] = [
     Class::Suspend,
     Class::LongPause,
     Class::LongCut,
+    Class::OneLine,
 ];
 
 impl Class {
@@ -188,7 +191,7 @@ impl Class {
         match self {
             Class::Bulk => 8,
             Class::SyncError | Class::Misdirect | Class::RollBack | Class::Foreign | Class::Survivor => 8,
-            Class::DiskFull | Class::Rot | Class::Wipe => 14,
+            Class::DiskFull | Class::Rot | Class::Wipe | Class::OneLine => 14,
             class if LONG.contains(&class) => 14,
             Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy => 20,
             Class::Torn => 70,
@@ -376,7 +379,12 @@ impl Plan {
         for class in &overrides.without {
             classes = classes.without(*class);
         }
-        let duration = unit * rng.u64(25..=120);
+        let nodes = overrides.nodes.unwrap_or(nodes);
+        if nodes == 1 {
+            classes = classes.without(Class::OneLine);
+        }
+        let pause = if classes.has(Class::OneLine) { LONE_PAUSE_MS * 1000 } else { 0 };
+        let duration = unit * rng.u64(25..=120) + 2 * pause;
         let is_long = LONG.into_iter().any(|class| classes.has(class));
         let duration = if is_long { duration.max(LONG_RUN_US) } else { duration };
         let delay_mean = if classes.has(Class::Delay) { rng.u64(unit / 100..=unit / 4) } else { unit / 400 };
@@ -389,7 +397,7 @@ impl Plan {
             (overrides.users.unwrap_or(users), overrides.operations.unwrap_or(operations));
         let mut plan = Plan {
             seed,
-            nodes: overrides.nodes.unwrap_or(nodes),
+            nodes,
             founders: 0,
             read_only: None,
             users: users_final,
@@ -460,7 +468,8 @@ impl Plan {
     /// Whether there may be no node to transfer leadership to. A cluster that began with one voter, or shrank to one,
     /// gets a second voter only together with a third.
     pub(crate) fn may_have_one_voter(&self) -> bool {
-        let moves = self.classes.has(Class::Growth) || self.classes.has(Class::Removals);
+        let moves =
+            [Class::Growth, Class::Removals, Class::OneLine].into_iter().any(|it| self.classes.has(it));
         let voters = self.nodes - usize::from(self.read_only.is_some());
         voters == 1 || voters == 2 && moves
     }

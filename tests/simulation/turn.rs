@@ -161,6 +161,9 @@ impl Node {
             Some(PeerEvent::Greeted(other)) => {
                 env.trace(|| format!("node{} is greeted: {other:?}", index + 1));
             }
+            Some(PeerEvent::FoundSelf(_)) => {
+                env.trace(|| format!("node{} finds itself in its list", index + 1))
+            }
             Some(PeerEvent::OtherVersion { name }) => panic!("{name} is reported to run another version"),
             Some(PeerEvent::Separated { peer }) => {
                 panic!("{peer} is reported to belong to a recovered cluster")

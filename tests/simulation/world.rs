@@ -232,6 +232,7 @@ impl World {
             // During a visit, these faults would be recorded in the wrong cluster's checks.
             self.faults.after_turn(&mut self.env, &mut self.nodes, &self.disks, node);
         }
+        self.maybe_lose_founder(node);
         self.keep_recent_copy(node);
         self.maybe_set_back();
     }

@@ -137,7 +137,7 @@ impl TestNode {
             falls_behind: false,
             join_error: None,
             separated: Vec::new(),
-            knows_no_cluster: false,
+            founding_obstacle: None,
             awaits: Vec::new(),
             leader_is_full: false,
             keys: self.store.key_count(),

@@ -37,6 +37,7 @@ pub fn bootstrap(id: NodeId, configuration: &Configuration) -> BootstrapConfig {
     BootstrapConfig {
         own: own.into_iter().next().expect("it is one of them"),
         others,
+        join_list: Vec::new(),
         cluster_name: None,
         cluster: configuration.cluster,
         pause_ms: u64::MAX,

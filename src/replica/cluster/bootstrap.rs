@@ -5,10 +5,11 @@
 //! | a node that belongs to a cluster | asks to join that cluster, repeatedly, until it is a member |
 //! | all nodes of its keva.toml are new too | founds a cluster with them |
 //! | more than half of them are new | founds a cluster after a pause; the others join later |
+//! | all hosts of its `--join` list are new, and it is one of them | founds a cluster after a pause: see [`join_list`] |
 //!
 //! The pause is for hosts that boot later: one of them may hold an existing cluster, and a second cluster would be
 //! founded beside it. A node that is alone in its keva.toml also waits a moment: if it has lost its data, the other
-//! members of its cluster will connect to it.
+//! members of its cluster will connect to it. The hosts of a `--join` list wait for the same reason.
 //!
 //! A node founds no cluster in two cases:
 //! - It held data before. The operator may still want that data.
@@ -21,6 +22,7 @@ use crate::raft::members::{Configuration, Member, Membership};
 use crate::raft::message::{JoinError, Message};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{ClusterId, NodeId};
+use crate::replica::cluster::join_list::{self, ListClaim, NewNode};
 use crate::replica::replica::Replica;
 use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
@@ -32,6 +34,8 @@ pub struct BootstrapConfig {
     pub own: Member,
     /// The other nodes in its settings. Their IDs are random placeholders until the nodes connect.
     pub others: Vec<Member>,
+    /// The addresses from `--join`, sorted and without duplicates.
+    pub join_list: Vec<String>,
     /// The name of the cluster.
     pub cluster_name: Option<String>,
     /// The ID that the cluster gets if this node founds it. Drawn at every start.
@@ -52,8 +56,10 @@ pub struct PeerInfo {
     /// The cluster that its data belongs to.
     pub membership: Option<Membership>,
     /// A hash of the node names in its keva.toml. Only nodes with equal digests found a cluster together. 0: the node
-    /// founds no cluster, it only joins one.
+    /// is read-only, or was started with `--join`.
     pub digest: u64,
+    /// Its `--join` list, while it has no cluster.
+    pub claim: Option<ListClaim>,
     /// See [`BootstrapConfig::has_lost_data`].
     pub has_lost_data: bool,
 }
@@ -65,7 +71,11 @@ pub(crate) struct Bootstrap {
     pub(super) config: BootstrapConfig,
     /// This node's own [`PeerInfo::digest`].
     digest: u64,
-    /// Since when enough nodes have been present to found a cluster. `None`: they are not a majority.
+    /// This node's own [`PeerInfo::claim`].
+    claim: Option<ListClaim>,
+    /// Why the hosts of the `--join` list have not founded a cluster yet.
+    obstacle: Option<String>,
+    /// Since when enough nodes have been present to found a cluster. `None`: there are too few.
     ready_since: Option<Millis>,
     /// The nodes that have connected, by name. At most [`MEMBERS_MAX`].
     met: BTreeMap<String, PeerInfo>,
@@ -86,9 +96,11 @@ pub(crate) struct Bootstrap {
 impl Bootstrap {
     pub(crate) fn new(config: BootstrapConfig, digest: u64, now: Millis) -> Bootstrap {
         Bootstrap {
+            claim: ListClaim::new(&config.join_list),
+            obstacle: None,
+            ready_since: config.join_list.is_empty().then_some(now),
             config,
             digest,
-            ready_since: Some(now),
             met: BTreeMap::new(),
             other_versions: BTreeSet::new(),
             logged_missing: Vec::new(),
@@ -107,16 +119,20 @@ impl Bootstrap {
     pub(super) fn meet(&mut self, other: PeerInfo) {
         let name = other.member.name.clone();
         self.other_versions.remove(&name);
+        if self.claim.is_some() {
+            // A host of the list may come back under another name.
+            self.met.retain(|_, known| {
+                let has_position = known.claim.zip(other.claim).is_some_and(|(old, new)| old.overlaps(new));
+                known.member.id != other.member.id
+                    && !known.member.has_address_of(&other.member)
+                    && !has_position
+            });
+        }
         if self.met.len() >= MEMBERS_MAX && !self.met.contains_key(&name) {
             return;
         }
-        if other.membership.is_none() && self.met.get(&name) != Some(&other) {
-            if self.digest == 0 {
-                log::info!(
-                    "{name} has no cluster yet either. If no host has one, restart one of them, and only one, with no \
-                     option but --working-directory; then restart it with its usual options"
-                );
-            } else if other.digest != self.digest && other.digest != 0 {
+        if self.digest != 0 && other.membership.is_none() && self.met.get(&name) != Some(&other) {
+            if other.digest != self.digest && other.digest != 0 {
                 log::warn!(
                     "first start: the keva.toml of {name} lists other nodes or votes; make the files equal"
                 );
@@ -135,9 +151,9 @@ impl Bootstrap {
         &self.logged_missing
     }
 
-    /// Whether this node has met other nodes, and none of them has a cluster.
-    pub(crate) fn knows_no_cluster(&self) -> bool {
-        !self.met.is_empty() && self.met.values().all(|other| other.membership.is_none())
+    /// Why the hosts of the `--join` list have not founded a cluster yet. `None` once a cluster is known.
+    pub(crate) fn obstacle(&self) -> Option<&String> {
+        self.obstacle.as_ref()
     }
 
     /// The reason why joining has failed for several seconds.
@@ -153,13 +169,40 @@ impl Bootstrap {
         if count == JOIN_ERRORS_BEFORE_WARNING {
             let same_name = self.met.get(&self.config.own.name).filter(|_| error == JoinError::NameInUse);
             let address = same_name.map_or(String::new(), |other| format!(" ({})", other.member.place()));
-            log::warn!("cannot join the cluster: {}{address}", describe(error));
+            let hosts = self.met.iter().filter(|(_, other)| other.membership.is_some());
+            let hosts: Vec<&str> = hosts.map(|(name, _)| name.as_str()).collect();
+            log::warn!("cannot join the cluster of {}: {}{address}", hosts.join(", "), describe(error));
         }
     }
 
     /// The first configuration of a new cluster, if it is time to found one.
     fn founders(&mut self, now: Millis) -> Option<Configuration> {
-        let BootstrapConfig { own, others, cluster_name, cluster, pause_ms, has_lost_data } = &self.config;
+        let members =
+            if self.claim.is_some() { self.founders_of_list(now) } else { self.founders_of_file(now) }?;
+        Some(Configuration::new(self.config.cluster, self.config.cluster_name.clone(), members))
+    }
+
+    fn founders_of_list(&mut self, now: Millis) -> Option<Vec<Member>> {
+        let BootstrapConfig { own, join_list, pause_ms, has_lost_data, .. } = &self.config;
+        let own = NewNode { member: own, claim: self.claim, has_lost_data: *has_lost_data };
+        let others = self.met.values();
+        let others =
+            others.map(|it| NewNode { member: &it.member, claim: it.claim, has_lost_data: it.has_lost_data });
+        let founders = join_list::founders(join_list, own, &others.collect::<Vec<NewNode<'_>>>());
+        self.ready_since = founders.is_ok().then(|| self.ready_since.unwrap_or(now));
+        let obstacle = founders.as_ref().err().cloned().unwrap_or_else(|| {
+            let seconds = pause_ms.div_ceil(1_000);
+            format!("all hosts of --join are new; they create a cluster after {seconds} s, unless an existing one calls")
+        });
+        if self.obstacle.as_ref() != Some(&obstacle) {
+            log::info!("first start: {obstacle}");
+            self.obstacle = Some(obstacle);
+        }
+        founders.ok().filter(|_| self.ready_since.is_some_and(|since| since.after(*pause_ms) <= now))
+    }
+
+    fn founders_of_file(&mut self, now: Millis) -> Option<Vec<Member>> {
+        let BootstrapConfig { own, others, pause_ms, has_lost_data, .. } = &self.config;
         if self.digest == 0 || *has_lost_data || !self.other_versions.is_empty() {
             return None;
         }
@@ -189,8 +232,7 @@ impl Bootstrap {
             return None;
         }
         let others = others.iter().map(|member| met(member).map_or(member, |other| &other.member));
-        let members = others.chain([own]).map(|member| Member { votes: true, ..member.clone() });
-        Some(Configuration::new(*cluster, cluster_name.clone(), members.collect()))
+        Some(others.chain([own]).map(|member| Member { votes: true, ..member.clone() }).collect())
     }
 }
 
@@ -208,6 +250,21 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
+    /// Records that addresses of the `--join` list lead to this node.
+    ///
+    /// # Errors
+    /// When the storage fails.
+    pub fn handle_own_claim(&mut self, now: Millis, claim: ListClaim) -> Result<(), StorageError> {
+        self.bootstrap.claim = Some(claim);
+        self.advance_bootstrap(now)
+    }
+
+    /// Whether this node is about to found a cluster with the hosts of its `--join` list.
+    #[must_use]
+    pub fn is_about_to_found(&self) -> bool {
+        self.bootstrap.obstacle.is_some() && self.bootstrap.ready_since.is_some()
+    }
+
     /// Checks the timers of the bootstrap.
     pub(crate) fn on_bootstrap_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
         self.bootstrap.checked_at = now;
@@ -218,6 +275,7 @@ impl<S: NodeStorage> Replica<S> {
     pub(super) fn advance_bootstrap(&mut self, now: Millis) -> Result<(), StorageError> {
         if self.has_joined() {
             self.bootstrap.met.clear();
+            self.bootstrap.obstacle = None;
             return Ok(());
         }
         let cluster_of = |other: &PeerInfo| Some((other.membership?.cluster, other.member.id));
@@ -227,6 +285,10 @@ impl<S: NodeStorage> Replica<S> {
             return founders.map_or(Ok(()), |founders| self.raft.set_founders(now, Some(founders)));
         };
         self.raft.set_founders(now, None)?;
+        if self.bootstrap.obstacle.take().is_some() {
+            // If this cluster disappears again, the pause starts from scratch.
+            self.bootstrap.ready_since = None;
+        }
         if self.bootstrap.ask_at <= now {
             self.bootstrap.ask_at = now.after(JOIN_PAUSE_MS);
             if hosts.iter().any(|(other, _)| *other != cluster) {
@@ -330,7 +392,8 @@ pub fn describe(error: JoinError) -> &'static str {
     match error {
         JoinError::NoLeader => {
             "it has no leader; start its other nodes, or check why they cannot reach each other; if more than half of them \
-             are permanently lost, see keva recover"
+             are permanently lost, see keva recover; if a host still has data of a cluster that you no longer want, empty \
+             its working directory"
         }
         JoinError::NameInUse => {
             "another node of this name is alive, or was half a minute ago; give this node a name of its own, or stop the \
@@ -378,6 +441,7 @@ mod tests {
         let config = BootstrapConfig {
             own: member(1, "a"),
             others: vec![member(91, "b"), member(92, "c")],
+            join_list: Vec::new(),
             cluster_name: None,
             cluster: ClusterId(7),
             pause_ms: PAUSE.0,
@@ -388,7 +452,14 @@ mod tests {
 
     fn new_node(id: u64, name: &str) -> PeerInfo {
         let seen_at = String::from("192.0.2.1");
-        PeerInfo { member: member(id, name), seen_at, membership: None, digest: 11, has_lost_data: false }
+        PeerInfo {
+            member: member(id, name),
+            seen_at,
+            membership: None,
+            digest: 11,
+            claim: None,
+            has_lost_data: false,
+        }
     }
 
     /// Which nodes found a cluster, and when.

@@ -10,6 +10,7 @@
 //! | [`membership`] | the cluster that this node belongs to, and what its peers say about themselves |
 
 pub mod bootstrap;
+pub mod join_list;
 pub(super) mod membership;
 mod removal;
 pub(super) mod requests;

@@ -395,6 +395,7 @@ pub(crate) fn config(id: NodeId, founders: u64) -> ReplicaConfig {
             commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
             seed: 1,
             founders: Some(founders),
+            is_founding_unanimous: false,
         },
         digest: 0,
         snapshot_log_bytes: u64::MAX,

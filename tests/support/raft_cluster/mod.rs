@@ -67,6 +67,7 @@ pub fn config(id: u64, count: u64) -> Config {
         commit_delay_ms: 0,
         // Nodes after `count` are new, and have to join.
         founders: (id <= count).then(|| voters(count, ELECTION_TIMEOUT_MS)),
+        is_founding_unanimous: false,
     }
 }
 

@@ -1,0 +1,100 @@
+//! When the hosts of a `--join` list found a cluster.
+//!
+//! A list has addresses, not node names. Each node finds itself in the list by dialling it, and tells the other nodes its
+//! positions there. The list is complete when each position is claimed by a new node that has the same list.
+//!
+//! A greeting may be out of date, so this only decides when a node is ready. The vote makes it safe: the first leader needs
+//! the vote of every host (see `raft/membership.rs`).
+
+use serde::{Deserialize, Serialize};
+
+use crate::limits::NODES_MAX;
+use crate::raft::members::Member;
+use crate::util::hash::fnv1a_64;
+
+const _: () = assert!(NODES_MAX <= u16::BITS as usize, "each host of a list has one bit");
+
+/// Which `--join` list a node has, and where it is in that list.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ListClaim {
+    /// A hash of the list.
+    pub digest: u64,
+    /// One bit for each address of the sorted list that leads to the node.
+    pub positions: u16,
+}
+
+impl ListClaim {
+    /// The claim of a node that has not found itself yet. `None`: the node has no list.
+    #[must_use]
+    pub fn new(list: &[String]) -> Option<ListClaim> {
+        (!list.is_empty()).then(|| ListClaim { digest: fnv1a_64(list.join("\n").as_bytes()), positions: 0 })
+    }
+
+    /// Whether both claim the same address of the same list.
+    pub(super) fn overlaps(self, other: ListClaim) -> bool {
+        self.digest == other.digest && self.positions & other.positions != 0
+    }
+}
+
+/// A node without a cluster that this node has met, or this node itself.
+#[derive(Clone, Copy)]
+pub(super) struct NewNode<'a> {
+    pub(super) member: &'a Member,
+    pub(super) claim: Option<ListClaim>,
+    pub(super) has_lost_data: bool,
+}
+
+/// The members of the new cluster. The number of voters is odd, as if the nodes had joined one by one.
+///
+/// # Errors
+/// With what is missing, and what the operator can do.
+pub(super) fn founders(
+    list: &[String],
+    own: NewNode<'_>,
+    others: &[NewNode<'_>],
+) -> Result<Vec<Member>, String> {
+    let nodes = || others.iter().chain([&own]);
+    let digest = own.claim.map(|claim| claim.digest);
+    let positions =
+        |node: &NewNode<'_>| node.claim.filter(|it| Some(it.digest) == digest).map(|it| it.positions);
+    if let Some(NewNode { member, .. }) = nodes().find(|node| node.has_lost_data) {
+        return Err(format!(
+            "{} held data before, and its damaged-* files are what is left of it; to create an empty cluster, empty its \
+             working directory",
+            member.name
+        ));
+    }
+    if let Some(NewNode { member, .. }) = others.iter().find(|other| other.member.name == own.member.name) {
+        return Err(format!(
+            "the host at {} is called {} too; give each host a name of its own, or start it with --node-identity",
+            member.address, member.name
+        ));
+    }
+    let claimed = nodes().filter_map(positions).fold(0, |all, positions| all | positions);
+    let missing = list.iter().enumerate().filter(|(position, _)| claimed & 1 << position == 0);
+    let missing: Vec<&str> = missing.map(|(_, host)| host.as_str()).collect();
+    if !missing.is_empty() {
+        let advice = match others.iter().find(|other| positions(other).is_none()) {
+            Some(other) => format!("{} has another --join list or an older Keva", other.member.name),
+            None => "a new cluster needs all hosts of --join".into(),
+        };
+        return Err(format!("waiting for {}; {advice}: start all with the same list", missing.join(", ")));
+    }
+    let is_listed = |node: &&NewNode<'_>| positions(node).is_some_and(|positions| positions != 0);
+    if !is_listed(&&own) {
+        return Err("this node is not in its --join list, so it joins when those hosts have a cluster".into());
+    }
+    let mut members: Vec<Member> = nodes().filter(is_listed).map(|node| node.member.clone()).collect();
+    // One lost disk must never be enough to create a second cluster.
+    if members.len() == 1 {
+        return Err("--join names only this host; list all hosts, or omit --join to run a single node".into());
+    }
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    let may_vote = members.iter().filter(|member| member.may_vote).count();
+    if may_vote == 0 {
+        return Err("no host of --join votes; delete votes = false".into());
+    }
+    let voters = members.iter_mut().filter(|member| member.may_vote);
+    voters.enumerate().for_each(|(rank, member)| member.votes = rank + 1 < may_vote || may_vote % 2 == 1);
+    Ok(members)
+}
