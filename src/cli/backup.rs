@@ -1,7 +1,8 @@
 //! `keva backup`.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, IsTerminal as _, Read, Write};
+use std::num::NonZeroUsize;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,21 +11,29 @@ use clap::Args;
 use rustix::fs::OFlags;
 use rustix::process::geteuid;
 
+use crate::cli::backup_directory::{TEMP_NAME, next_path, prune};
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::output::{print_line, warn};
+use crate::cli::progress::Progress;
 use crate::cli::request::Request;
 use crate::cli::signals::Signals;
 use crate::cli::snapshot_file::{Line, SnapshotFile};
 use crate::cli::stopped_node::{StoppedNodes, StoredKeys};
-use crate::util::files::{rename, with_suffix};
+use crate::util::files::{sync_name, with_suffix};
 
 /// Only the owner may read a backup, as with the nodes' data directories.
 const MODE: u32 = 0o600;
 /// A working node never pauses this long while it sends a snapshot.
 const SILENCE: Duration = Duration::from_secs(30);
 
-const STOPPED_HELP: &str = "\
+const HELP: &str = "\
+Regular backups (--keep), as a line of a crontab:
+  17 3 * * * keva backup --keep 14 /var/backups/keva
+
+  The directory must exist. Old backups are removed only after the new one is safely on disk. Without a terminal, only problems \
+are printed. keva restore DIRECTORY takes the newest intact backup. More: keva help disks
+
 Backup of a stopped node (--working-directory):
   The directory is only read. This works even if the node cannot start: after a lost hard-state file, on a full disk, or with \
 the previous file format. Damage is reported. If the damage affects recent writes, --stale saves the state before them.
@@ -36,10 +45,14 @@ A node that was killed may not have marked its last writes as committed. These w
 
 /// The arguments of `keva backup`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
-#[command(after_help = STOPPED_HELP)]
+#[command(after_help = HELP)]
 pub struct Backup {
-    /// The file to write; - means standard output [default: -]
+    /// The file to write, or the directory for --keep; - means standard output [default: -]
     file: Option<PathBuf>,
+
+    /// Add a file with the date in its name to the directory, and keep this many backups there
+    #[arg(long, value_name = "COUNT", requires = "file", value_parser = count)]
+    keep: Option<NonZeroUsize>,
 
     /// Use this node's data without asking the other nodes; it may be out of date
     #[arg(long)]
@@ -50,11 +63,15 @@ pub struct Backup {
     pub(super) working_directory: Option<PathBuf>,
 }
 
+fn count(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse().map_err(|_| "use a number of at least 1, because the new backup counts too")
+}
+
 impl Backup {
     /// Writes all keys and values to a file, or to standard output.
     pub(super) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
-        let (_, connection) = client.open(&Request::get("/v1/snapshot").consistency(self.stale), SILENCE)?;
-        self.write(connection, signals)
+        let request = Request::get("/v1/snapshot").consistency(self.stale);
+        self.write(|| Ok(client.open(&request, SILENCE)?.1), signals)
     }
 
     /// Like [`Backup::run`], but reads the files of a stopped node.
@@ -64,18 +81,49 @@ impl Backup {
         stopped: &impl StoppedNodes,
         signals: &Signals,
     ) -> Result<(), Failure> {
-        let StoredKeys { snapshot, notes } = stopped.read(directory, self.stale)?;
-        notes.iter().for_each(|note| warn(note));
-        self.write(snapshot, signals)
+        let open = || {
+            let StoredKeys { snapshot, notes } = stopped.read(directory, self.stale)?;
+            if !self.is_quiet() || notes.len() > 1 {
+                notes.iter().for_each(|note| warn(note));
+            }
+            Ok(snapshot)
+        };
+        self.write(open, signals)
     }
 
-    fn write(&self, input: impl Read, signals: &Signals) -> Result<(), Failure> {
-        let mut snapshot = SnapshotFile::new(BufReader::new(input));
+    /// Whether only problems are printed, because cron mails all output.
+    fn is_quiet(&self) -> bool {
+        self.keep.is_some() && !io::stdout().is_terminal()
+    }
+
+    fn write<R: Read>(
+        &self,
+        open: impl FnOnce() -> Result<R, Failure>,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
+        let open = || {
+            let mut snapshot = SnapshotFile::new(BufReader::new(open()?));
+            snapshot.progress = Progress::start("saving keys");
+            Ok(snapshot)
+        };
+        if let (Some(directory), Some(keep)) = (&self.file, self.keep) {
+            return self.add_to(directory, keep, open, signals);
+        }
+        let mut snapshot = open()?;
         match self.file.as_deref().filter(|path| *path != Path::new("-")) {
             // A closed pipe is an error here. The reader's failure may go unnoticed, and half a backup is useless.
-            None => copy(&mut snapshot, io::stdout().lock(), |error| {
-                Failure::failed(format!("cannot write to standard output: {error}"))
-            }),
+            None => {
+                if io::stdout().is_terminal() {
+                    snapshot.progress = Progress::default();
+                }
+                copy(&mut snapshot, io::stdout().lock(), |error| {
+                    Failure::failed(format!("cannot write to standard output: {error}"))
+                })
+            }
+            Some(path) if path.is_dir() => Err(Failure::failed(format!(
+                "cannot write {}: it is a directory; name a file, or add --keep 14 to keep 14 backups there",
+                path.display()
+            ))),
             // Write into a device or a pipe. Replacing it with a file would break other programs on the host.
             Some(path) if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) => {
                 let failure = |error| Failure::cannot_write(path, &error);
@@ -83,26 +131,70 @@ impl Backup {
             }
             Some(path) => {
                 // Replace the target of a symbolic link, not the link.
-                save(&mut snapshot, &fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf()), signals)?;
-                print_line(snapshot.keys.unwrap_or_default())
+                let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf());
+                let (_, keys) = save(&with_suffix(&path, ".part"), || Ok((snapshot, path)), signals)?;
+                print_line(keys)
             }
         }
     }
+
+    /// Adds a backup to `directory`, then removes old ones.
+    fn add_to<R: BufRead>(
+        &self,
+        directory: &Path,
+        keep: NonZeroUsize,
+        open: impl FnOnce() -> Result<SnapshotFile<R>, Failure>,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
+        // Creating it would hide a disk that is not mounted.
+        if let Err(error) = fs::read_dir(directory) {
+            return Err(Failure::failed(format!(
+                "cannot keep backups in {}: {error}; --keep needs a directory of this user: mount its disk, or create it \
+                 with mkdir -m 700",
+                directory.display()
+            )));
+        }
+        // Both happen under the lock, so that a higher number always has a later snapshot.
+        let begin = || Ok((open()?, next_path(directory)?));
+        let (path, keys) = save(&directory.join(TEMP_NAME), begin, signals)?;
+        let removed = prune(directory, &path, keep)?;
+        if self.is_quiet() {
+            return Ok(());
+        }
+        print_line(format!("saved {keys} {} in {}", if keys == 1 { "key" } else { "keys" }, path.display()))?;
+        removed.iter().try_for_each(|path| print_line(format!("removed {}", path.display())))
+    }
 }
 
-/// Writes a temporary file next to `path`, and renames it once it is complete, verified and synced.
-fn save<R: BufRead>(snapshot: &mut SnapshotFile<R>, path: &Path, signals: &Signals) -> Result<(), Failure> {
-    let temp = with_suffix(path, ".part");
-    let failure = |error| Failure::cannot_write(&temp, &error);
-    let file = signals.create_temp(&temp, open_temp).map_err(failure)?;
-    let result = copy(snapshot, &file, failure)
-        .and_then(|()| file.sync_all().and_then(|()| rename(&temp, path)).map_err(failure));
+/// Locks `temp`, and writes the snapshot from `begin` to it. Renames it to the path from `begin` once it is complete,
+/// verified and synced. Returns that path and the number of keys.
+fn save<R: BufRead>(
+    temp: &Path,
+    begin: impl FnOnce() -> Result<(SnapshotFile<R>, PathBuf), Failure>,
+    signals: &Signals,
+) -> Result<(PathBuf, u64), Failure> {
+    let failure = |error: io::Error| match error.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Failure::failed(format!(
+            "{}; older backups are unchanged. Make space for one more backup",
+            Failure::cannot_write(temp, &error)
+        )),
+        _ => Failure::cannot_write(temp, &error),
+    };
+    let file = signals.create_temp(temp, open_temp).map_err(failure)?;
+    let written = begin().and_then(|(mut snapshot, path)| {
+        copy(&mut snapshot, &file, failure)?;
+        file.sync_all().map_err(failure)?;
+        Ok((path, snapshot.keys.unwrap_or_default()))
+    });
+    // After the rename, a file of this name belongs to another run, and must not be removed.
     signals.forget_temp();
-    if result.is_err() {
+    let renamed = written.and_then(|saved| fs::rename(temp, &saved.0).map(|()| saved).map_err(failure));
+    let (path, keys) = renamed.inspect_err(|_| {
         // A partial backup is useless.
-        let _ = fs::remove_file(&temp);
-    }
-    result
+        let _ = fs::remove_file(temp);
+    })?;
+    sync_name(&path).map_err(|error| Failure::cannot_write(&path, &error))?;
+    Ok((path, keys))
 }
 
 /// Opens the temporary file exclusively. Two writers would corrupt it.
@@ -123,7 +215,8 @@ fn open_temp(temp: &Path) -> io::Result<File> {
         result => result?,
     };
     // Another backup may have just finished, so that the open file is its renamed result.
-    if file.try_lock().is_err() || fs::metadata(temp)?.ino() != file.metadata()?.ino() {
+    let inode = file.metadata()?.ino();
+    if file.try_lock().is_err() || !fs::metadata(temp).is_ok_and(|named| named.ino() == inode) {
         return Err(io::Error::other("another keva backup is writing it; try again when that has finished"));
     }
     file.set_len(0)?;

@@ -8,6 +8,7 @@
 
 mod arguments;
 mod backup;
+mod backup_directory;
 mod bench;
 mod boot_time;
 mod client;
@@ -27,6 +28,7 @@ mod lock_key;
 mod manual;
 mod once;
 mod output;
+mod progress;
 mod put;
 mod remove;
 mod renewer;

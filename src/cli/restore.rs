@@ -10,11 +10,13 @@ use std::time::Duration;
 use clap::Args;
 use serde::Deserialize;
 
+use crate::cli::backup_directory::newest_intact;
 use crate::cli::boot_time::BootTime;
 use crate::cli::client::Client;
 use crate::cli::duration::ttl;
 use crate::cli::failure::Failure;
 use crate::cli::output::{print_line, warn};
+use crate::cli::progress::Progress;
 use crate::cli::request::{KEYS_PATH, Request, TXN_PATH, key_path};
 use crate::cli::snapshot_file::{Line, SnapshotFile, decode_value};
 use crate::cli::stopped_node::{Founded, SavedKey, StoppedNodes};
@@ -50,7 +52,7 @@ empty directories, and they join it.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = revisions_help())]
 pub struct Restore {
-    /// A backup file, created by keva backup
+    /// A backup file, created by keva backup; or a directory of keva backup --keep, for its newest intact backup
     file: PathBuf,
 
     /// Restore even if the cluster has keys; keys that are also in the backup are overwritten
@@ -85,6 +87,9 @@ struct DoneJson {
 impl Restore {
     /// Writes all keys of a backup to the cluster. The whole file is verified before the first write.
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        if self.file.is_dir() {
+            return Restore { file: newest_intact(&self.file)?, ..self.clone() }.run(client);
+        }
         let (revision, count) = self.verify()?;
         self.continue_revisions_after(revision, &mut client)?;
         let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -107,6 +112,10 @@ impl Restore {
 
     /// Creates the first node of a new cluster in `directory`.
     pub(super) fn bootstrap(&self, directory: &Path, stopped: &impl StoppedNodes) -> Result<(), Failure> {
+        if self.file.is_dir() {
+            return Restore { file: newest_intact(&self.file)?, ..self.clone() }
+                .bootstrap(directory, stopped);
+        }
         let (revision, count) = self.verify()?;
         let mut keys = self.key_lines()?.map(|line| saved_key(&line?).map_err(|it| self.refusal(it)));
         let identity = self.node_identity.as_deref();
@@ -122,6 +131,7 @@ impl Restore {
     /// Verifies the whole file. Returns its revision and its number of keys.
     fn verify(&self) -> Result<(u64, u64), Failure> {
         let (mut snapshot, mut line) = (self.open()?, Vec::new());
+        snapshot.progress = Progress::start("checking keys");
         while snapshot.read_line(&mut line).map_err(|reason| self.refusal(reason))? != Line::Last {}
         let summary = (snapshot.revision, snapshot.keys.unwrap_or_default());
         snapshot.check_end().map(|()| summary).map_err(|reason| self.refusal(reason))
@@ -131,6 +141,7 @@ impl Restore {
     fn key_lines(&self) -> Result<impl Iterator<Item = Result<Vec<u8>, Failure>>, Failure> {
         let (mut snapshot, mut line) = (self.open()?, Vec::new());
         snapshot.read_line(&mut line).map_err(|reason| self.refusal(reason))?;
+        snapshot.progress = Progress::start("restoring keys");
         Ok(std::iter::from_fn(move || {
             let kind = snapshot.read_line(&mut line).map_err(|reason| self.refusal(reason));
             kind.map(|kind| (kind == Line::Key).then(|| std::mem::take(&mut line))).transpose()
@@ -139,9 +150,6 @@ impl Restore {
 
     fn open(&self) -> Result<SnapshotFile<BufReader<File>>, Failure> {
         let file = match fs::metadata(&self.file) {
-            Ok(it) if it.is_dir() => {
-                Err(io::Error::other("it is a directory: name the file from keva backup"))
-            }
             Ok(it) if !it.is_file() => Err(io::Error::other("a pipe cannot be read twice: use a file")),
             found => found.and_then(|_| File::open(&self.file)),
         };

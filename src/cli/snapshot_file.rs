@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 
+use crate::cli::progress::Progress;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The first bytes of every snapshot.
@@ -37,6 +38,8 @@ struct FirstJson {
 #[derive(Debug)]
 pub(super) struct SnapshotFile<R> {
     input: R,
+    /// Reports how many keys were read.
+    pub(super) progress: Progress,
     /// The number of keys. `None` until the first line is read.
     pub(super) keys: Option<u64>,
     /// The cluster's revision when the snapshot was taken. 0 until the first line is read.
@@ -51,7 +54,15 @@ pub(super) struct SnapshotFile<R> {
 
 impl<R: BufRead> SnapshotFile<R> {
     pub(super) fn new(input: R) -> SnapshotFile<R> {
-        SnapshotFile { input, keys: None, revision: 0, read: 0, checksum: 0, lines: 0 }
+        SnapshotFile {
+            input,
+            progress: Progress::default(),
+            keys: None,
+            revision: 0,
+            read: 0,
+            checksum: 0,
+            lines: 0,
+        }
     }
 
     /// Checks that only blank lines follow the last line. If several snapshots were appended to one file, the first is the
@@ -111,6 +122,7 @@ impl<R: BufRead> SnapshotFile<R> {
         }
         if self.read < keys {
             self.read += 1;
+            self.progress.report(self.read, keys);
             self.checksum = crc32c::crc32c_append(self.checksum, line);
             return Ok(Line::Key);
         }

@@ -32,7 +32,7 @@ pub trait StoppedNodes {
 pub struct StoredKeys {
     /// The keys in the format of `GET /v1/snapshot`.
     pub snapshot: Box<dyn Read>,
-    /// Messages for the user, one line each.
+    /// Messages for the user, one line each. The first says how new the data is; any others are warnings.
     pub notes: Vec<String>,
 }
 

@@ -1,5 +1,7 @@
 //! Backups of real nodes: `/v1/snapshot`, `keva backup` and `keva restore`.
 
+mod keep;
+
 use std::fs::File;
 use std::io::Read;
 use std::net::{SocketAddr, TcpStream};

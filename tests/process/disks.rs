@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
@@ -15,14 +15,21 @@ use support::place::Place;
 use support::workload::{Acknowledged, assert_all_there};
 
 /// A small file system in memory, unmounted when dropped.
-struct SmallDisk {
-    path: PathBuf,
+pub(crate) struct SmallDisk {
+    pub(crate) path: PathBuf,
 }
 
 impl SmallDisk {
     /// Puts the first node on a new disk and starts all nodes. Returns `None` if the test may not mount.
     fn start(cluster: &mut Cluster, size: &str) -> Option<SmallDisk> {
-        let path = &cluster.directory().join("disk");
+        let disk = SmallDisk::mount(&cluster.directory().join("disk"), size)?;
+        cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
+        cluster.start_all();
+        Some(disk)
+    }
+
+    /// Mounts a new disk at `path`. Returns `None` if the test may not mount.
+    pub(crate) fn mount(path: &Path, size: &str) -> Option<SmallDisk> {
         std::fs::create_dir(path).expect("a directory for the disk");
         let mut command = Command::new("mount");
         command.args(["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"]).arg(path);
@@ -31,14 +38,11 @@ impl SmallDisk {
             report(&format!("\n!!!! SKIPPED {test}: it may not mount a tmpfs !!!!\n"));
             return None;
         }
-        let disk = SmallDisk { path: path.to_owned() };
-        cluster.node(0).set_working_directory(&path.join("workdir1"));
-        cluster.start_all();
-        Some(disk)
+        Some(SmallDisk { path: path.to_owned() })
     }
 
     /// Fills the remaining space with a file that is not Keva's.
-    fn fill(&self) {
+    pub(crate) fn fill(&self) {
         let mut ballast = File::create(self.ballast()).expect("a file on the disk");
         let block = vec![0x55; 64 << 10];
         while ballast.write_all(&block).is_ok() {}
@@ -47,7 +51,7 @@ impl SmallDisk {
     }
 
     /// Deletes the file that `fill` has written.
-    fn make_space(&self) {
+    pub(crate) fn make_space(&self) {
         std::fs::remove_file(self.ballast()).expect("it is there");
     }
 

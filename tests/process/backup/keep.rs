@@ -1,0 +1,244 @@
+//! `keva backup --keep` and `keva restore DIRECTORY`: whatever goes wrong, the newest intact backup stays.
+
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, SystemTime};
+
+use crate::disks::SmallDisk;
+use crate::program::{keva, outcome, read, write};
+use support::cluster::{Cluster, wait_for, wait_until};
+use support::node_process::NodeProcess;
+
+const TEMP: &str = "keva-backup.part";
+
+/// A node, and the directory `backups` for its backups.
+struct Host {
+    cluster: Cluster,
+    backups: PathBuf,
+}
+
+impl Host {
+    fn start() -> Host {
+        let cluster = Cluster::start(1);
+        let backups = cluster.directory().join("backups");
+        fs::create_dir(&backups).expect("a name that is free");
+        Host { cluster, backups }
+    }
+
+    fn run(&self, line: &str) -> (i32, String, String) {
+        let mut command = keva(self.cluster.directory());
+        outcome(
+            command.args(line.split(' ')).env("KEVA_ENDPOINT", self.cluster.client_address(0).to_string()),
+        )
+    }
+
+    /// Sets the key `k`, and makes a backup, which must be silent.
+    #[track_caller]
+    fn save(&self, value: &str, keep: usize) {
+        assert_eq!(self.run(&format!("put k {value}")).0, 0);
+        assert_eq!(self.run(&format!("backup --keep {keep} backups")), (0, String::new(), String::new()));
+    }
+
+    /// The value of `k` after a restore, and the messages of the restore.
+    fn restored(&self) -> (String, String) {
+        assert_eq!(self.run("delete k").0, 0);
+        let (code, _, stderr) = self.run("restore backups");
+        assert_eq!(code, 0, "{stderr}");
+        (self.run("get k").1.trim_end().to_owned(), stderr)
+    }
+
+    fn names(&self) -> Vec<String> {
+        let entries = fs::read_dir(&self.backups).expect("it exists");
+        let mut names: Vec<_> =
+            entries.map(|it| it.expect("an entry").file_name().into_string().expect("text")).collect();
+        names.sort();
+        names
+    }
+
+    /// The names in the directory, with only the number for a backup.
+    fn listing(&self) -> String {
+        let short = |name: &String| {
+            let number = name.strip_prefix("keva-0").filter(|_| name.ends_with("Z.backup"));
+            number.map_or(name.as_str(), |it| it[..5].trim_start_matches('0')).to_owned()
+        };
+        self.names().iter().map(short).collect::<Vec<_>>().join(" ")
+    }
+
+    fn path(&self, position: usize) -> PathBuf {
+        self.backups.join(&self.names()[position])
+    }
+
+    /// Starts a backup from a node that the test plays. Returns when it has asked, and got the head of the response.
+    fn start_backup(&self, start: impl FnOnce(&str) -> Command) -> (Child, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        listener.set_nonblocking(true).expect("a socket");
+        let line =
+            format!("backup --keep 1 backups --endpoint {}", listener.local_addr().expect("it listens"));
+        let child = start(&line).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
+        let (mut node, _) = wait_for("the backup to connect", || listener.accept().ok());
+        BufReader::new(&node).lines().find(|line| line.as_ref().expect("a request").is_empty());
+        node.write_all(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n").expect("it reads");
+        (child, node)
+    }
+
+    /// Starts a backup that stops halfway. The returned function sends the rest.
+    fn start_half_a_backup(&self) -> (Child, impl FnOnce() + use<>) {
+        // More than the program buffers.
+        assert_eq!(self.run(&format!("put k {}", "v".repeat(50_000))).0, 0);
+        let mut snapshot = self.run("backup").1;
+        let rest = snapshot.split_off(snapshot.find("{\"crc32c\"").expect("a last line"));
+        let (child, mut node) = self.start_backup(|line| {
+            let mut command = keva(self.cluster.directory());
+            command.args(line.split(' '));
+            command
+        });
+        send(&mut node, &snapshot);
+        wait_until("a part to be written", || {
+            self.backups.join(TEMP).metadata().is_ok_and(|it| it.len() > 0)
+        });
+        (child, move || send(&mut node, &rest))
+    }
+}
+
+fn send(node: &mut TcpStream, chunk: &str) {
+    node.write_all(format!("{:x}\r\n{chunk}\r\n", chunk.len()).as_bytes()).expect("it reads");
+}
+
+#[test]
+fn a_full_disk_leaves_every_backup() {
+    let host = Host::start();
+    fs::remove_dir(&host.backups).expect("it is empty");
+    let Some(disk) = SmallDisk::mount(&host.backups, "1m") else { return };
+    host.save("old", 1);
+    disk.fill();
+    let (code, _, stderr) = host.run("backup --keep 1 backups");
+    assert!(code == 1 && stderr.contains("Make space for one more backup"), "{code} {stderr}");
+    assert_eq!((host.listing().as_str(), host.restored().0.as_str()), ("ballast 1", "old"));
+    disk.make_space();
+    host.save("new", 1);
+    assert_eq!(host.listing(), "2");
+}
+
+#[test]
+fn killed_backups_leave_one_file_that_does_not_count() {
+    let host = Host::start();
+    host.save("old", 1);
+    for _ in 0..2 {
+        let (mut child, _finish) = host.start_half_a_backup();
+        child.kill().and_then(|()| child.wait()).expect("it runs");
+        assert_eq!(host.listing(), format!("1 {TEMP}"));
+    }
+    // Even if it was killed just before the rename.
+    write(host.backups.join(TEMP), host.run("backup").1);
+    assert_eq!(host.restored().0, "old");
+    host.save("new", 1);
+    assert_eq!((host.listing().as_str(), host.restored().0.as_str()), ("2", "new"));
+}
+
+#[test]
+fn a_clock_that_was_set_back_does_not_change_the_order() {
+    let host = Host::start();
+    host.save("first", 2);
+    host.save("second", 2);
+    // These two were made while the clock was far ahead.
+    for (position, year) in [(0, 2999), (1, 2998)] {
+        let path = host.backups.join(format!("keva-00000{}-{year}-01-01T000000Z.backup", position + 1));
+        fs::rename(host.path(position), &path).expect("it exists");
+        let ahead = SystemTime::now() + Duration::from_secs(year * 10_000);
+        File::open(path).and_then(|file| file.set_modified(ahead)).expect("it exists");
+    }
+    host.save("third", 2);
+    assert_eq!((host.listing().as_str(), host.restored().0.as_str()), ("2 3", "third"));
+}
+
+#[test]
+fn the_second_of_two_backups_at_once_is_refused() {
+    let host = Host::start();
+    host.save("old", 1);
+    let (mut first, finish) = host.start_half_a_backup();
+    let (code, _, stderr) = host.run("backup --keep 1 backups");
+    assert!(code == 1 && stderr.contains("another keva backup is writing it"), "{code} {stderr}");
+    assert_eq!(host.listing(), format!("1 {TEMP}"));
+    finish();
+    assert!(first.wait().expect("it ends").success());
+    assert_eq!((host.listing().as_str(), host.restored().0.len()), ("2", 50_000));
+}
+
+#[test]
+fn damaged_backups_and_other_files_do_not_count() {
+    let host = Host::start();
+    for value in ["first", "second", "third"] {
+        host.save(value, 3);
+    }
+    assert_eq!(host.path(0).metadata().expect("it exists").permissions().mode() & 0o777, 0o600);
+    fs::copy(host.path(0), host.backups.join("mine")).expect("there is space");
+    write(host.path(2), read(host.path(2)).replace("third", "thirt"));
+    let (value, stderr) = host.restored();
+    assert_eq!(value, "second");
+    assert!(
+        stderr.contains("skipping backups/keva-000003") && stderr.contains("restoring backups/keva-000002")
+    );
+    symlink("mine", host.backups.join("keva-000000-2020-01-01T000000Z.backup")).expect("a name that is free");
+    let (code, _, stderr) = host.run("backup --keep 2 backups");
+    assert!(code == 0 && stderr.contains("does not count as a backup: it is damaged"), "{code} {stderr}");
+    assert_eq!(host.listing(), " 2 3 4 mine", "the link has the number 0");
+}
+
+#[test]
+fn the_last_backup_with_keys_stays() {
+    let host = Host::start();
+    host.save("precious", 1);
+    assert_eq!(host.run("delete k").0, 0);
+    for line in ["backup --keep 1 backups", "backup --keep 1 backups", "restore backups"] {
+        let (code, _, stderr) = host.run(line);
+        assert!(code == 0 && stderr.contains("has no keys, unlike backups/keva-000001"), "{line}: {stderr}");
+    }
+    assert_eq!(host.listing(), "1 3");
+}
+
+#[test]
+fn stopped_nodes_and_mistakes() {
+    let mut host = Host::start();
+    for (line, expected, message) in [
+        ("backup --keep 0 backups", 2, "at least 1"),
+        ("backup --keep 1", 2, "required"),
+        ("backup --keep 1 absent", 1, "mount its disk"),
+        ("backup backups", 1, "add --keep"),
+        ("restore backups", 2, "no intact backup"),
+    ] {
+        let (code, _, stderr) = host.run(line);
+        assert!(code == expected && stderr.contains(message), "{line}: {code} {stderr}");
+    }
+    host.save("old", 1);
+    host.cluster.node(0).terminate();
+    host.cluster.node(0).wait_exit();
+    let link = host.cluster.directory().join("stopped");
+    symlink(host.cluster.node(0).working_directory(), link).expect("a name that is free");
+    let saved = host.run("backup --keep 1 --working-directory stopped backups");
+    assert_eq!((saved, host.listing().as_str()), ((0, String::new(), String::new()), "2"));
+    let (code, stdout, stderr) = host.run("restore --working-directory new --node-identity a backups");
+    assert_eq!((code, stdout.as_str()), (0, "1\n"), "{stderr}");
+}
+
+#[test]
+fn a_terminal_shows_the_progress_of_a_long_backup() {
+    let host = Host::start();
+    let screen = host.cluster.directory().join("screen");
+    let (mut terminal, mut node) = host.start_backup(|line| {
+        let mut command = Command::new("script");
+        command.arg("-qfec").arg(format!("'{}' {line}", NodeProcess::program().display())).arg(&screen);
+        command.current_dir(host.cluster.directory()).stdin(Stdio::null());
+        command
+    });
+    send(&mut node, "{\"keva_snapshot\":1,\"revision\":1,\"keys\":1000000}\n");
+    wait_until("the progress", || {
+        send(&mut node, "{\"put\":\"k\",\"value\":\"\"}\n");
+        fs::read_to_string(&screen).is_ok_and(|text| text.contains("keva: saving keys: "))
+    });
+    drop(node);
+    assert_eq!((terminal.wait().expect("it ends").code(), host.listing().as_str()), (Some(1), ""));
+}
