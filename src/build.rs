@@ -8,7 +8,7 @@ use pulldown_cmark::{Event, HeadingLevel, Options, Parser, Tag, TagEnd, html};
 fn main() -> std::io::Result<()> {
     println!("cargo:rerun-if-changed=src/build.rs\ncargo:rerun-if-changed=src/help");
     println!("cargo:rustc-env=KEVA_VERSION={}", version().as_deref().unwrap_or(env!("CARGO_PKG_VERSION")));
-    let mut pages = Vec::new();
+    let out = env::var("OUT_DIR").expect("Cargo sets it");
     for file in fs::read_dir("src/help")? {
         let path = file?.path();
         let Some(name) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".md")) else {
@@ -16,11 +16,10 @@ fn main() -> std::io::Result<()> {
         };
         let markdown = fs::read_to_string(&path)?;
         let events: Vec<Event<'_>> = Parser::new_ext(&markdown, Options::ENABLE_TABLES).collect();
-        pages.push((name.to_owned(), to_html(&events), to_cells(&events)));
+        fs::write(format!("{out}/{name}.html"), to_html(&events))?;
+        fs::write(format!("{out}/{name}.txt"), to_cells(&events))?;
     }
-    // The order of a directory is arbitrary, and builds must be reproducible.
-    pages.sort();
-    fs::write(env::var("OUT_DIR").expect("Cargo sets it") + "/help.rs", format!("&{pages:?}"))
+    Ok(())
 }
 
 /// The version that `KEVA_VERSION` names or `version.sh` prints. Debug builds have a fixed one: they would otherwise be

@@ -5,48 +5,72 @@
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter, wrap};
 
-/// The name, description and Markdown text of each topic.
-pub const TOPICS: [(&str, &str, &str); 8] = [
-    (
-        "install",
-        "packages, containers, starting and stopping nodes, upgrades",
-        include_str!("help/install.md"),
-    ),
-    ("api", "the HTTP API: requests, status codes and limits", include_str!("help/api.md")),
-    ("recipes", "locks, counters and watches with curl or BusyBox", include_str!("help/recipes.md")),
-    ("commands", "using keva in a shell", include_str!("help/commands.md")),
-    ("members", "adding, moving and removing nodes; losing a majority", include_str!("help/members.md")),
-    ("disks", "slow, full, damaged or lost disks; backups", include_str!("help/disks.md")),
-    ("security", "secrets, tokens and certificates", include_str!("help/security.md")),
-    ("figures", "measured speed, pauses and memory use", include_str!("help/figures.md")),
+/// One help page in all its forms.
+#[derive(Debug)]
+pub struct Topic {
+    /// The word after `keva help` and `/help/`.
+    pub name: &'static str,
+    /// What the page covers, in a few words.
+    pub about: &'static str,
+    /// The source text.
+    pub markdown: &'static str,
+    /// An HTML `article`.
+    html: &'static str,
+    /// Plain text: see `to_cells` in `build.rs`.
+    cells: &'static str,
+}
+
+macro_rules! topic {
+    ($name:literal, $about:literal) => {
+        Topic {
+            name: $name,
+            about: $about,
+            markdown: include_str!(concat!("help/", $name, ".md")),
+            html: include_str!(concat!(env!("OUT_DIR"), "/", $name, ".html")),
+            cells: include_str!(concat!(env!("OUT_DIR"), "/", $name, ".txt")),
+        }
+    };
+}
+
+/// All topics, in reading order.
+pub static TOPICS: [Topic; 8] = [
+    topic!("install", "packages, containers, starting and stopping nodes, upgrades"),
+    topic!("api", "the HTTP API: requests, status codes and limits"),
+    topic!("recipes", "locks, counters and watches with curl or BusyBox"),
+    topic!("commands", "using keva in a shell"),
+    topic!("members", "adding, moving and removing nodes; losing a majority"),
+    topic!("disks", "slow, full, damaged or lost disks; backups"),
+    topic!("security", "secrets, tokens and certificates"),
+    topic!("figures", "measured speed, pauses and memory use"),
 ];
 
-/// The name, HTML and plain text of each topic. See `to_cells` in `build.rs` for the form of the plain text.
-const RENDERED: &[(&str, &str, &str)] = include!(concat!(env!("OUT_DIR"), "/help.rs"));
+fn find(name: &str) -> Option<&'static Topic> {
+    TOPICS.iter().find(|topic| topic.name == name)
+}
 
 /// A topic as Markdown.
 #[must_use]
 pub fn text(topic: &str) -> Option<&'static str> {
-    TOPICS.iter().find(|(name, ..)| *name == topic).map(|(.., text)| *text)
+    Some(find(topic)?.markdown)
 }
 
 /// A topic as an HTML `article`.
 #[must_use]
 pub fn html(topic: &str) -> Option<&'static str> {
-    RENDERED.iter().find(|(name, ..)| *name == topic).map(|(_, html, _)| *html)
+    Some(find(topic)?.html)
 }
 
 /// The topics with their descriptions, one per line.
 #[must_use]
 pub fn list() -> String {
-    TOPICS.iter().map(|(name, about, _)| format!("  {name:<10}{about}\n")).collect()
+    TOPICS.iter().map(|Topic { name, about, .. }| format!("  {name:<10}{about}\n")).collect()
 }
 
 /// A topic for a terminal with this many columns (0 if unknown), using 40 to 100 of them. Lines of code are left for the
 /// terminal to wrap, so that a copied command is still one line.
 #[must_use]
 pub fn for_terminal(topic: &str, columns: usize) -> Option<String> {
-    let (.., text) = RENDERED.iter().find(|(name, ..)| *name == topic)?;
+    let text = find(topic)?.cells;
     let columns = if columns == 0 { 80 } else { columns.clamp(40, 100) };
     let rows: Vec<Vec<&str>> =
         text.trim_end_matches('\n').lines().map(|it| it.split('\t').collect()).collect();
@@ -93,7 +117,7 @@ mod tests {
 
     #[test]
     fn terminal_text_fits_and_has_no_markdown_marks() {
-        for (name, _, markdown) in TOPICS {
+        for Topic { name, markdown, .. } in &TOPICS {
             for (columns, width) in [(0, 80), (1, 40), (60, 60), (100, 100), (250, 100)] {
                 let text = for_terminal(name, columns).unwrap();
                 assert_eq!(text.matches("\x1b[1m").count(), text.matches("\x1b[0m").count(), "{name}");
@@ -109,7 +133,7 @@ mod tests {
 
     #[test]
     fn terminal_text_has_every_word_and_every_line_of_code() {
-        for (name, _, markdown) in TOPICS {
+        for Topic { name, markdown, .. } in &TOPICS {
             let text = for_terminal(name, 100).unwrap();
             let words = markdown.lines().filter(|line| !line.contains("```")).flat_map(str::split_whitespace);
             for word in words.filter(|word| word.chars().all(char::is_alphabetic)) {
@@ -129,7 +153,7 @@ mod tests {
 
     #[test]
     fn every_link_and_every_entry_of_the_contents_has_a_target() {
-        for (name, ..) in TOPICS {
+        for Topic { name, .. } in &TOPICS {
             let page = html(name).unwrap();
             assert_eq!(page.matches("<li><a href=\"#").count() > 0, page.contains("<h2"), "{name}");
             for link in between(page, "href=\"", '"').filter(|link| !link.starts_with("https://")) {
@@ -145,7 +169,7 @@ mod tests {
     #[test]
     fn text_does_not_become_markup() {
         let tags = "article nav h1 h2 h3 h4 p a ul ol li pre code em strong table thead tbody tr th td";
-        for (name, about, markdown) in TOPICS {
+        for Topic { name, about, markdown, .. } in &TOPICS {
             assert!(!about.contains(['<', '&']), "{name}: descriptions are put into HTML as they are");
             let page = html(name).unwrap();
             for tag in between(page, "<", '>') {

@@ -31,7 +31,7 @@ pub(super) fn describe(view: &NodeView<'_>) -> Response {
 /// Writes the fields one by one, because clients see them in this order.
 fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> {
     let (status, count) = (&view.status, view.voters().count());
-    let Summary { text, spare, problems, notes } = Summary::of(view);
+    let Summary { text, spare, problems, notes, .. } = Summary::of(view);
     let snapshot = status.snapshot.map(|it| SnapshotJson { index: it.last.index.0, bytes: it.bytes });
     let member_status = match status.member_status {
         MemberStatus::Voter => "voter",

@@ -17,6 +17,8 @@ pub(super) struct Summary {
     pub(super) text: String,
     /// The number of further node failures that the cluster would survive. `None`: reads and writes do not work.
     pub(super) spare: Option<usize>,
+    /// Reads and writes work, but one more failure stops them. A single node is not degraded: it never had a reserve.
+    pub(super) is_degraded: bool,
     /// Sentences without a final period. Empty if all is well.
     pub(super) problems: Vec<String>,
     /// Harmless observations, in the same form.
@@ -43,6 +45,7 @@ impl Summary {
         let has_memory = out_of_memory().next().is_none();
         let works = keeping_up >= quorum && has_leader && has_space && has_memory && separated.is_empty();
         let spare = works.then(|| ready.saturating_sub(quorum));
+        let is_degraded = spare == Some(0) && count > 1;
         let (refused, mut notes) = non_members(view);
         notes.extend(spares(view));
         let text = match spare {
@@ -75,8 +78,10 @@ impl Summary {
                 format!("reads and writes do not work: this node has no cluster yet{reason}")
             }
             None => String::from("reads and writes do not work: the nodes have no leader yet"),
-            Some(0) if count == 1 => String::from("healthy: reads and writes work, but depend on one node"),
-            Some(0) => String::from("degraded: reads and writes work, but losing 1 more node stops them"),
+            Some(_) if is_degraded => {
+                String::from("degraded: reads and writes work, but losing 1 more node stops them")
+            }
+            Some(0) => String::from("healthy: reads and writes work, but depend on one node"),
             Some(spare) => {
                 let nodes = if spare == 1 { "node" } else { "nodes" };
                 format!("healthy: reads and writes work, and would survive the loss of {spare} more {nodes}")
@@ -113,7 +118,7 @@ impl Summary {
             1 => format!("{name} has no vote yet: start a third node, and both become voters"),
             _ => format!("{name} does not vote yet, so it cannot make up for a failed node"),
         }));
-        Summary { text, spare, problems, notes }
+        Summary { text, spare, is_degraded, problems, notes }
     }
 }
 

@@ -47,8 +47,8 @@ impl Get {
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let Some(key) = &self.key else {
             let request = Request::get(KEYS_PATH).prefix(self.prefix.as_ref());
-            return each_page(&mut client, request.flag("values").consistency(self.stale), |keys| {
-                print(keys.iter().map(|key: &Value| format!("{key}\n")).collect::<String>().as_bytes())
+            return each_page(&mut client, request.flag("values").consistency(self.stale), |page| {
+                print(page.keys.iter().map(|key: &Value| format!("{key}\n")).collect::<String>().as_bytes())
             });
         };
         let request = Request::get(&key_path(key)).consistency(self.stale);

@@ -8,6 +8,7 @@ use std::io::{IsTerminal as _, Write as _, stdout};
 use clap::Args;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
@@ -36,12 +37,17 @@ pub struct Keys {
     /// Print revision, size in bytes, seconds to live (- if unlimited) and key, separated by tabs
     #[arg(short, long)]
     long: bool,
+
+    /// Print the JSON from GET /v1/storage/keys, with all pages joined into one
+    #[arg(long, conflicts_with_all = ["null", "long"])]
+    json: bool,
 }
 
 /// One page of a listing.
 #[derive(Deserialize)]
-struct PageJson<K> {
-    keys: Vec<K>,
+pub(super) struct PageJson<K> {
+    revision: u64,
+    pub(super) keys: Vec<K>,
     /// The last key of this page, if more pages follow.
     next: Option<String>,
 }
@@ -61,11 +67,15 @@ impl Keys {
         let prefix = self.same_prefix.as_ref().unwrap_or(&self.prefix);
         let request = Request::get(KEYS_PATH).prefix(Some(prefix));
         if self.count {
+            let request = if self.json { request.header("Accept", "application/json") } else { request };
             return print(&client.execute(&request.flag("count"))?.body);
         }
+        if self.json {
+            return print_json(&mut client, request);
+        }
         let mut left_out = 0;
-        each_page(&mut client, request, |keys| {
-            let (text, count) = self.lines(&keys);
+        each_page(&mut client, request, |page| {
+            let (text, count) = self.lines(&page.keys);
             left_out += count;
             print(&text)
         })?;
@@ -102,19 +112,42 @@ impl Keys {
     }
 }
 
+/// Prints a listing as one JSON object. It has the revision of the first page, so a watch from there misses no change. After
+/// a failure the object stays open, so that a part of the keys cannot be mistaken for all of them.
+fn print_json(client: &mut Client, request: Request) -> Result<(), Failure> {
+    let (mut has_begun, mut separator) = (false, "");
+    each_page(client, request, |page: PageJson<Value>| {
+        let mut text =
+            if has_begun { String::new() } else { format!("{{\"revision\":{},\"keys\":[", page.revision) };
+        has_begun = true;
+        for key in page.keys {
+            text += std::mem::replace(&mut separator, ",");
+            for character in key.to_string().chars() {
+                // JSON allows the control characters from U+007F on unescaped, but a terminal may obey them.
+                match character.is_control() {
+                    true => text += &format!("\\u{:04x}", u32::from(character)),
+                    false => text.push(character),
+                }
+            }
+        }
+        print(text.as_bytes())
+    })?;
+    print(b"],\"next\":null}\n")
+}
+
 /// Calls `take` with each page of a listing.
 pub(super) fn each_page<K: DeserializeOwned>(
     client: &mut Client,
     request: Request,
-    mut take: impl FnMut(Vec<K>) -> Result<(), Failure>,
+    mut take: impl FnMut(PageJson<K>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let request = request.header("Accept", "application/json");
     let mut after = None;
     loop {
         let reply = client.execute(&request.clone().maybe_parameter("after", after))?;
         let page: PageJson<K> = reply.parse()?;
-        take(page.keys)?;
-        after = page.next;
+        after = page.next.clone();
+        take(page)?;
         if after.is_none() {
             return Ok(());
         }

@@ -1,8 +1,8 @@
 //! Writes to standard output and standard error.
 
 use std::fmt::Display;
-use std::io::{self, ErrorKind, Write};
-use std::{process, thread};
+use std::io::{self, ErrorKind, IsTerminal as _, Write};
+use std::{env, process, thread};
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
@@ -24,6 +24,13 @@ pub(super) fn print(bytes: &[u8]) -> Result<(), Failure> {
 /// Like [`print()`], with a newline.
 pub(super) fn print_line(line: impl Display) -> Result<(), Failure> {
     print(format!("{line}\n").as_bytes())
+}
+
+/// Whether standard output is a terminal that shows colours, and the user has not turned them off (<https://no-color.org>).
+pub(super) fn has_colours() -> bool {
+    io::stdout().is_terminal()
+        && env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+        && env::var_os("TERM").is_none_or(|name| name != "dumb")
 }
 
 /// Exits as soon as the reader closes standard output, even while there is nothing to print. Otherwise `keva watch | head

@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::styling::{AnsiColor, Style};
 use serde::Deserialize;
 
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::cli::output::print;
+use crate::cli::output::{has_colours, print};
 use crate::cli::request::Request;
 use crate::config::host_and_port;
 
@@ -19,9 +20,16 @@ const READY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for fetching a node's view of the cluster.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
 
+const GOOD: Style = AnsiColor::Green.on_default();
+const WARNING: Style = AnsiColor::Yellow.on_default();
+const BAD: Style = AnsiColor::Red.on_default();
+const BOLD: Style = Style::new().bold();
+
 /// The arguments of `keva status`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
+In a terminal, the output has colours, unless NO_COLOR is set.
+
 Exit codes:
   0  the cluster has a leader, and reads and writes work
   1  they did not work within 3 seconds (or --timeout, if shorter); with --strict: any problem")]
@@ -51,10 +59,21 @@ pub(super) struct ClusterJson {
     term: u64,
     keys: u64,
     quorum: usize,
+    failures_tolerated: usize,
     pub(super) members: Vec<MemberJson>,
 }
 
 impl ClusterJson {
+    /// The colour that the summary also has on the status page, from fields that nodes of every version send.
+    fn colour(&self) -> Style {
+        let is_degraded = self.failures_tolerated == 0 && self.quorum > 1;
+        match self.works {
+            false => BAD,
+            true if is_degraded || !self.problems.is_empty() => WARNING,
+            true => GOOD,
+        }
+    }
+
     /// Adds the problems that only the first node reported. Durations and lags differ between nodes, so they are not
     /// compared.
     fn add_problems(&mut self, others: Vec<String>) {
@@ -98,7 +117,7 @@ impl Status {
         cluster.notes = own_notes;
         cluster.add_problems(own_problems);
         // A closed output must not hide a failure of the cluster.
-        let printed = print(&if self.json { json } else { describe(&cluster).into_bytes() });
+        let printed = print(&if self.json { json } else { describe(&cluster, has_colours()).into_bytes() });
         let is_good_enough = cluster.problems.is_empty() || !self.strict;
         let failure = match ready {
             Ok(reply) if !reply.is_success() => reply.into_failure(),
@@ -137,22 +156,28 @@ fn ask_leader(client: &Client, cluster: &ClusterJson) -> Option<(ClusterJson, Ve
     (view.node == *leader && view.leader.as_ref() == Some(leader)).then_some((view, json))
 }
 
+fn painted(text: &str, style: Style, has_colours: bool) -> String {
+    if has_colours { format!("{style}{text}{style:#}") } else { text.to_owned() }
+}
+
 /// Formats the summary, the problems and notes, a few figures, and the member table.
-fn describe(cluster: &ClusterJson) -> String {
-    let lines = [&cluster.summary].into_iter().chain(&cluster.problems).chain(&cluster.notes);
-    let health: String = lines.map(|line| format!("{line}\n")).collect();
+fn describe(cluster: &ClusterJson, has_colours: bool) -> String {
+    let line = |text: &str, style| painted(text, style, has_colours) + "\n";
+    let mut health = line(&cluster.summary, cluster.colour().bold());
+    health.extend(cluster.problems.iter().map(|problem| line(problem, WARNING)));
+    health.extend(cluster.notes.iter().map(|note| line(note, Style::new())));
     format!(
         "{health}\nleader: {}\nterm: {}\nkeys: {}\nseen by: {}\n\n{}",
         cluster.leader.as_deref().unwrap_or("none"),
         cluster.term,
         cluster.keys,
         cluster.node,
-        table(&cluster.members)
+        table(&cluster.members, has_colours)
     )
 }
 
 /// Formats one row for each member.
-fn table(members: &[MemberJson]) -> String {
+fn table(members: &[MemberJson], has_colours: bool) -> String {
     let names = ["NODE", "ROLE", "STATE", "ADDRESS", "PEERS", "CLIENTS", "LINK", "LAG", "HEARD", "VERSION"];
     let mut rows = vec![names.map(String::from)];
     let or_unknown = |text: Option<String>| text.unwrap_or_else(|| String::from("-"));
@@ -174,8 +199,18 @@ fn table(members: &[MemberJson]) -> String {
         .map(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0))
         .collect();
     let mut text = String::new();
-    for row in &rows {
-        let cells = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}  "));
+    for (position, row) in rows.iter().enumerate() {
+        let cells = row.iter().zip(names).zip(&widths).map(|((cell, column), width)| {
+            let style = match (column, cell.as_str()) {
+                _ if position == 0 => BOLD,
+                ("ROLE", "leader") => BOLD,
+                ("LINK", "up") => GOOD,
+                ("STATE", "joining") => WARNING,
+                ("LINK", "down") | ("STATE", "lost") => BAD,
+                _ => Style::new(),
+            };
+            painted(cell, style, has_colours) + &" ".repeat(width + 2 - cell.chars().count())
+        });
         text += cells.collect::<String>().trim_end();
         text.push('\n');
     }
@@ -189,7 +224,8 @@ mod tests {
     #[test]
     fn a_problem_is_listed_once() {
         let text = r#"{"summary": "", "works": true, "problems": ["a is down, or cut off, for 2 seconds",
-            "d has to catch up on 7 entries"], "node": "b", "leader": "b", "term": 1, "keys": 0, "quorum": 2, "members": []}"#;
+            "d has to catch up on 7 entries"], "node": "b", "leader": "b", "term": 1, "keys": 0, "quorum": 2, "members": [],
+            "failures_tolerated": 0}"#;
         let mut cluster: ClusterJson = serde_json::from_str(text).expect("JSON");
         let others = [
             "a is down, or cut off, since before this node started",
@@ -198,5 +234,20 @@ mod tests {
         ];
         cluster.add_problems(others.map(String::from).to_vec());
         assert_eq!(cluster.problems[2..], ["the disk of c is full"]);
+    }
+
+    #[test]
+    fn the_colour_does_not_depend_on_the_wording() {
+        for (works, quorum, failures_tolerated, problems, colour) in [
+            (true, 2, 1, vec![], GOOD),
+            (true, 1, 0, vec![], GOOD),
+            (true, 2, 0, vec![], WARNING),
+            (true, 3, 1, vec!["e is down"], WARNING),
+            (false, 2, 0, vec![], BAD),
+        ] {
+            let json = serde_json::json!({ "summary": "", "works": works, "problems": problems, "node": "a", "term": 1,
+                "keys": 0, "quorum": quorum, "failures_tolerated": failures_tolerated, "members": [] });
+            assert_eq!(ClusterJson::deserialize(&json).expect("a cluster").colour(), colour, "{json}");
+        }
     }
 }

@@ -229,6 +229,8 @@ pub struct ReplicaStatus {
     pub keys: u64,
     /// The size of all keys and values in bytes.
     pub data_bytes: u64,
+    /// The bytes of memory that the process uses, and the use at which the data may not grow. `None` until measured.
+    pub memory: Option<(u64, u64)>,
     /// On the leader: what it knows of each peer. Empty elsewhere.
     pub peers: Vec<PeerStatus>,
 }

@@ -13,6 +13,7 @@ use crate::replica::replica::Replica;
 impl<S: NodeStorage> Replica<S> {
     /// Records that the process uses `used` bytes of memory, and may use `most`.
     pub fn set_memory_use(&mut self, used: u64, most: u64) {
+        self.memory = Some((used, most));
         // While one state replaces another, both are in memory but only one is counted, so the limit would be wrong.
         if self.restoring.is_none() && !self.store.has_discarded() {
             self.state_bytes_max = Some((self.state_bytes() + most).saturating_sub(used));

@@ -59,6 +59,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) keys_per_turn: usize,
     /// The largest state that this node has memory for, in bytes. `None` until memory was measured.
     pub(super) state_bytes_max: Option<u64>,
+    /// See [`ReplicaStatus::memory`](crate::replica::io::ReplicaStatus::memory).
+    pub(super) memory: Option<(u64, u64)>,
 
     /// Client writes that wait for their entry to be applied.
     pub(super) writes: Writes,
@@ -130,6 +132,7 @@ impl<S: NodeStorage> Replica<S> {
             term_and_leader: (raft.term(), raft.leader()),
             leader_troubles: Vec::new(),
             state_bytes_max: None,
+            memory: None,
             snapshots: Snapshots::new(config.snapshot_log_bytes),
             replies: Vec::new(),
             stopping: false,

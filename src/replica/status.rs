@@ -41,6 +41,7 @@ impl<S: NodeStorage> Replica<S> {
             leader_is_full: self.raft.leader_is_full(),
             keys: self.store.key_count(),
             data_bytes: self.store.data_bytes(),
+            memory: self.memory,
             peers: self.raft.peers().map(peer).collect(),
         }
     }

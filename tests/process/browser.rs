@@ -6,8 +6,9 @@ use std::net::Ipv4Addr;
 use std::process::Command;
 
 use keva::secrets::{Secret, Token};
+use serde_json::Value;
 
-use crate::program::write;
+use crate::program::{append_config, write};
 use support::browser::Browser;
 use support::cluster::{Cluster, ClusterOptions, report, wait_until};
 use support::http_client::HttpClient;
@@ -18,8 +19,10 @@ const HELPERS: &str = r"
     const text = (id) => byId(id).textContent;
     const linkOf = (name) => [...byId('names').querySelectorAll('a')].find((link) => link.textContent === name);
     const fill = (id, value) => { byId(id).value = value; byId(id).dispatchEvent(new Event('input')); };
+    const button = (label) => document.querySelector(`#cluster button[aria-label='${label}']`);
     let question = null;
-    window.confirm = (text) => { question = text; return true; };
+    let agrees = true;
+    window.confirm = (text) => { question = text; return agrees; };
 ";
 
 fn put(client: &mut HttpClient, key: &str, value: &str) {
@@ -49,6 +52,14 @@ fn keys_are_browsed_and_edited() {
     browser.run(HELPERS);
 
     browser.wait(r"/^Writes: \d.*Reads: \d/.test(text('graphs'))");
+
+    browser.wait(r"/^Keys4.*Memory of this node[\d.]+ MiB of \d/.test(text('figures'))");
+
+    // The help opens beside the status, and its links leave the selection of keys alone.
+    browser.run(r#"document.querySelector('#manual [href="/help/members"]').click()"#);
+    browser.wait("document.activeElement.matches('#topic h1')");
+    browser.run("document.querySelector('#topic nav a').click()");
+    browser.wait("document.activeElement.matches('#topic h2') && location.href.endsWith('/')");
 
     // Navigates through the tree of keys.
     browser.wait("linkOf('app/') && linkOf('page') && linkOf('<img>') && true");
@@ -105,11 +116,78 @@ fn keys_are_browsed_and_edited() {
     cluster.node(leader).kill();
     let names = (1..=3).map(|number| format!("host{number}")).collect::<Vec<_>>();
     let problem = format!("text('problems').startsWith('{} is down')", names[leader]);
-    browser.wait(&format!("byId('problems') && {problem} && text('summary').startsWith('degraded')"));
+    browser.wait(&format!("{problem} && text('summary').startsWith('degraded')"));
     put(&mut client, "page", "after");
     browser.wait("text('value') === 'after'");
     cluster.node(position).kill();
     browser.wait("!byId('gone').hidden");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn an_administrator_changes_the_cluster_after_a_question() {
+    let Some(mut browser) = Browser::start() else {
+        return report("SKIPPED: there is no chromium, so the page's buttons were NOT tried");
+    };
+    let (secret, web) = (Secret::random(), Token::random());
+    let mut cluster = Cluster::create(&ClusterOptions::new(3).settings("secret_file = 'keva.secret'\n"));
+    write(cluster.directory().join("keva.secret"), secret.to_text());
+    let hash = web.hash();
+    append_config(
+        &cluster,
+        &format!("[anonymous]\nread = ['']\n[[token]]\nname = 'web'\nsha256 = '{hash}'\nwrite = ['a']\n"),
+    );
+    cluster.start_all();
+    let leader = cluster.leader();
+    let [next, dead] = cluster.others(leader)[..] else { panic!("three nodes") };
+    let [next_name, dead_name] = [next, dead].map(|position| format!("host{}", position + 1));
+    let (transfer, remove) =
+        (format!("button('Make leader: {next_name}')"), format!("button('Remove: {dead_name}')"));
+    cluster.node(dead).kill();
+
+    for (token, is_administrator) in [(web, false), (Token::root(&secret), true)] {
+        browser.open(&format!("http://{}/", cluster.client_address(leader)));
+        browser.run(HELPERS);
+        browser.wait("document.querySelectorAll('[data-offer]').length === 2");
+        assert_eq!(browser.run("byId('cluster').querySelector('button')"), Value::Null);
+        // From now on, requests carry the token as if the user had typed it. Those for `/` do not: it needs none.
+        browser.run(&format!(
+            "var plain = fetch, writes = 0;
+            window.fetch = (url, options) => {{
+                if (options?.method) {{ writes += 1; options.headers = {{ Authorization: 'Bearer {}' }}; }}
+                return plain(url, options);
+            }};
+            byId('log-in').click()",
+            token.as_str()
+        ));
+        browser.wait("byId('log-in').hidden");
+        assert_eq!(browser.run("byId('cluster').querySelector('button') !== null"), is_administrator);
+    }
+
+    browser.run(&format!("writes = 0; agrees = false; {transfer}.click(); {remove}.click()"));
+    assert_eq!(browser.run(&format!("question.startsWith('Remove {dead_name} from') && !isChanging")), true);
+    // The focus survives a refresh that changes the page.
+    browser.run(&format!("{remove}.focus(); var before = text('problems')"));
+    browser.wait("text('problems') !== before");
+    assert_eq!(browser.run(&format!("document.activeElement === {remove} && writes === 0")), true);
+
+    // What was asked no longer holds when the user agrees.
+    browser.run(&format!(
+        "agrees = true; {remove}.parentElement.dataset.question = 'Outdated?'; {remove}.click()"
+    ));
+    browser.wait("text('outcome').startsWith('Not removed: the cluster has changed') && writes === 0");
+    // The node refuses.
+    browser.run(&format!("{remove}.parentElement.dataset.node = 'other'; {remove}.click()"));
+    browser.wait(r#"text('outcome').startsWith('Not removed: no node is called "other"')"#);
+
+    browser.run(&format!("writes = 0; {transfer}.click(); {transfer}.click()"));
+    browser.wait(&format!("text('outcome') === '{next_name} is now the leader.' && writes === 1"));
+    assert_eq!(cluster.wait_leader(&[leader, next]), next);
+    browser.wait(&format!("{remove} !== null"));
+    browser.run(&format!("{remove}.click()"));
+    browser.wait(&format!(
+        "text('outcome') === '{dead_name} was removed.' && !text('cluster').includes('{dead_name}')"
+    ));
 }
 
 const INSIDE: &str = "BROWSER_TEST_INSIDE";

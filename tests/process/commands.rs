@@ -72,6 +72,18 @@ impl Shell {
         String::from_utf8(outcome.stdout).expect("text")
     }
 
+    /// What a command shows in a terminal that has colours, unless `variables` say otherwise.
+    fn in_terminal(&self, words: &str, variables: &[(&str, &str)]) -> String {
+        let command = format!("'{}' {words}", NodeProcess::program().display());
+        let mut terminal = Command::new("script");
+        terminal
+            .args(["-qec", &command, "/dev/null"])
+            .env("KEVA_ENDPOINT", &self.endpoint)
+            .stdin(Stdio::null());
+        terminal.env("TERM", "xterm").env_remove("NO_COLOR").envs(variables.iter().copied());
+        String::from_utf8(terminal.output().expect("it is there").stdout).expect("text").replace("\r\n", "\n")
+    }
+
     /// Checks that a command fails even if its output pipe is closed.
     fn fail_unread(&self, words: &[&str], input: &[u8]) {
         let mut child = self.spawn(words);
@@ -255,10 +267,15 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
     assert!(shell.fail(&["keys", "-0", "odd/"], 1, "left out 1 keys that have a NUL byte").ends_with("\0"));
     // A key cannot send control sequences to a terminal.
     shell.run(&["put", "escape/\x1b[2J", "x"]);
-    let command = format!("'{}' keys escape/", NodeProcess::program().display());
-    let mut terminal = Command::new("script");
-    terminal.args(["-qec", &command, "/dev/null"]).env("KEVA_ENDPOINT", &shell.endpoint).stdin(Stdio::null());
-    assert_eq!(terminal.output().expect("it is there").stdout, b"escape/?[2J\r\n");
+    assert_eq!(shell.in_terminal("keys escape/", &[]), "escape/?[2J\n");
+    shell.run(&["put", "escape/\u{9b}2J", "x"]);
+    assert!(shell.in_terminal("keys --json escape/", &[]).contains(r#""escape/\u009b2J""#));
+    // The time to live may pass between two listings.
+    shell.run(&["put", "odd/line\nodd/", "x"]);
+    let json: Value = serde_json::from_str(&shell.run(&["keys", "--json", "odd/"])).expect("JSON");
+    let listing =
+        cluster.client(0).ask("GET", "/v1/storage/keys?prefix=odd/", &[("Accept", "application/json")], b"");
+    assert_eq!(json["keys"], listing.json()["keys"]);
 }
 
 fn many_keys(shell: &Shell) {
@@ -272,6 +289,10 @@ fn many_keys(shell: &Shell) {
     let expected: String = (0..2700).map(|number| name(number) + "\n").collect();
     assert!(shell.run(&["keys", "many/"]) == expected, "every key once and in order");
     assert_eq!(shell.run(&["keys", "many/", "--count"]), "2700\n");
+    let json: Value = serde_json::from_str(&shell.run(&["keys", "--json", "many/"])).expect("JSON");
+    let keys = json["keys"].as_array().expect("a list").iter().map(|key| key["key"].as_str().expect("text"));
+    assert!(keys.eq(expected.lines()), "every key once and in order");
+    assert!(shell.run(&["keys", "--json", "absent/"]).ends_with(",\"keys\":[],\"next\":null}\n"));
     assert_eq!(shell.run(&["keys", "absent/"]), "");
     assert_eq!(shell.run(&["keys", "--count", "absent/"]), "0\n");
     assert_eq!(shell.run(&["delete", "--prefix", "many/"]), "2700\n");
@@ -319,7 +340,14 @@ fn status(cluster: &mut Cluster, shell: &Shell) {
     assert!(text.contains(&format!("leader: host{}\n", leader + 1)), "{text}");
     let problem = format!("host{} is down, or cut off, for ", dead + 1);
     let health = format!("degraded: reads and writes work, but losing 1 more node stops them\n{problem}");
-    assert!(text.starts_with(&health), "{text}");
+    assert!(text.starts_with(&health) && !text.contains('\x1b'), "{text}");
+    for (variable, has_colours) in
+        [(("NO_COLOR", ""), true), (("NO_COLOR", "1"), false), (("TERM", "dumb"), false)]
+    {
+        let shown = shell.in_terminal("status", &[variable]);
+        let parts = ["\x1b", "\x1b[33mdegraded: ", "\x1b[31mdown\x1b[0m  "];
+        assert_eq!(parts.map(|part| shown.contains(part)), [has_colours; 3], "{variable:?}: {shown}");
+    }
     assert_eq!(shell.fail(&["status", "--strict"], 1, &problem).lines().count(), text.lines().count());
     shell.fail_unread(&["status", "--strict"], b"");
     let json: Value = serde_json::from_str(&shell.run(&["status", "--json"])).expect("JSON");

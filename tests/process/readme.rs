@@ -24,7 +24,7 @@ use support::relay::Relays;
 
 /// What the README begins, and what goes on with it: later examples use what earlier ones have written.
 fn texts() -> impl Iterator<Item = &'static str> {
-    [include_str!("../../README.md")].into_iter().chain(TOPICS.iter().map(|(.., text)| *text))
+    [include_str!("../../README.md")].into_iter().chain(TOPICS.iter().map(|topic| topic.markdown))
 }
 
 /// A command and the lines that it must print.

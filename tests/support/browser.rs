@@ -27,7 +27,8 @@ impl Browser {
         let home = tempfile::tempdir().expect("a scratch directory");
         // The protocol is spoken on the descriptors 3 and 4.
         let script = "exec chromium --headless --no-sandbox --disable-gpu --remote-debugging-pipe \
-                      --ignore-certificate-errors --user-data-dir=\"$HOME\" about:blank 3<&0 4>&1 >/dev/null 2>&1";
+                      --window-size=1400,900 --ignore-certificate-errors \
+                      --user-data-dir=\"$HOME\" about:blank 3<&0 4>&1 >/dev/null 2>&1";
         let mut process = Command::new("sh")
             .args(["-c", script])
             .env("HOME", home.path())

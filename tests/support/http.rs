@@ -142,6 +142,7 @@ impl TestNode {
             leader_is_full: false,
             keys: self.store.key_count(),
             data_bytes: self.store.data_bytes(),
+            memory: None,
             peers: Vec::new(),
         }
     }

@@ -12,6 +12,7 @@ const DEPTH_SHOWN_MAX = 32;
 const GUESSED_TYPES = ["text/plain; charset=utf-8", "application/json; charset=utf-8", "application/octet-stream"];
 
 const rights = JSON.parse(byId("store").dataset.rights);
+let isAdministrator = rights.write.includes("");
 const isWithin = (text, starts) => starts.some((start) => text.startsWith(start));
 
 /** How many names are shown at most. */
@@ -352,14 +353,19 @@ async function remove() {
   tell(reason ? `${isRefused(refusal) ? "Not" : "Possibly"} deleted: ${reason}` : "Deleted.");
 }
 
-/** Provokes a 401, so that the browser prompts for a token. The token's rights are unknown until the node refuses a request. */
+/**
+ * Provokes a 401, so that the browser prompts for a token. No node has a space as its name, so the request changes nothing,
+ * and only an administrator gets as far as 400. Other rights are unknown until the node refuses a request.
+ */
 async function logIn() {
-  const refusal = await refusalOf("/v1/storage/keys?limit=1", {});
+  const refusal = await refusalOf("/v1/cluster/leader?to=%20", { method: "POST" });
   if (refusal?.code === "https-needed") {
     return location.assign(Object.assign(new URL(location), { protocol: "https:", port: location.port || 80 }));
   }
   if (refusal?.status === 401) return tell(refusal.message);
   Object.assign(rights, { write: [""], anonymous: false });
+  isAdministrator = refusal?.status === 400;
+  addButtons(document);
   offerWhatIsAllowed();
   show();
 }

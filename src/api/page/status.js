@@ -30,7 +30,10 @@ async function refreshStatus() {
     const answer = await request("/", { headers: { Accept: "text/html" }, signal: AbortSignal.timeout(5000) });
     if (!answer.ok) throw new Error(`refused this page (${answer.status})`);
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    for (const id of ["cluster", "node"]) renew(byId(id), page.getElementById(id));
+    addButtons(page);
+    renew(byId("node"), page.getElementById("node"));
+    // A click is lost if its target moves between press and release.
+    if (!byId("cluster").matches(":active")) renew(byId("cluster"), page.getElementById("cluster"));
     byId("gone").hidden = true;
   } catch (error) {
     if (!byId("gone").hidden) return;
