@@ -61,7 +61,8 @@ impl World {
         let victim = self.faults.rng(Class::OneLine).usize(..plan.nodes);
         let harmed =
             (0..plan.nodes).filter(|other| *other == victim || !checks.harms.is_sound(*other)).count();
-        if 2 * harmed < plan.nodes - usize::from(plan.read_only.is_some()) {
+        if 2 * harmed < plan.nodes - usize::from(plan.read_only.is_some()) && !self.nodes[victim].was_emptied
+        {
             self.env.mark(Mark::FounderLost);
             self.orders.push(Order::Wipe(victim));
         }

@@ -148,6 +148,7 @@ marks! {
     RemovedTold: "removed node was told",
     RemovedCameBack: "removed node came back with an empty disk",
     HostCame: "host came to a cluster that was there",
+    FoundedByList: "cluster founded by one --join line during faults",
     FounderLost: "disk lost during the founding",
     Recovered: "new cluster made of one node's data",
     NamesakeCame: "host started with another one's name",

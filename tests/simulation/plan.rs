@@ -7,8 +7,8 @@ use std::fmt;
 
 use fastrand::Rng;
 use keva::limits::{
-    BACKUP_PIECE_BYTES, HEARTBEAT_INTERVAL_MS_MAX, HEARTBEATS_PER_ELECTION_TIMEOUT, LONE_PAUSE_MS,
-    SNAPSHOT_SLICE_BYTES, VALUE_BYTES_DEFAULT,
+    BACKUP_PIECE_BYTES, HEARTBEAT_INTERVAL_MS_MAX, HEARTBEATS_PER_ELECTION_TIMEOUT, LIST_PAUSE_TIMEOUTS,
+    LONE_PAUSE_MS, SNAPSHOT_SLICE_BYTES, VALUE_BYTES_DEFAULT,
 };
 
 use crate::faults::{LONG, LONG_RUN_US};
@@ -361,7 +361,6 @@ impl Plan {
         let keys = [1, 2, 3, 5, 10, 20, 50][rng.usize(..7)];
         let operations = rng.u32(60..=500);
         let election_ms = [50, 100, 100, 150, 300][rng.usize(..5)];
-        let unit = election_ms * 1000;
         let mut classes = Classes::default();
         // Some seeds have hardly any fault, most a handful, some nearly all.
         let density = rng.u32(20..=180);
@@ -383,8 +382,11 @@ impl Plan {
         if nodes == 1 {
             classes = classes.without(Class::OneLine);
         }
-        let pause = if classes.has(Class::OneLine) { LONE_PAUSE_MS * 1000 } else { 0 };
-        let duration = unit * rng.u64(25..=120) + 2 * pause;
+        // With a shorter timeout, faults would seldom leave time for the pause before the founding.
+        let election_ms =
+            if classes.has(Class::OneLine) { LONE_PAUSE_MS / LIST_PAUSE_TIMEOUTS } else { election_ms };
+        let unit = election_ms * 1000;
+        let duration = unit * rng.u64(25..=120);
         let is_long = LONG.into_iter().any(|class| classes.has(class));
         let duration = if is_long { duration.max(LONG_RUN_US) } else { duration };
         let delay_mean = if classes.has(Class::Delay) { rng.u64(unit / 100..=unit / 4) } else { unit / 400 };

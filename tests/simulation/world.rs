@@ -68,8 +68,14 @@ pub(crate) struct World {
 /// When a check fails.
 pub(crate) fn run(plan: Plan, is_tracing: bool) -> Report {
     let mut world = World::new(plan, is_tracing);
-    while world.env.now < world.env.plan.duration && !world.load.is_done() && world.env.events < EVENTS_MAX {
+    // Clients may use up their requests before a `--join` list has a cluster.
+    let is_one_line = world.env.plan.classes.has(Class::OneLine);
+    let has_work = |world: &World| !world.load.is_done() || is_one_line && world.env.checks.record.len() == 0;
+    while world.env.now < world.env.plan.duration && has_work(&world) && world.env.events < EVENTS_MAX {
         world.do_next();
+    }
+    if is_one_line && world.env.checks.record.len() > 0 {
+        world.env.mark(Mark::FoundedByList);
     }
     world.end_visit();
     world.end();
