@@ -41,6 +41,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            states         every state of small clusters (model.sh)
            oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
            chaos          real processes are killed, paused and cut off; the history must be linearizable (chaos.sh)
+           hosts          bare hosts in network namespaces become a cluster by one line; needs root (tests/hosts)
            powercut       hundreds of power cuts under the storage, on a real file system (powercut.sh)
            fuzz           millions of broken inputs for every decoder (fuzz.sh)
   all:     release        the optimized program
@@ -57,7 +58,7 @@ EOF
 # Each stage is a function named check_STAGE.
 readonly LINTS=(format scripts lints)
 readonly COMMIT=("${LINTS[@]}" documentation tests api browser alerts upgrade)
-readonly NIGHT=("${COMMIT[@]}" model simulator mutants states oracle chaos powercut fuzz)
+readonly NIGHT=("${COMMIT[@]}" model simulator mutants states oracle chaos hosts powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release demo package container fresh)
 # Enough for the simulator to meet each of the rare events that it counts.
 readonly NIGHT_SEEDS=10000
@@ -78,7 +79,7 @@ check_scripts() {
         skipped+=("shellcheck is missing: the shell scripts were NOT checked; install it (apt-get install shellcheck)")
         return 0
     fi
-    shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.sh .ci/run
+    shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.sh tests/hosts/* .ci/run
 }
 
 # Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.
@@ -125,6 +126,15 @@ check_oracle() { scripts/oracle.sh; }
 check_chaos() { scripts/chaos.sh --minutes 5; }
 check_powercut() { scripts/powercut.sh; }
 check_fuzz() { scripts/fuzz.sh; }
+
+check_hosts() {
+    if ! { get ip && has_namespaces && get dnsmasq; }; then
+        skipped+=("no cluster was created on bare hosts: that needs root, iproute2, dnsmasq and network namespaces")
+        return 0
+    fi
+    cargo test --locked --test process --no-run
+    KEVA_BIN=$target/debug/keva tests/hosts/founding.sh
+}
 
 check_release() {
     cargo build --locked --release --bin keva

@@ -67,6 +67,9 @@ packages_of() {
     apt-get:certutil) echo libnss3-tools ;;
     *:certutil) echo nss-tools ;;
     *:aardvark-dns) echo netavark aardvark-dns ;;
+    # The package dnsmasq would start a server.
+    apt-get:dnsmasq) echo dnsmasq-base ;;
+    *:ip) echo iproute2 ;;
     apt-get:etcd) echo etcd-server ;;
     apt-get:redis-server) echo redis-server ;;
     *:redis-server) echo redis ;;

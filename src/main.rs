@@ -29,7 +29,8 @@ use keva::server::signals::Signals;
 use keva::server::{self, BatchSizes, Listeners, NodeSetup, RunError};
 use keva::stopped::Files;
 use keva::storage::{
-    DataDir, DryRun, LogStorage, StorageOptions, check, open_single_node, owner, rename, watch_for_bus_errors,
+    DataDir, DryRun, LogStorage, StorageOptions, check, is_unused, open_single_node, owner, rename,
+    watch_for_bus_errors,
 };
 use keva::util::entropy::entropy;
 use keva::util::loopback::is_loopback;
@@ -75,9 +76,9 @@ fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
     log::info!("keva {}: {}", env!("KEVA_VERSION"), describe(&settings));
     settings.hints.iter().for_each(|hint| log::warn!("{hint}"));
     if is_renamed {
-        rename(&settings.working_directory, &settings.node.identity).map_err(Failure::usage)?;
-        let name = &settings.node.identity;
-        log::info!("this node ran alone as {IDENTITY_DEFAULT} until now, and is renamed to {name}");
+        let (old, name) = (owner(&settings.working_directory).unwrap_or_default(), &settings.node.identity);
+        rename(&settings.working_directory, name).map_err(Failure::usage)?;
+        log::info!("this node was called {old} until now, and is renamed to {name}");
     }
     let no_signals = |error| Failure::failed(format!("cannot install signal handlers: {error}"));
     watch_for_bus_errors().map_err(no_signals)?;
@@ -113,8 +114,16 @@ fn read_settings(arguments: &NodeArguments) -> Result<(Settings, env_logger::Bui
 
 /// A node that was started alone has the default name. When it gets a configuration or peers, it takes the name that it
 /// would have with an empty working directory. It keeps the default name if keva.toml has a table only for that name.
+/// A new node with `--join` can take any name: its host name may have turned out to be that of another host.
 fn settings_with_new_name(arguments: &NodeArguments) -> Option<Settings> {
     let directory = &arguments.working_directory;
+    let is_other = |identity: &String| owner(directory).is_some_and(|owner| owner != *identity);
+    if !arguments.join.is_empty()
+        && arguments.node_identity.as_ref().is_some_and(is_other)
+        && is_unused(directory)
+    {
+        return Settings::from_arguments(arguments, None).ok();
+    }
     owner(directory).filter(|owner| owner == IDENTITY_DEFAULT)?;
     let settings = Settings::from_arguments(arguments, None).ok()?;
     let has_table = |settings: &Settings| settings.node.address != ADDRESS_UNKNOWN;

@@ -23,9 +23,10 @@ lines=$(block 'apt install' <"$readme" | sed 's:target/package/::')
 [[ $(eval "$(head -n -1 <<<"$lines")"; kill %1 %2 %3; wait) == *"$(tail -n 1 <<<"$lines")" ]]
 echo 'installed, and three nodes tried on one host'
 
-block "address='192.0.2.11'" <"$readme" >keva.toml
-eval "$(block 'keva secret' <"$readme")"
-eval "$(block 'systemctl enable' <"$readme")"
+manual=$(keva help install)
+block "address='192.0.2.11'" <<<"$manual" >keva.toml
+eval "$(block 'keva secret' <<<"$manual")"
+eval "$(block 'keva.toml keva.secret /etc/keva' <<<"$manual")"
 # The other hosts are network namespaces.
 ip link add lan type bridge
 ip address add 192.0.2.11/24 dev lan
@@ -37,7 +38,7 @@ for number in 2 3; do
     ip link set "$host" master lan up
     ip -netns "$host" address add "192.0.2.1$number/24" dev lan
     ip -netns "$host" link set lan up
-    line=$(block '--config-file ./keva.toml' <<<"$(keva help install)")
+    line=$(block '--config-file ./keva.toml' <<<"$manual")
     eval "ip netns exec $host ${line//host1/$host} --working-directory $host-data &"
 done
 export KEVA_ENDPOINT=host1:8380 KEVA_ACCESS_FILE=$HOME/root.access

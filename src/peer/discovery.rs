@@ -27,7 +27,6 @@
 //! when the link to it broke, its host refuses a new connection, and no link from it is left. This takes milliseconds, so
 //! followers can replace a dead leader without waiting for their election timeout.
 
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use crate::limits::{
@@ -113,9 +112,10 @@ impl Peers {
             return Ok(());
         }
         // Until there is a cluster, the name alone identifies a configured node, even if it has a new working directory.
-        let has_no_cluster = self.identity.membership.is_none();
+        // A `--join` list has no names, and two of its hosts may have the same one.
+        let is_name_enough = self.identity.membership.is_none() && self.identity.claim.is_none();
         let is_same_node = |peer: &&Peer| {
-            peer.name == member.name && peer.is_wanted() && (has_no_cluster || !peer.is_id_known)
+            peer.name == member.name && peer.is_wanted() && (is_name_enough || !peer.is_id_known)
         };
         if let Some(&Peer { id: old_id, is_id_known, .. }) = self.peers.iter().find(is_same_node) {
             if is_id_known {
@@ -198,6 +198,15 @@ impl Peers {
             link.direction = Direction::Outgoing(id);
         }
         Ok(())
+    }
+
+    /// The peer `id` cannot be reached. A host of the list that a new node has never met has no other address, and a search
+    /// would only replace the links with the hosts that are there.
+    fn search_for(&mut self, now: Millis, id: NodeId) {
+        let is_waiting = self.identity.membership.is_none() && self.identity.claim.is_some();
+        if !(is_waiting && self.peer_mut(id).is_contact()) {
+            self.add_contacts(now);
+        }
     }
 
     /// Adds a contact for each configured node or address that is not in the table, at most once in [`ADDRESS_TIMEOUT_MS`].
@@ -286,7 +295,7 @@ impl Peers {
             peer.dial_at(now.after(PEER_REDIAL_MS_MAX));
             // The name does not resolve on this host, but the peer may have another address.
             if peer.addresses.handle_failure(now, peer.incoming.is_some()) {
-                self.add_contacts(now);
+                self.search_for(now, id);
             }
             return;
         };
@@ -334,6 +343,9 @@ impl Peers {
         if is_search {
             peer.kind = PeerKind::SpentContact;
         }
+        // At a first start, the hosts of a list are started one after the other.
+        let is_expected = peer.is_contact() && !has_cluster && error.is_port_closed();
+        let level = if is_expected { log::Level::Info } else { log::Level::Warn };
         let should_warn = error.is_permanent() || peer.is_wanted() && now.0 >= PEER_OUTAGE_GRACE_MS;
         // Each search creates new contacts, so their own throttles would let every warning through.
         let warnings = if is_search {
@@ -342,10 +354,10 @@ impl Peers {
             &mut self.peer_mut(id).attempts.warnings
         };
         if should_warn && warnings.permits(now) {
-            log::warn!("cannot reach {name} at {remote}: {reason}; retrying");
+            log::log!(level, "cannot reach {name} at {remote}: {reason}; retrying");
         }
         if has_timed_out {
-            self.add_contacts(now);
+            self.search_for(now, id);
         }
         self.redial_later(now, id, &error);
     }
@@ -359,8 +371,7 @@ impl Peers {
             redial_pause(peer.attempts.failures, self.redial_backoff_ms_max, &mut self.rng)
         };
         // A closed port shows that the host is up and the process is not, unless the process listened at the other address.
-        let is_refused = !peer.addresses.is_current_unlikely()
-            && matches!(error, LinkError::Io(error) if error.kind() == ErrorKind::ConnectionRefused);
+        let is_refused = !peer.addresses.is_current_unlikely() && error.is_port_closed();
         peer.outgoing = Outgoing::Waiting { until: now.after(pause), is_refused };
         self.report_if_lost(id);
     }
@@ -372,7 +383,7 @@ impl Peers {
     /// If the link was stable or timed out, the peer or the network has failed. A series of brief links has another cause:
     /// two processes that run with this node's identity keep replacing each other's link.
     pub(super) fn outgoing_closed(&mut self, now: Millis, id: NodeId, was_stable: bool, error: LinkError) {
-        let Peer { name, attempts, .. } = self.peer_mut(id);
+        let Peer { name, attempts, membership, .. } = self.peer_mut(id);
         let is_silent = matches!(error, LinkError::Silent);
         if is_silent {
             attempts.silences.add(now);
@@ -382,7 +393,10 @@ impl Peers {
             // This node closed the link, and will open a new one.
             log::debug!("the link to {name} ended: {error}");
         } else if is_outage {
-            log::info!("{name} is down: {error}");
+            // A new node closes its links to greet again. If its process has ended, `report_if_lost` says so.
+            let is_new = membership.is_none_or(|it| it.listed == Index(0));
+            let level = if is_new && !is_silent { log::Level::Debug } else { log::Level::Info };
+            log::log!(level, "{name} is down: {error}");
             attempts.failures = 0;
             attempts.warnings.reset(now, PEER_OUTAGE_GRACE_MS);
         } else if attempts.brief_links >= BRIEF_LINKS_BEFORE_WARNING && attempts.warnings.permits(now) {

@@ -83,6 +83,11 @@ impl From<io::Error> for LinkError {
 }
 
 impl LinkError {
+    /// Whether the host answered that no process listens on the port.
+    pub(super) fn is_port_closed(&self) -> bool {
+        matches!(self, LinkError::Io(error) if error.kind() == ErrorKind::ConnectionRefused)
+    }
+
     /// Whether a quick retry is pointless, because the operator probably has to change a setting first.
     pub(super) fn is_permanent(&self) -> bool {
         matches!(self, LinkError::Refused(_) | LinkError::RefusedHere(_) | LinkError::Greeting(_))

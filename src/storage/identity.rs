@@ -1,5 +1,5 @@
 //! `keva.id`: the name of the node that owns this working directory. It is written at the first start and compared at
-//! every later one. Only a single node can be renamed.
+//! every later one. Only a single node or a new node can be renamed.
 
 use std::io::ErrorKind;
 use std::path::Path;

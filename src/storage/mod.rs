@@ -95,4 +95,4 @@ pub use recovery::{RecoveryReport, TornTail};
 pub use region::{MappedFile, Region, Unreadable, watch_for_bus_errors};
 pub use salvage::{Salvage, salvage};
 pub use set_aside::SetAside;
-pub use single_node::{open_single_node, rename};
+pub use single_node::{is_unused, open_single_node, rename};

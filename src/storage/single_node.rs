@@ -1,8 +1,9 @@
-//! The working directory of a single node. No other node knows its name, so it can still be renamed.
+//! The working directory of a single node or a new node. No other node has stored its name, so it can still be renamed.
 
 use std::path::Path;
 
-use crate::raft::storage::StorageError;
+use crate::raft::storage::{Storage as _, StorageError};
+use crate::raft::types::{Index, Term};
 use crate::storage::data_dir::DataDir;
 use crate::storage::dry_run::DryRun;
 use crate::storage::hard_state::HardStateFile;
@@ -21,7 +22,17 @@ pub fn open_single_node(path: &Path) -> Option<LogStorage<DryRun<DataDir>>> {
     opened?.ok().map(|(storage, _)| storage)
 }
 
-/// Changes the node name in the working directory of a single node.
+/// Whether the directory belongs to a stopped node that has never voted, followed a leader, or held data.
+#[must_use]
+pub fn is_unused(path: &Path) -> bool {
+    let opened = DataDir::open_to_read(path).ok().and_then(|directory| DryRun::new(directory).ok());
+    let opened = opened.and_then(|files| LogStorage::open_without_repair(files, Rng::new(0)).ok());
+    opened.is_some_and(|(storage, _)| {
+        storage.hard_state().term == Term(0) && storage.last_index() == Index(0) && !storage.has_set_aside()
+    })
+}
+
+/// Changes the node name in the working directory of a single node or a new node.
 ///
 /// # Errors
 /// When the disk fails, or a node runs there.

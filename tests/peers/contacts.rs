@@ -14,6 +14,7 @@ use keva::peer::greeting::{Greeting, Identity};
 use keva::peer::{PeerEvent, Peers};
 use keva::raft::members::{ADDRESS_UNKNOWN, Member, Membership};
 use keva::raft::types::{Index, NodeId, ProcessId};
+use keva::replica::join_list::ListClaim;
 use keva::util::time::Millis;
 
 use crate::links::{LOOPBACK, Node, identity, listen, others, run_for, run_until};
@@ -129,6 +130,64 @@ fn peers_with_new_ids_are_found() {
             nodes[0].is_connected_to(ids[1]) && nodes[1].is_connected_to(ids[0])
         });
     }
+}
+
+/// A new node that was started with `--join`, and a contact for each of the `ports`.
+fn listed_node(listener: Listener, name: &str, ports: &[u16]) -> Node {
+    let port = listener.local_address().port();
+    let known = identity(port.into(), 1);
+    let own = Member { name: name.into(), address: ADDRESS_UNKNOWN.into(), keva_port: port, ..known.own };
+    let new = Identity { own, membership: None, claim: ListClaim::new(&["list".into()]), ..known };
+    let contact = |port: &u16| Member {
+        name: format!("somewhere:{port}"),
+        process_id: ProcessId::default(),
+        ..others(&[(u64::from(*port) << 16, *port)], NodeId(0)).remove(0)
+    };
+    let mut node = Node::start(listener, new.clone(), &[]);
+    node.reset_peers(new, &ports.iter().map(contact).collect::<Vec<Member>>());
+    node
+}
+
+/// A member dials the ID of a lost disk. The new node there calls back if it would otherwise found a second cluster.
+#[test]
+fn a_node_that_is_about_to_found_calls_a_member_back() {
+    let ([here, there], [own, other]) = two_listeners();
+    let (silent, known) = (listen(0), identity(other.into(), 1));
+    let caller = Member { address: ADDRESS_UNKNOWN.into(), keva_port: other, ..known.own };
+    let mut nodes = [
+        listed_node(here, "new", &[silent.local_address().port()]),
+        Node::start(there, Identity { own: caller, ..known }, &[(1, own)]),
+    ];
+    run_until(&mut nodes, "a refusal", |nodes| nodes[1].peers.status().any(|peer| peer.refusal.is_some()));
+    assert!(nodes[0].peers.status().all(|peer| peer.id != NodeId(other.into())), "it waits for its list");
+    nodes[0].peers.is_about_to_found = true;
+    let is_member = |event: &PeerEvent| matches!(event, PeerEvent::Greeted(it) if it.membership.is_some());
+    run_until(&mut nodes, "the member's greeting", |nodes| nodes[0].seen.iter().any(is_member));
+}
+
+/// While a host of the list is missing, the links with the other hosts stay.
+#[test]
+fn a_missing_host_does_not_disturb_the_others() {
+    let ([here, there], [_, other]) = two_listeners();
+    let silent = listen(0);
+    let list = [other, silent.local_address().port()];
+    let mut nodes = [listed_node(here, "attic", &list), listed_node(there, "pi", &[])];
+    run_until(&mut nodes, "both to meet", |nodes| nodes[0].is_connected_to(other.into()));
+    for _ in 0..3 * ADDRESS_TIMEOUT_MS / 100 {
+        nodes[0].now = nodes[0].now.after(100);
+        nodes[0].turn();
+        assert_eq!(nodes[0].peers.status().count(), 2, "the other host is dialled again");
+    }
+}
+
+/// Two new hosts have the same name. Neither takes the place of the other.
+#[test]
+fn new_hosts_with_equal_names_are_told_apart() {
+    let ([here, there], [own, first]) = two_listeners();
+    let mut nodes = vec![listed_node(here, "attic", &[first]), listed_node(there, "pi", &[])];
+    run_until(&mut nodes, "the first one", |nodes| nodes[0].is_connected_to(first.into()));
+    nodes.push(listed_node(listen(0), "pi", &[own]));
+    run_until(&mut nodes, "both", |nodes| nodes[1..].iter().all(|node| nodes[0].is_connected_to(node.id())));
 }
 
 /// A node that is not yet a member, and whose membership is older than all current nodes, keeps dialling the hosts of its

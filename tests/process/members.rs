@@ -74,6 +74,31 @@ fn stop_writers(cluster: &Cluster, writers: Vec<Writer>, what: &str) {
     }
 }
 
+// The lines of the help, as they are written. Only the addresses and the pause come from a file, because all share one host.
+#[test]
+fn new_hosts_create_a_cluster_as_the_help_says() {
+    let help = keva::help::text("members").expect("a topic");
+    let lines = help.lines().skip_while(|line| *line != "```console founding").skip(1);
+    let lines: Vec<(&str, &str)> = lines.map_while(|line| line.split_once("$ ")).collect();
+    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
+    let secret = cluster.directory().join("keva.secret");
+    assert_eq!(run(&["secret", secret.to_str().expect("text")]).0, Some(0));
+    for (node, (host, line)) in lines.into_iter().enumerate().rev() {
+        assert_eq!(host, cluster.node(node).identity());
+        assert!(include_str!("../../README.md").lines().any(|it| it == line), "the README has the same line");
+        let at_address = |line: String, node: usize| {
+            line.replace(&format!("host{}", node + 1), &cluster.peer_address(node).to_string())
+        };
+        let line = (0..3).fold(line.replacen("keva", "exec \"$0\"", 1), at_address);
+        cluster.node(node).set_launcher(vec!["sh".into(), "-c".into(), format!("{line} \"$@\"")]);
+        cluster.node(node).start();
+    }
+    cluster.wait_all_ready();
+    wait_members(&cluster, 0, &[("host1", true), ("host2", true), ("host3", true)]);
+    assert_eq!(put(&mut cluster.client(0), "k", "v").status, 200);
+    assert_eq!(get(&mut cluster.client(2), "/v1/storage/key/k").text(), "v");
+}
+
 // The same `--join` on every host turns a single node into a cluster of three. The second node gets no vote until the third
 // has joined.
 #[test]
@@ -147,6 +172,26 @@ fn a_single_node_is_renamed() {
     let offset = cluster.node(0).log_length();
     cluster.node(0).start();
     assert_ends(&mut cluster, 0, offset, 2, "belongs to the node \"pi2\"");
+}
+
+// A node that waits for the hosts of its list takes another name. A member does not.
+#[test]
+fn a_new_node_is_renamed() {
+    let mut cluster = Cluster::create(&ClusterOptions::new(2).wait_time("0.5"));
+    let join = format!("KEVA_JOIN={},{}", cluster.peer_address(0), cluster.peer_address(1));
+    let (file, log) = (cluster.directory().join("pi.toml"), cluster.directory().join("pi.log"));
+    write(&file, read(cluster.directory().join("keva.toml")).replace("host1", "pi"));
+    let mut pi = NodeProcess::new("pi", &file, cluster.node(0).working_directory(), &log);
+    pi.set_launcher(vec!["env".into(), join.clone()]);
+    pi.start();
+    wait_until("its first start", || pi.log_since(0).contains("waiting for"));
+    pi.kill();
+    (0..2).for_each(|node| cluster.node(node).set_launcher(vec!["env".into(), join.clone()]));
+    cluster.start_all();
+    wait_members(&cluster, 0, &[("host1", true), ("host2", false)]);
+    cluster.node(0).kill();
+    pi.start();
+    assert!(pi.wait_exit().code() == Some(2) && pi.log_since(0).contains("belongs to the node \"host1\""));
 }
 
 // The disk copy was made during the process in which the other nodes joined, so they cannot tell it by its process ID. It

@@ -112,15 +112,18 @@ fn a_complete_list_of_new_hosts_founds_a_cluster_after_a_pause() {
     let emptied =
         PeerInfo { member: Member { address: d.member.address.clone(), ..host(5, 8).member }, ..d.clone() };
     let namesake = PeerInfo { member: Member { name: "n1".into(), ..d.member.clone() }, ..d.clone() };
+    let twin = PeerInfo { member: Member { name: "n3".into(), ..d.member.clone() }, ..d.clone() };
     let (had_data, caller) = (PeerInfo { has_lost_data: true, ..d.clone() }, host(9, 0));
     let member_calls = PeerInfo { membership: membership(7), ..caller.clone() };
-    let rows: [(u16, &[&PeerInfo], &str); 14] = [
+    let rows: [(u16, &[&PeerInfo], &str); 16] = [
         (1, &[&b, &c, &d], "n1 n2 n3 (n4)"),
         (9, &[&b, &c], "n1 n2 n3"),
         (1, &[&b, &c, &d, &caller], "n1 n2 n3 (n4)"),
         (1, &[&b, &c, &d, &host(5, 8)], "n1 n2 n3 (n5)"),
         (1, &[&b, &c, &has_cluster, &emptied], "n1 n2 n3 (n5)"),
         (1, &[&b, &c, &namesake, &d], "n1 n2 n3 (n4)"),
+        (1, &[&b, &c, &twin, &d], "n1 n2 n3 (n4)"),
+        (1, &[&b, &c, &twin], "the host at host-n4 is called n3 too"),
         (1, &[&b], "waiting for c, d; a new cluster needs all"),
         (1, &[&b, &c, &other_list], "waiting for d; n4 has another --join list"),
         (1, &[&b, &c, &namesake], "the host at host-n4 is called n1 too"),
@@ -156,6 +159,8 @@ fn an_unanswered_join_is_reported() {
         replica.handle_deadline(Millis((1 + count) * JOIN_PAUSE_MS)).expect("a good disk");
     }
     assert_eq!(replica.status().join_error, Some(JoinError::Unanswered));
+    replica.handle_peer_info(Millis(60_000), second(false)).expect("a good disk");
+    assert_eq!(replica.status().join_error, None, "that host has been emptied");
 }
 
 /// The nodes in `to` get a greeting from member `id` in its incarnation `starts`. That process runs a newer version.

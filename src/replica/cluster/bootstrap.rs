@@ -77,7 +77,7 @@ pub(crate) struct Bootstrap {
     obstacle: Option<String>,
     /// Since when enough nodes have been present to found a cluster. `None`: there are too few.
     ready_since: Option<Millis>,
-    /// The nodes that have connected, by name. At most [`MEMBERS_MAX`].
+    /// The nodes that have connected, by name; new hosts of a `--join` list by name and ID. At most [`MEMBERS_MAX`].
     met: BTreeMap<String, PeerInfo>,
     /// Hosts of keva.toml that run an incompatible version. A host is taken out when its handshake succeeds.
     other_versions: BTreeSet<String>,
@@ -123,11 +123,16 @@ impl Bootstrap {
             // A host of the list may come back under another name.
             self.met.retain(|_, known| {
                 let has_position = known.claim.zip(other.claim).is_some_and(|(old, new)| old.overlaps(new));
+                // New hosts may still have equal names.
+                let has_name = known.member.name == name && known.claim.and(other.claim).is_none();
                 known.member.id != other.member.id
+                    && !has_name
                     && !known.member.has_address_of(&other.member)
                     && !has_position
             });
         }
+        let name =
+            if self.claim.and(other.claim).is_some() { format!("{name} {}", other.member.id) } else { name };
         if self.met.len() >= MEMBERS_MAX && !self.met.contains_key(&name) {
             return;
         }
@@ -281,6 +286,8 @@ impl<S: NodeStorage> Replica<S> {
         let cluster_of = |other: &PeerInfo| Some((other.membership?.cluster, other.member.id));
         let hosts: Vec<(ClusterId, NodeId)> = self.bootstrap.met.values().filter_map(cluster_of).collect();
         let Some((cluster, _)) = hosts.first().copied() else {
+            // The host of the cluster that could not be joined has been emptied.
+            self.bootstrap.error = None;
             let founders = self.bootstrap.founders(now);
             return founders.map_or(Ok(()), |founders| self.raft.set_founders(now, Some(founders)));
         };

@@ -65,10 +65,7 @@ pub(super) fn founders(
         ));
     }
     if let Some(NewNode { member, .. }) = others.iter().find(|other| other.member.name == own.member.name) {
-        return Err(format!(
-            "the host at {} is called {} too; give each host a name of its own, or start it with --node-identity",
-            member.address, member.name
-        ));
+        return Err(name_in_use(member));
     }
     let claimed = nodes().filter_map(positions).fold(0, |all, positions| all | positions);
     let missing = list.iter().enumerate().filter(|(position, _)| claimed & 1 << position == 0);
@@ -90,6 +87,9 @@ pub(super) fn founders(
         return Err("--join names only this host; list all hosts, or omit --join to run a single node".into());
     }
     members.sort_by(|one, other| one.name.cmp(&other.name));
+    if let Some(pair) = members.windows(2).find(|pair| pair[0].name == pair[1].name) {
+        return Err(name_in_use(&pair[1]));
+    }
     let may_vote = members.iter().filter(|member| member.may_vote).count();
     if may_vote == 0 {
         return Err("no host of --join votes; delete votes = false".into());
@@ -97,4 +97,11 @@ pub(super) fn founders(
     let voters = members.iter_mut().filter(|member| member.may_vote);
     voters.enumerate().for_each(|(rank, member)| member.votes = rank + 1 < may_vote || may_vote % 2 == 1);
     Ok(members)
+}
+
+fn name_in_use(member: &Member) -> String {
+    format!(
+        "the host at {} is called {} too; each node needs a name of its own: restart it with --node-identity NAME",
+        member.address, member.name
+    )
 }
