@@ -10,7 +10,7 @@
 //! | files | what they do |
 //! |---|---|
 //! | `runner`, `arguments`, `shrink`, `corpus` | run seeds, reduce a failing one, repeat those that once found a bug |
-//! | `plan` | what a seed decides: nodes, load, kinds of faults |
+//! | `plan`, `classes` | what a seed decides: nodes, load, kinds of faults |
 //! | `world`, `env` | the event loop of one run, and its event queue; **start reading here** |
 //! | `node`, `turn`, `hosts` | a host and its clock; one turn of its process; starts, crashes and replaced disks |
 //! | `network`, `sockets` | TCP connections, and the sockets that the nodes get |
@@ -37,7 +37,7 @@
 //!
 //! # How to add a fault
 //!
-//! 1. In `plan`, append a variant to `Class` and to `CLASSES`. Its position selects its random stream, so inserting it
+//! 1. In `classes`, append a variant to `Class` and to `CLASSES`. Its position selects its random stream, so inserting it
 //!    elsewhere would change all seeds. Add its name to the help of `scripts/sim.sh`.
 //! 2. Give it an interval in `Faults::schedule`, and an effect in `Faults::strike`. Draw only from `Faults::rng` of the new
 //!    class. Ask `Checks::may_harm` before you destroy data.
@@ -55,6 +55,7 @@
 mod answer;
 mod arguments;
 mod checks;
+mod classes;
 mod damage;
 mod env;
 mod faults;
