@@ -75,7 +75,8 @@
 //! | read-only node | a learner with `votes = false`, which never gets a vote |
 //! | bootstrap | how a node without a cluster founds one or joins one |
 //! | transfer | the leader makes another voter the leader |
-//! | level | the version of the formats that all members know; new formats are used only from a new level on |
+//! | level | the version of the formats that all members know; it rises with the first write that needs a new format |
+//! | stored token | a token whose hash is in the replicated state (`keva access`), not in keva.toml |
 //! | turn | one pass of the poll loop |
 //! | ticket | the number of a client's request within a node |
 //! | origin | the node that received a write from its client |

@@ -4,18 +4,20 @@ use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use crate::api::backup::BackupWriter;
-use crate::cli::{Failure, Founded, SavedKey, StoppedNodes, StoredKeys};
+use crate::cli::{Failure, Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};
 use crate::config::{NodeConfig, check_identity, host_name};
 use crate::kv::command::{Command, Condition, Write};
 use crate::kv::payload::Payload;
 use crate::kv::session::WriteId;
 use crate::kv::store::Store;
+use crate::kv::tokens::{StoredToken, TOKENS_LEVEL, TokenChange};
 use crate::limits::{BACKUP_PIECE_BYTES, COUNTER_MAX, LOG_MARGIN_BYTES, SEGMENT_BYTES};
 use crate::raft::entry::EntryKind;
 use crate::raft::members::Configuration;
 use crate::raft::storage::{NodeStorage, Storage, StorageError};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId};
 use crate::replica::recover::{found, leap_from, read_state};
+use crate::secrets::TokenHash;
 use crate::storage::{DataDir, LogStorage, Salvage, StorageOptions, salvage};
 use crate::util::entropy::entropy;
 use crate::util::rng::Rng;
@@ -51,6 +53,7 @@ impl StoppedNodes for Files {
         directory: &Path,
         identity: Option<&str>,
         revision: u64,
+        tokens: &[SavedToken],
         keys: &mut dyn Iterator<Item = Result<SavedKey, Failure>>,
     ) -> Result<Founded, Failure> {
         let identity = identity.map_or_else(host_name, str::to_owned);
@@ -61,7 +64,7 @@ impl StoppedNodes for Files {
                 "the file names revision {revision}, which no cluster can have reached"
             )));
         }
-        let state = state_of(keys, leap_from(Index(revision)))?;
+        let state = state_of(tokens, keys, leap_from(Index(revision)))?;
         if DataDir::has_data(directory) {
             return Err(Failure::usage(format!(
                 "{} already has the data of a node: use an empty or a new directory",
@@ -92,7 +95,11 @@ fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, Stor
     // The flag keeps a node from starting on a half-written directory. `found` clears it.
     storage.set_removed(true)?;
     let own = NodeConfig::anywhere(identity).member(storage.node_id(), storage.process_id());
-    let revision = found(&mut storage, &Configuration::new(cluster, None, vec![own]), state)?;
+    let mut configuration = Configuration::new(cluster, None, vec![own]);
+    if state.tokens().iter().next().is_some() {
+        configuration.level = TOKENS_LEVEL;
+    }
+    let revision = found(&mut storage, &configuration, state)?;
     storage.close()?;
     Ok(revision)
 }
@@ -117,17 +124,29 @@ fn describe(storage: &impl Storage, votes_alone: bool) -> Result<String, Storage
     Ok(text)
 }
 
-/// Builds a state from these keys, with revisions after `revision`.
+/// Builds a state from these tokens and keys, with revisions after `revision`.
 fn state_of(
+    tokens: &[SavedToken],
     keys: &mut dyn Iterator<Item = Result<SavedKey, Failure>>,
     revision: Index,
 ) -> Result<Store, Failure> {
     let mut state = Store::default();
     state.skip_to(revision);
-    for key in keys {
-        let SavedKey { key, value, content_type, ttl_ms } = key?;
-        let write =
-            Write::from(Command::Put { key, value, content_type, condition: Condition::default(), ttl_ms });
+    let put_token = |SavedToken { name, sha256, read, write }| {
+        let hash = TokenHash::parse(&sha256)
+            .ok_or_else(|| Failure::usage("the file has a token with an invalid hash"))?;
+        let token = StoredToken { name, sha256: hash.0, read, write };
+        Ok(Command::Token(Box::new(TokenChange::Put { token, replace: true })))
+    };
+    let put_key = |SavedKey { key, value, content_type, ttl_ms }| Command::Put {
+        key,
+        value,
+        content_type,
+        condition: Condition::default(),
+        ttl_ms,
+    };
+    for command in tokens.iter().cloned().map(put_token).chain(keys.map(|key| key.map(put_key))) {
+        let write = Write::from(command?);
         write.check().map_err(Failure::usage)?;
         // No client will retry this write, so it needs no unique ID.
         let id = WriteId { origin: NodeId(0), incarnation: Incarnation(0), seq: 0 };
@@ -152,7 +171,7 @@ impl Snapshot {
         let mut piece = Vec::new();
         store.begin_backup();
         let (revision, time) = (store.applied_index(), store.logical_time());
-        let writer = BackupWriter::begin(revision, store.key_count(), time, &mut piece);
+        let writer = BackupWriter::begin(revision, store.key_count(), store.tokens(), time, &mut piece);
         let mut snapshot = Snapshot { store, writer, piece, read: 0, is_whole: false };
         snapshot.advance();
         snapshot

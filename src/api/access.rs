@@ -4,6 +4,7 @@
 //! or changes, and the matches in this file are exhaustive, so a new kind of action must declare the rights it needs. A
 //! refusal never depends on the contents of the store.
 
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -11,27 +12,33 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::api::action::{Action, Render, StatusPage};
+use crate::api::failure::tokens_unconfirmed;
 use crate::config::{ROOT, Rights};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::status::Status;
 use crate::kv::command::{Command, Operation, Transaction};
-use crate::replica::io::Request;
+use crate::raft::types::Index;
+use crate::replica::io::{Request, StoredToken, Tokens};
 use crate::secrets::TokenHash;
 
 /// The tokens that a node accepts, and the rights of clients without one.
 #[derive(Clone, Debug)]
 pub struct Access {
-    /// The grant of each token. `None`: authentication is off.
-    grants: Option<BTreeMap<TokenHash, Rc<Grant>>>,
+    /// The grants from keva.toml and the secret, in the order in which they were given. `None`: authentication is off.
+    local: Option<Vec<Rc<Grant>>>,
+    /// The grant of each token that is valid now: those of `local` and those that the cluster stores.
+    grants: RefCell<BTreeMap<TokenHash, Rc<Grant>>>,
     /// The grant of requests without a token.
     anonymous: Rc<Grant>,
     /// The grant of plaintext requests from other hosts. `None`: tokens are accepted in plaintext too.
     plaintext: Option<Rc<Grant>>,
+    /// The cluster may store tokens that this node is about to learn of.
+    pub is_behind: Cell<bool>,
 }
 
 /// The rights of one client. The default grants nothing.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Grant {
     /// The name of the token, empty for a request without one. `None`: authentication is off.
     name: Option<String>,
@@ -39,44 +46,160 @@ pub struct Grant {
     rights: Option<Rights>,
     /// Set for plaintext requests from other hosts, which must not carry a token: the node's `https://` address.
     https_address: Option<String>,
+    /// The token, if there is one.
+    token: Option<KnownToken>,
+    /// The client may list and change the stored tokens.
+    is_administrator: bool,
+    /// The stored tokens have changed since this grant was made: see `Access::current`.
+    is_outdated: Cell<bool>,
+}
+
+/// A token as its source defines it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct KnownToken {
+    pub(super) hash: TokenHash,
+    pub(super) source: Source,
+    /// Its own rights, without those of anonymous clients.
+    pub(super) rights: Rights,
+}
+
+/// Where a token comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Source {
+    /// A `[[token]]` table.
+    File,
+    /// The root token that is derived from the secret. It is valid until the cluster stores another.
+    DerivedRoot,
+    /// The token that proves possession of the secret.
+    Secret,
+    /// The cluster stores it, since the entry with this index.
+    Cluster(Index),
 }
 
 /// Authentication is off: every client has all rights.
 impl Default for Access {
     fn default() -> Access {
-        let anonymous = Grant { rights: Some(Rights::all()), ..Grant::default() };
-        Access { grants: None, anonymous: Rc::new(anonymous), plaintext: None }
+        let anonymous = Rc::new(Grant { rights: Some(Rights::all()), ..Grant::default() });
+        Access {
+            local: None,
+            grants: RefCell::default(),
+            anonymous,
+            plaintext: None,
+            is_behind: Cell::new(false),
+        }
     }
 }
 
 impl Access {
-    /// Turns authentication on. `tokens` lists the hash, name and rights of each accepted token. `anonymous` holds the
-    /// rights of requests without a token. `https_address` is the host and port to which clients on other hosts must
-    /// send tokens; with `None`, tokens are accepted in plaintext too.
+    /// Turns authentication on. `tokens` lists the hash, name and rights of each accepted token; those called root are
+    /// derived from a secret. `anonymous` holds the rights of requests without a token. `https_address` is the host and
+    /// port to which clients on other hosts must send tokens; with `None`, tokens are accepted in plaintext too.
     #[must_use]
     pub fn guarded(
         tokens: impl IntoIterator<Item = (TokenHash, String, Rights)>,
         anonymous: Option<Rights>,
         https_address: Option<String>,
     ) -> Access {
-        let shared = anonymous.clone().unwrap_or_default();
-        let grant = |(hash, name, mut rights): (TokenHash, String, Rights)| {
-            // A token also has all anonymous rights.
-            rights.read.extend_from_slice(&shared.read);
-            rights.write.extend_from_slice(&shared.write);
-            (hash, Rc::new(Grant { name: Some(name), rights: Some(rights), https_address: None }))
-        };
-        let grants = Some(tokens.into_iter().map(grant).collect());
-        let anonymous = Grant { name: Some(String::new()), rights: anonymous, https_address: None };
+        let anonymous = Grant { name: Some(String::new()), rights: anonymous, ..Grant::default() };
         let plaintext =
             https_address.map(|address| Rc::new(Grant { https_address: Some(address), ..anonymous.clone() }));
-        Access { grants, anonymous: Rc::new(anonymous), plaintext }
+        let access = Access { anonymous: Rc::new(anonymous), plaintext, ..Access::default() };
+        let tokens: Vec<_> = tokens.into_iter().collect();
+        let has_root = tokens.iter().any(|(_, name, _)| name == ROOT);
+        let grant = |(hash, name, rights): (TokenHash, String, Rights)| {
+            let source = if name == ROOT { Source::DerivedRoot } else { Source::File };
+            let stands_for_root = !has_root && rights.may_write("");
+            let mut grant = access.grant(name, KnownToken { hash, source, rights });
+            grant.is_administrator |= stands_for_root;
+            Rc::new(grant)
+        };
+        let access = Access { local: Some(tokens.into_iter().map(grant).collect()), ..access };
+        access.set_stored(&Tokens::default());
+        access
+    }
+
+    /// Also accepts the tokens that prove possession of a secret. They count as root.
+    #[must_use]
+    pub fn with_secrets(mut self, hashes: impl IntoIterator<Item = TokenHash>) -> Access {
+        for hash in hashes {
+            let grant =
+                self.grant(ROOT.into(), KnownToken { hash, source: Source::Secret, rights: Rights::all() });
+            self.local.as_mut().expect("authentication is on").push(Rc::new(grant));
+        }
+        self.set_stored(&Tokens::default());
+        self
+    }
+
+    fn grant(&self, name: String, token: KnownToken) -> Grant {
+        // A token also has all anonymous rights.
+        let (mut rights, shared) = (token.rights.clone(), self.anonymous.rights.clone().unwrap_or_default());
+        rights.read.extend(shared.read);
+        rights.write.extend(shared.write);
+        let is_administrator = name == ROOT;
+        Grant {
+            name: Some(name),
+            rights: Some(rights),
+            token: Some(token),
+            is_administrator,
+            ..Grant::default()
+        }
+    }
+
+    /// Sets the tokens that the cluster stores.
+    pub fn set_stored(&self, stored: &Tokens) {
+        let Some(local) = &self.local else { return };
+        let of_stored = |(added, token): &(Index, StoredToken)| {
+            let StoredToken { name, sha256, read, write } = token.clone();
+            let rights = if name == ROOT { Rights::all() } else { Rights { read, write } };
+            self.grant(name, KnownToken { hash: TokenHash(sha256), source: Source::Cluster(*added), rights })
+        };
+        let is_valid =
+            |grant: &Grant| grant.source() != Some(Source::DerivedRoot) || stored.get(ROOT).is_none();
+        // Of two grants with one hash, the later one counts: no stored token can limit one of keva.toml or the secret.
+        let grants = stored.iter().map(of_stored).chain(local.iter().map(|grant| Grant::clone(grant)));
+        let grants =
+            grants.filter(is_valid).filter_map(|grant| Some((grant.token.as_ref()?.hash, Rc::new(grant))));
+        self.grants.replace(grants.collect()).values().for_each(|old| old.is_outdated.set(true));
+    }
+
+    /// The tokens from keva.toml and the secret, with their names. `None`: authentication is off.
+    pub(super) fn local(&self) -> Option<impl Iterator<Item = (&str, &KnownToken)>> {
+        Some(
+            self.local
+                .as_ref()?
+                .iter()
+                .filter_map(|grant| Some((grant.name.as_deref()?, grant.token.as_ref()?))),
+        )
     }
 
     /// Whether authentication is on.
     #[must_use]
     pub fn asks_for_tokens(&self) -> bool {
-        self.grants.is_some()
+        self.local.is_some()
+    }
+
+    /// Checks an action again that was allowed under `grant`, in case the stored tokens have changed since.
+    ///
+    /// # Errors
+    /// The token was removed or replaced, or has lost a right that the action needs.
+    pub fn check_again(&self, grant: &Grant, action: &Action) -> Result<(), Problem> {
+        self.current(grant)?.map_or(Ok(()), |current| current.check(action))
+    }
+
+    /// Checks that the token of `grant` is still valid and has lost none of its rights.
+    ///
+    /// # Errors
+    /// The response for the client's requests in progress.
+    pub fn check_undiminished(&self, grant: &Grant) -> Result<(), Problem> {
+        let (Some(current), Some(before)) = (self.current(grant)?, &grant.rights) else { return Ok(()) };
+        before.read.iter().try_for_each(|prefix| current.may_read(prefix))?;
+        before.write.iter().try_for_each(|prefix| current.may_write(prefix))
+    }
+
+    /// The grant that has replaced `grant`. `None` if it is not outdated.
+    fn current(&self, grant: &Grant) -> Result<Option<Rc<Grant>>, Problem> {
+        let Some(token) = grant.token.as_ref().filter(|_| grant.is_outdated.get()) else { return Ok(None) };
+        self.grants.borrow().get(&token.hash).cloned().map(Some).ok_or_else(token_unknown)
     }
 
     /// Authenticates a request. `is_private`: the connection cannot be read by others on the network.
@@ -84,7 +207,9 @@ impl Access {
     /// # Errors
     /// The token is unknown, or was sent in plaintext. Such a request is never treated as anonymous.
     pub fn admit(&self, head: &RequestHead<'_, '_>, is_private: bool) -> Result<Rc<Grant>, Problem> {
-        let Some(grants) = &self.grants else { return Ok(Rc::clone(&self.anonymous)) };
+        if !self.asks_for_tokens() {
+            return Ok(Rc::clone(&self.anonymous));
+        }
         let plaintext = self.plaintext.as_ref().filter(|_| !is_private);
         let Some(credentials) = head.single("authorization")? else {
             return Ok(Rc::clone(plaintext.unwrap_or(&self.anonymous)));
@@ -93,12 +218,16 @@ impl Access {
             let detail = "this token was sent unencrypted and may have been read: create a new one with keva token, and use https://";
             return Err(Problem::new(Status::FORBIDDEN, "https-needed", detail));
         }
-        token_in(credentials).and_then(|token| grants.get(&TokenHash::of(&token))).cloned().ok_or_else(|| {
-            let detail =
-                "this node does not know the token; if it was not revoked, copy the current keva.toml to this node and restart it";
-            Problem::new(Status::UNAUTHORIZED, "token-unknown", detail)
-        })
+        let hash = TokenHash::of(&token_in(credentials).ok_or_else(token_unknown)?);
+        let unknown = || if self.is_behind.get() { tokens_unconfirmed() } else { token_unknown() };
+        self.grants.borrow().get(&hash).cloned().ok_or_else(unknown)
     }
+}
+
+fn token_unknown() -> Problem {
+    let detail = "this node does not know the token; it may have been removed or replaced (see keva access list); if it \
+                  belongs to keva.toml, copy the current keva.toml to this node and restart it";
+    Problem::new(Status::UNAUTHORIZED, "token-unknown", detail)
 }
 
 /// Extracts the token from `Bearer TOKEN` (RFC 6750), or from the password of `Basic` with any user name (RFC 7617).
@@ -120,6 +249,16 @@ impl Grant {
         self.name.as_ref().is_some_and(|name| !name.is_empty())
     }
 
+    fn source(&self) -> Option<Source> {
+        self.token.as_ref().map(|token| token.source)
+    }
+
+    /// Whether a change to the stored tokens can end this grant.
+    #[must_use]
+    pub fn is_revocable(&self) -> bool {
+        matches!(self.source(), Some(Source::DerivedRoot | Source::Cluster(_)))
+    }
+
     /// The address at which the node accepts tokens, if this request came in plaintext from another host.
     pub(super) fn https_address(&self) -> Option<&str> {
         self.https_address.as_deref()
@@ -134,7 +273,8 @@ impl Grant {
     }
 
     /// Gives each token its own namespace of idempotency keys, so that a client never receives another client's outcome
-    /// or learns which keys it uses.
+    /// or learns which keys it uses. A stored token keeps its namespace when it is replaced, but a name that is removed
+    /// and added again gets a new one.
     ///
     /// The root token shares the namespace of a node without authentication, so a retry is recognized on either kind of
     /// node. A client without write rights can only read in a transaction, which is safe to repeat. Its key is dropped,
@@ -145,7 +285,11 @@ impl Grant {
             let may_write = self.rights.as_ref().is_some_and(|rights| !rights.write.is_empty());
             write.idempotency_key = write.idempotency_key.take().filter(|_| may_write);
             if let Some(key) = &mut write.idempotency_key {
-                *key = TokenHash::of(format!("{name}\0{key}").as_bytes()).to_string();
+                let scoped = match self.source() {
+                    Some(Source::Cluster(added)) => format!("\0{added}\0{key}"),
+                    _ => format!("{name}\0{key}"),
+                };
+                *key = TokenHash::of(scoped.as_bytes()).to_string();
             }
         }
     }
@@ -178,6 +322,7 @@ impl Grant {
             Render::Watch(watch) => self.may_read(&watch.subscription.range.prefix),
             Render::Wait(wait) => self.may_read(&wait.subscription.range.prefix),
             Render::Backup(_) => self.may_read(""),
+            Render::Tokens => self.check_administrator(),
             Render::Ready { verbose: true } => self.check_known(),
             // For these, `check` derives the rights from the request.
             Render::Ready { verbose: false }
@@ -197,6 +342,7 @@ impl Grant {
             | Command::Delete { key, .. } => self.may_write(key),
             Command::DeletePrefix { prefix } => self.may_write(prefix),
             Command::Transaction(transaction) => self.check_transaction(transaction),
+            Command::Token(_) => self.check_administrator(),
             // Only leaders propose these.
             Command::Expire { .. } | Command::Tick => self.may_write(""),
         }
@@ -213,6 +359,26 @@ impl Grant {
                 self.may_write(key)
             }
         })
+    }
+
+    /// The right to write all keys is not enough: a client could give itself a token that outlives its own removal.
+    fn check_administrator(&self) -> Result<(), Problem> {
+        match self.name.as_deref() {
+            _ if self.is_administrator => Ok(()),
+            None => {
+                let detail = "this node checks no tokens, because other hosts cannot reach it or trusted_network is set; to \
+                              turn the checks on, add secret_file and an empty [anonymous] table to keva.toml, and restart \
+                              the nodes";
+                Err(Problem::new(Status::CONFLICT, "authentication-off", detail))
+            }
+            Some("") => Err(self.token_needed()),
+            Some(name) => {
+                let detail = format!(
+                    "the token {name} may not list or change tokens; use the root token, or keva access --secret-file FILE"
+                );
+                Err(Problem::new(Status::FORBIDDEN, "not-allowed", detail))
+            }
+        }
     }
 
     /// Refuses clients without any rights.
@@ -239,8 +405,10 @@ impl Grant {
         };
         let what = if prefix.is_empty() { "all keys" } else { prefix };
         let list = |keys: &[String]| if keys.is_empty() { "nothing".to_owned() } else { keys.join(", ") };
+        let is_stored = matches!(self.source(), Some(Source::Cluster(_)));
+        let source = if is_stored { "keva access list" } else { "[[token]] in keva.toml" };
         let detail = format!(
-            "the token {token} may not {verb} {what}; it may write {} and also read {} (see [[token]] in keva.toml)",
+            "the token {token} may not {verb} {what}; it may write {} and also read {} (see {source})",
             list(&rights.write),
             list(&rights.read)
         );

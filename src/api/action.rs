@@ -86,7 +86,7 @@ impl Action {
                     options.is_event_source = watch.is_event_source;
                 }
                 Render::Backup(_) => options.is_streamed = true,
-                Render::Write { .. } | Render::TransferLeader | Render::Remove { .. } => {}
+                Render::Write { .. } | Render::TransferLeader | Render::Remove { .. } | Render::Tokens => {}
             },
             Action::Describe(_) => options.is_probe = true,
             Action::TransferLeader { .. } | Action::Answer(_) => {}
@@ -131,6 +131,8 @@ pub enum Render {
         /// The member's name.
         name: String,
     },
+    /// The list of tokens.
+    Tokens,
     /// The start of a stream of changes.
     Watch(Box<Watch>),
     /// A long poll: answered now if the reply satisfies it, otherwise after a change.

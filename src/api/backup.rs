@@ -10,6 +10,8 @@
 //! Each key's line is the transaction operation that restores it (`POST /v1/storage/txn`). `ttl` is the remaining time
 //! to live. The last line holds the checksum of all bytes before it; a file without that line is incomplete.
 //!
+//! If the cluster stores tokens, the first line also has `tokens`: their names, hashes and rights.
+//!
 //! Not included: the revisions of single keys, and idempotency keys. A restored key gets a new revision, higher than
 //! the one in the first line.
 
@@ -22,7 +24,8 @@ use crate::http::head::RequestHead;
 use crate::http::json::{write_string, write_value};
 use crate::http::problem::Problem;
 use crate::raft::types::Index;
-use crate::replica::io::{Consistency, Item, Request};
+use crate::replica::io::{Consistency, Item, Request, StoredToken, Tokens};
+use crate::secrets::TokenHash;
 use crate::util::time::LogicalTime;
 
 const FORMAT_VERSION: u32 = 1;
@@ -51,11 +54,23 @@ pub struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// Writes the first line: the last applied revision and the number of keys.
+    /// Writes the first line: the last applied revision, the number of keys, and the stored tokens.
     #[must_use]
-    pub fn begin(revision: Index, keys: u64, time: LogicalTime, out: &mut Vec<u8>) -> BackupWriter {
-        writeln!(out, "{{\"keva_snapshot\":{FORMAT_VERSION},\"revision\":{revision},\"keys\":{keys}}}")
+    pub fn begin(
+        revision: Index,
+        keys: u64,
+        tokens: &Tokens,
+        time: LogicalTime,
+        out: &mut Vec<u8>,
+    ) -> BackupWriter {
+        write!(out, "{{\"keva_snapshot\":{FORMAT_VERSION},\"revision\":{revision},\"keys\":{keys}")
             .expect(WRITE_TO_MEMORY);
+        let json = |(_, StoredToken { name, sha256, read, write }): &(Index, StoredToken)| serde_json::json!({"name": name, "sha256": TokenHash(*sha256).to_string(), "read": read, "write": write});
+        let tokens: Vec<serde_json::Value> = tokens.iter().map(json).collect();
+        if !tokens.is_empty() {
+            write!(out, ",\"tokens\":{}", serde_json::Value::Array(tokens)).expect(WRITE_TO_MEMORY);
+        }
+        out.extend_from_slice(b"}\n");
         BackupWriter { time, checksum: 0 }
     }
 
@@ -94,7 +109,8 @@ mod tests {
     #[test]
     fn a_backup_has_a_header_a_line_per_key_and_a_checksum() {
         let mut out = Vec::new();
-        let mut writer = BackupWriter::begin(Index(8421), 3, LogicalTime(1_000), &mut out);
+        let mut writer =
+            BackupWriter::begin(Index(8421), 3, &Tokens::default(), LogicalTime(1_000), &mut out);
         let item = |value: &[u8], content_type: Option<&str>, end: Option<u64>| Item {
             value: value.into(),
             content_type: content_type.map(Into::into),

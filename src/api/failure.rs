@@ -2,6 +2,7 @@
 
 use crate::http::problem::Problem;
 use crate::http::status::Status;
+use crate::limits::TOKENS_MAX;
 use crate::replica::io::{NotApplied, Refusal};
 
 /// The request had no effect.
@@ -51,6 +52,23 @@ pub(crate) fn behind(leader: Option<&str>) -> Problem {
     Problem::new(Status::SERVICE_UNAVAILABLE, "behind", detail)
 }
 
+/// The write needs a format that these members may not know.
+pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
+    let detail = format!(
+        "nothing was changed, because these nodes run an older Keva or have not been seen with this one: {}; start this \
+         version of Keva on them, or remove them (keva remove)",
+        names.join(", ")
+    );
+    Problem::new(Status::CONFLICT, "nodes-too-old", detail)
+}
+
+/// This node may have missed a change to the stored tokens.
+pub(crate) fn tokens_unconfirmed() -> Problem {
+    let detail = "this node is catching up with the cluster and cannot tell yet whether the token is valid, so the request \
+                  had no effect; try again, or use another node";
+    Problem::new(Status::SERVICE_UNAVAILABLE, "tokens-unconfirmed", detail)
+}
+
 /// The request may have had an effect.
 pub(crate) fn outcome_unknown() -> Problem {
     let detail = "the write was sent to a leader, but not confirmed in time: it may have taken effect or may still do so; \
@@ -81,6 +99,26 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
             let detail = "the transaction would read more than fits in a response, so nothing was changed; read fewer \
                           keys in it, or read them separately; the limit is lower with an Idempotency-Key";
             (Status::CONTENT_TOO_LARGE, "result-too-large", detail.into())
+        }
+        Refusal::TokenNameInUse { name } => {
+            let detail =
+                format!("there is a token {name} already; choose another name, or add --replace (?replace)");
+            (Status::CONFLICT, "token-exists", detail)
+        }
+        Refusal::TokenHashInUse { name } => (
+            Status::CONFLICT,
+            "token-exists",
+            format!("this is the token {name} already; create a new token"),
+        ),
+        Refusal::NoSuchToken { name } => (
+            Status::NOT_FOUND,
+            "no-such-token",
+            format!("there is no token {name}; keva access list shows all"),
+        ),
+        Refusal::TooManyTokens => {
+            let detail =
+                format!("the cluster stores {TOKENS_MAX} tokens, which is the maximum; remove one first");
+            (Status::CONFLICT, "too-many-tokens", detail)
         }
     };
     Problem::new(status, code, detail)

@@ -22,10 +22,11 @@
 //! 1. `kv/command.rs`: add a variant to [`Command`](crate::kv::command::Command). Apply it in `kv/execute.rs`, and say in
 //!    `replica/needs_space.rs` whether it needs space. If it carries a setting of the node, as `Append` does, leave that out
 //!    of `fingerprint` in `kv/idempotency.rs`.
-//! 2. `raft/members.rs`: raise [`LEVEL`](crate::raft::members::LEVEL), and refuse the command while the `level` of the
-//!    cluster's configuration is lower. Nodes of an older release cannot apply it, so it must not reach the log until
-//!    all members are upgraded. No command needs this yet: the first one adds the check to `refusal` in
-//!    `replica/replica.rs`, with a new [`NotApplied`](crate::replica::io::NotApplied) that `api/failure.rs` answers with 503.
+//! 2. Nodes of an older release cannot apply the command. Raise [`LEVEL`](crate::raft::members::LEVEL) and the `VERSION` in
+//!    `kv/payload.rs`, and return the new level from [`Command::level`](crate::kv::command::Command::level).
+//!    `replica/level.rs` then refuses the command while a member is too old, and raises the cluster's level for the first
+//!    one. Add to `level_refusal` there what makes the command fail, so that a failed request raises nothing. New state must
+//!    leave snapshots as they are until it is used, as the tokens do in `kv/snapshot.rs`.
 //! 3. `api/key.rs` (one key) or `api/route.rs` (a new path): build the command. If it has a body, add it to
 //!    [`Action::body_bytes_max`] and [`Action::set_body`].
 //! 4. `api/access.rs`: name the keys that it changes in `check_command`. If it has a new kind of result, build the
@@ -58,6 +59,7 @@ pub mod route;
 mod status_page;
 mod summary;
 pub mod target;
+mod tokens;
 mod transaction;
 pub mod transaction_json;
 mod view;
@@ -69,4 +71,5 @@ pub use health::{health_text, render_ready};
 pub use hosts::HostNames;
 pub use render::{describe, render};
 pub use summary::given_up;
+pub use tokens::{check_token_change, render_tokens};
 pub use view::{Member, NodeView};

@@ -2,7 +2,7 @@
 
 use crate::api::action::{DONE, Precondition, Render, StatusPage};
 use crate::api::condition::{WEAK_TAG_HINT, check_read_conditions};
-use crate::api::failure::{behind, key_reused, not_applied, outcome_unknown, refused};
+use crate::api::failure::{behind, key_reused, nodes_too_old, not_applied, outcome_unknown, refused};
 use crate::api::view::NodeView;
 use crate::api::{cluster, key, listing, metrics, status_page, transaction};
 use crate::http::problem::Problem;
@@ -35,6 +35,7 @@ pub fn render(render: Render, reply: Reply, leader: Option<&str>, time: LogicalT
     let response = match (reply.outcome, render) {
         (Outcome::NotApplied(NotApplied::Behind), _) => return behind(leader).to_response(),
         (Outcome::NotApplied(reason), _) => return not_applied(reason).to_response(),
+        (Outcome::NodesTooOld(names), _) => return nodes_too_old(&names).to_response(),
         (Outcome::OutcomeUnknown, _) => return outcome_unknown().to_response(),
         (Outcome::Applied(outcome), Render::Write { is_put, wanted }) => {
             applied(outcome, revision, is_put, wanted.as_deref())

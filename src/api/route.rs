@@ -6,7 +6,7 @@ use crate::api::headers::{ALLOW_READ, check_method, method_not_allowed, preferre
 use crate::api::hosts::HostNames;
 use crate::api::query::{Query, bad_parameter, shortened};
 use crate::api::target::Target;
-use crate::api::{backup, key, listing, status_page, transaction};
+use crate::api::{backup, key, listing, status_page, tokens, transaction};
 use crate::config::Rights;
 use crate::http::framing::BodyLength;
 use crate::http::head::RequestHead;
@@ -14,7 +14,7 @@ use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::Command;
-use crate::limits::{READY_TIMEOUT_MS_DEFAULT, TRANSACTION_BODY_BYTES_MIN};
+use crate::limits::{READY_TIMEOUT_MS_DEFAULT, TOKEN_BODY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN};
 use crate::replica::io::Request;
 
 /// The media types of `/` and the help pages. The default comes first.
@@ -35,6 +35,7 @@ impl Action {
         match write.command {
             Command::Put { .. } | Command::Append { .. } => Some(value_bytes_max),
             Command::Transaction(_) => Some(value_bytes_max.max(TRANSACTION_BODY_BYTES_MIN)),
+            Command::Token(_) => Some(TOKEN_BODY_BYTES_MAX),
             _ => None,
         }
     }
@@ -57,6 +58,7 @@ impl Action {
             Command::Transaction(_) => {
                 (write.command, *render) = transaction::parse(&body, value_bytes_max)?;
             }
+            Command::Token(change) => tokens::set_body(change, &body)?,
             _ => {}
         }
         Ok(())
@@ -125,6 +127,7 @@ fn find(head: &RequestHead<'_, '_>, length: BodyLength, hosts: &HostNames) -> Re
         "/v1/storage/keys" => listing::route(head, query),
         "/v1/storage/txn" => transaction::route(head, query, length),
         "/v1/snapshot" => backup::route(head, query),
+        "/v1/access" => tokens::route_list(head, query),
         "/v1/cluster/leader" if head.method == "POST" => transfer_leader(query),
         "/v1/cluster/leader" => read("GET, HEAD, POST", Action::Describe(StatusPage::Leader)),
         "/v1/cluster" => read(ALLOW_READ, Action::Describe(StatusPage::Cluster)),
@@ -145,6 +148,9 @@ fn find(head: &RequestHead<'_, '_>, length: BodyLength, hosts: &HostNames) -> Re
         }
         _ if let Some(name) = path.strip_prefix("/v1/cluster/members/") => remove(head, name, query),
         _ if let Some(key) = path.strip_prefix("/v1/storage/key/") => key::route(head, key, query, length),
+        _ if let Some(name) = path.strip_prefix("/v1/access/") => {
+            tokens::route_change(head, name, query, length)
+        }
         _ => Err(not_found(path)),
     }
 }

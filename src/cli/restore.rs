@@ -18,6 +18,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{print_line, warn};
 use crate::cli::progress::Progress;
 use crate::cli::request::{KEYS_PATH, Request, TXN_PATH, key_path};
+use crate::cli::restore_tokens::SavedTokens;
 use crate::cli::snapshot_file::{Line, SnapshotFile, decode_value};
 use crate::cli::stopped_node::{Founded, SavedKey, StoppedNodes};
 use crate::limits::{TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX};
@@ -58,6 +59,10 @@ pub struct Restore {
     /// Restore even if the cluster has keys; keys that are also in the backup are overwritten
     #[arg(long)]
     merge: bool,
+
+    /// Also restore the tokens of keva access, even those that were removed since (--working-directory always does)
+    #[arg(long)]
+    tokens: bool,
 
     /// Create the first node of a new cluster in this empty directory, instead of writing to a running cluster
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "merge")]
@@ -107,6 +112,11 @@ impl Restore {
             batch.push(line.trim_ascii_end().to_vec());
         }
         send_batch(&mut client, &mut batch)?;
+        let saved = self.saved_tokens()?;
+        if self.tokens {
+            saved.store(&mut client)?;
+        }
+        saved.report(self.tokens);
         print_line(count)
     }
 
@@ -119,7 +129,10 @@ impl Restore {
         let (revision, count) = self.verify()?;
         let mut keys = self.key_lines()?.map(|line| saved_key(&line?).map_err(|it| self.refusal(it)));
         let identity = self.node_identity.as_deref();
-        let Founded { identity, revision } = stopped.found(directory, identity, revision, &mut keys)?;
+        let saved = self.saved_tokens()?;
+        let Founded { identity, revision } =
+            stopped.found(directory, identity, revision, &saved.tokens, &mut keys)?;
+        saved.report(true);
         warn(&format!(
             "{} is now the node \"{identity}\", and revisions continue after {revision}. Start this node as usual. Then start \
              the other nodes with empty directories, and they join it",
@@ -154,6 +167,10 @@ impl Restore {
             found => found.and_then(|_| File::open(&self.file)),
         };
         file.map(|file| SnapshotFile::new(BufReader::new(file))).map_err(|error| self.refusal(error))
+    }
+
+    fn saved_tokens(&self) -> Result<SavedTokens, Failure> {
+        SavedTokens::read(self.open()?).map_err(|reason| self.refusal(reason))
     }
 
     fn refusal(&self, reason: impl std::fmt::Display) -> Failure {

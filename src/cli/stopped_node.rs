@@ -14,8 +14,8 @@ pub trait StoppedNodes {
     /// The data cannot be read, or a node is running in the directory.
     fn read(&self, directory: &Path, may_lack: bool) -> Result<StoredKeys, Failure>;
 
-    /// Creates a single-node cluster with these keys in an empty directory. Its revisions continue after `revision`. The
-    /// default identity is the host name.
+    /// Creates a single-node cluster with these tokens and keys in an empty directory. Its revisions continue after
+    /// `revision`. The default identity is the host name.
     ///
     /// # Errors
     /// The directory is not empty, or `keys` yields an error.
@@ -24,6 +24,7 @@ pub trait StoppedNodes {
         directory: &Path,
         identity: Option<&str>,
         revision: u64,
+        tokens: &[SavedToken],
         keys: &mut dyn Iterator<Item = Result<SavedKey, Failure>>,
     ) -> Result<Founded, Failure>;
 }
@@ -47,6 +48,19 @@ pub struct SavedKey {
     pub content_type: Option<String>,
     /// Remaining time to live, in milliseconds.
     pub ttl_ms: Option<u64>,
+}
+
+/// A token of a backup.
+#[derive(Clone, Debug, serde::Deserialize)]
+pub struct SavedToken {
+    /// Its name.
+    pub name: String,
+    /// Its hash, in hexadecimal.
+    pub sha256: String,
+    /// Prefixes that it may read.
+    pub read: Vec<String>,
+    /// Prefixes that it may read and write.
+    pub write: Vec<String>,
 }
 
 /// A new single-node cluster that has not been started yet.

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::limits::{ELECTION_TIMEOUT_MS_DEFAULT, KEVA_PORT_DEFAULT, USER_PORT_DEFAULT};
-use crate::raft::members::{ADDRESS_UNKNOWN, LEVEL, Member};
+use crate::raft::members::{ADDRESS_UNKNOWN, LEVEL, LEVEL_FIRST, Member};
 use crate::raft::types::{NodeId, ProcessId};
 use crate::util::loopback::is_loopback;
 
@@ -81,6 +81,7 @@ impl NodeConfig {
             may_vote: self.votes,
             process_id,
             level_max: LEVEL,
+            level_automatic: LEVEL_FIRST,
             is_separate: false,
         }
     }

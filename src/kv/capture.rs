@@ -12,6 +12,7 @@ use crate::kv::items::Items;
 use crate::kv::session::Sessions;
 use crate::kv::snapshot::{Header, encode_item, encode_record, hash_item, hash_record};
 use crate::kv::state_hash::StateHash;
+use crate::kv::tokens::Tokens;
 
 /// A snapshot in progress.
 #[derive(Clone, Debug)]
@@ -19,7 +20,7 @@ pub(super) struct Capture {
     /// The final length of the snapshot, in bytes.
     bytes: u64,
     written: u64,
-    /// The encoded header and sessions. Empty once they are written.
+    /// The encoded header, sessions and tokens. Empty once they are written.
     frame: Vec<u8>,
     /// The records that are not written yet.
     records: VecDeque<Arc<Record>>,
@@ -29,14 +30,19 @@ pub(super) struct Capture {
 }
 
 impl Capture {
-    pub(super) fn new(header: &Header, sessions: &Sessions, records: VecDeque<Arc<Record>>) -> Capture {
+    pub(super) fn new(
+        header: &Header,
+        sessions: &Sessions,
+        tokens: &Tokens,
+        records: VecDeque<Arc<Record>>,
+    ) -> Capture {
         Capture {
             bytes: header.bytes,
             written: 0,
-            frame: header.encode(sessions),
+            frame: header.encode(sessions, tokens),
             records,
             view: FrozenView::new(header.applied_index),
-            hash: header.hash(sessions),
+            hash: header.hash(sessions, tokens),
         }
     }
 

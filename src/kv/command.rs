@@ -4,9 +4,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 use thiserror::Error;
 
 use crate::kv::items::Item;
+use crate::kv::tokens::{TOKENS_LEVEL, TokenChange};
 use crate::limits::{
     CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX,
-    TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX,
+    TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX,
 };
 use crate::raft::types::Index;
 
@@ -95,6 +96,8 @@ pub enum Command {
     },
     /// Only advance the logical time. Only the leader proposes this.
     Tick,
+    /// Change the stored tokens.
+    Token(Box<TokenChange>),
 }
 
 /// Runs `then` if all `conditions` hold, and `otherwise` if not. It is atomic: if one operation is refused, none takes
@@ -219,6 +222,12 @@ pub enum CommandError {
     /// An `Expire` command has no keys, or more than [`EXPIRIES_MAX`].
     #[error("an entry must expire 1 to {EXPIRIES_MAX} keys")]
     Expiries,
+    /// A token's name or rights are too long, or the root token is to be limited or removed.
+    #[error(
+        "a token has a name and at most {TOKEN_PREFIXES_MAX} prefixes of {TOKEN_PREFIX_BYTES_MAX} bytes in total; root \
+         takes no prefixes, because it has all rights"
+    )]
+    Token,
 }
 
 /// An upper bound on the encoded size of an operation or requirement, without its key, content type and value. It must
@@ -249,7 +258,8 @@ impl Command {
             Command::DeletePrefix { .. }
             | Command::Transaction(_)
             | Command::Expire { .. }
-            | Command::Tick => None,
+            | Command::Tick
+            | Command::Token(_) => None,
         }
     }
 
@@ -271,6 +281,12 @@ impl Command {
         matches!(self, Command::Expire { .. } | Command::Tick)
     }
 
+    /// The format level that a cluster needs for this command.
+    #[must_use]
+    pub fn level(&self) -> u16 {
+        if let Command::Token(_) = self { TOKENS_LEVEL } else { 1 }
+    }
+
     /// The size of the command's value in bytes. For a transaction, an upper bound on the size of its keys and values.
     #[must_use]
     pub fn value_len(&self) -> usize {
@@ -281,7 +297,8 @@ impl Command {
             | Command::Add { .. }
             | Command::DeletePrefix { .. }
             | Command::Expire { .. }
-            | Command::Tick => 0,
+            | Command::Tick
+            | Command::Token(_) => 0,
         }
     }
 
@@ -311,6 +328,7 @@ impl Command {
                 ensure((1..=EXPIRIES_MAX).contains(&keys.len()), CommandError::Expiries)?;
                 keys.iter().try_for_each(|(key, _)| check_key(key))
             }
+            Command::Token(change) => ensure(change.is_valid(), CommandError::Token),
             Command::Delete { .. } | Command::Tick => Ok(()),
         }
     }

@@ -75,6 +75,7 @@ impl Store {
             }
             Command::Expire { keys } => self.expire(index, keys),
             Command::Tick => {}
+            Command::Token(change) => self.tokens.apply(index, *change)?,
             Command::DeletePrefix { .. } => unreachable!("a prefix deletion is executed in steps"),
         }
         Ok(Applied::Written)

@@ -7,6 +7,7 @@
 //! | [`store`] | the state, and how commands are applied to it |
 //! | [`outcome`] | the results of commands |
 //! | [`session`] | why a write that is sent twice is applied only once |
+//! | [`tokens`] | the tokens that the cluster stores |
 //! | [`history`] | recent changes, for watches |
 //! | [`restore`] | loading the state from a snapshot |
 //!
@@ -29,6 +30,7 @@ pub mod session;
 mod snapshot;
 mod state_hash;
 pub mod store;
+pub mod tokens;
 mod transaction;
 mod views;
 mod writer;

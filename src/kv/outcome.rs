@@ -81,6 +81,23 @@ pub enum Refusal {
     /// The values that a transaction reads exceed `TRANSACTION_READ_BYTES_MAX`. With an idempotency key, the limit on
     /// stored outcomes applies too.
     ResultTooLong,
+    /// A token with this name exists, and has another hash.
+    TokenNameInUse {
+        /// The name.
+        name: String,
+    },
+    /// Another token has this hash.
+    TokenHashInUse {
+        /// The name of that token.
+        name: String,
+    },
+    /// No stored token has this name.
+    NoSuchToken {
+        /// The name.
+        name: String,
+    },
+    /// `TOKENS_MAX` tokens are stored already.
+    TooManyTokens,
 }
 
 /// The result of a transaction.

@@ -29,10 +29,9 @@ const TIME: std::ops::Range<usize> = 24..32;
 /// its writes with their old proposal time. That release accepts times up to [`COUNTER_MAX`], which includes this bit.
 const IS_DEADLINE: u64 = 1 << 62;
 
-/// The version of the command encoding, of the validation rules, and of the limits that affect outcomes. All nodes must
-/// agree on these: see `limits`. Entries of other versions are refused, so a new command raises
-/// `raft::members::LEVEL` instead.
-const VERSION: u8 = 1;
+/// The highest version of a payload. A payload's version is the [`level`](Command::level) of its command. It covers the
+/// encoding, the validation rules, and the limits that affect outcomes. All nodes must agree on these: see `limits`.
+const VERSION: u8 = 2;
 
 /// Why a payload cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -40,7 +39,7 @@ pub enum PayloadError {
     /// Shorter than the header, or longer than any payload.
     #[error("a write cannot be {0} bytes long")]
     Length(usize),
-    /// The origin, incarnation, sequence number or time is invalid, or the idempotency key is not UTF-8.
+    /// The origin, incarnation, sequence number, time or version is invalid, or the idempotency key is not UTF-8.
     #[error("the header or the idempotency key of the write is invalid")]
     Header,
     /// Written by a newer Keva.
@@ -85,7 +84,7 @@ impl Payload {
         for number in [id.origin.0, id.incarnation.0, id.seq, time.0] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        out.push(VERSION);
+        out.push(u8::try_from(write.command.level()).expect("there are few levels"));
         let key = write.idempotency_key.as_deref().unwrap_or_default();
         out.push(u8::try_from(key.len()).expect("an idempotency key is short"));
         out.extend_from_slice(key.as_bytes());
@@ -109,11 +108,12 @@ impl Payload {
         let is_valid = (1..=COUNTER_MAX).contains(&incarnation.0) && time.0 <= COUNTER_MAX;
         ensure(origin.0 > 0 && is_valid, PayloadError::Header)?;
         let (version, key_len) = (header[32], usize::from(header[33]));
-        ensure(version == VERSION, PayloadError::Version(version))?;
+        ensure((1..=VERSION).contains(&version), PayloadError::Version(version))?;
         let (key, body) = rest.split_at_checked(key_len).ok_or_else(length)?;
         let key = std::str::from_utf8(key).map_err(|_| PayloadError::Header)?;
         let command = unpack::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
         let command = command.ok_or(PayloadError::TrailingBytes)?;
+        ensure(command.level() == u16::from(version), PayloadError::Header)?;
         let write = Write { command, idempotency_key: (!key.is_empty()).then(|| key.to_owned()) };
         write.check().map_err(PayloadError::Rule)?;
         ensure(has_valid_id(id, &write), PayloadError::Header)?;
@@ -154,6 +154,15 @@ pub fn deadline_of(payload: &[u8]) -> Option<LogicalTime> {
     (time & IS_DEADLINE != 0).then_some(LogicalTime(time ^ IS_DEADLINE))
 }
 
+/// The [`level`](Command::level) of an encoded payload's command.
+///
+/// # Panics
+/// When the bytes are not a payload.
+#[must_use]
+pub fn level_of(payload: &[u8]) -> u16 {
+    payload[TIME.end].into()
+}
+
 /// The idempotency key of an encoded payload; empty if it has none.
 ///
 /// # Panics
@@ -177,8 +186,8 @@ mod tests {
     use crate::limits::{
         COMMAND_OVERHEAD_BYTES_MAX, CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX,
         IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX,
-        IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX,
-        TTL_MS_MAX, VALUE_BYTES_MAX,
+        IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX,
+        TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX,
     };
 
     #[test]
@@ -197,7 +206,8 @@ mod tests {
     /// nodes that support both versions.
     #[test]
     fn these_limits_are_part_of_the_format() {
-        assert_eq!((VERSION, snapshot::VERSION), (1, 3));
+        assert_eq!((VERSION, snapshot::VERSION), (2, 4));
+        assert_eq!([TOKENS_MAX, TOKEN_PREFIXES_MAX, TOKEN_PREFIX_BYTES_MAX], [1_000, 64, 4_096]);
         let lengths = [KEY_BYTES_MAX, VALUE_BYTES_MAX, CONTENT_TYPE_BYTES_MAX];
         assert_eq!(lengths, [1_024, 16_777_216, 256]);
         let payload = [COMMAND_OVERHEAD_BYTES_MAX, PAYLOAD_BYTES_MAX, OPERATION_OVERHEAD_BYTES];

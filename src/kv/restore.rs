@@ -12,10 +12,12 @@ use crate::kv::idempotency::{RECORD_HEADER_BYTES, Record, decode_outcome};
 use crate::kv::items::{ITEM_HEADER_BYTES, Item};
 use crate::kv::session::{Sessions, WriteId};
 use crate::kv::snapshot::{
-    HEADER_BYTES, Header, MAGIC, NO_TYPE, SESSION_BYTES, TRAILER_BYTES, VERSION, hash_item, hash_record,
+    HEADER_BYTES, Header, MAGIC, NO_TYPE, SESSION_BYTES, TOKENS_HEADER_BYTES, TRAILER_BYTES, VERSION,
+    VERSION_WITHOUT_TOKENS, hash_item, hash_record,
 };
 use crate::kv::state_hash::StateHash;
 use crate::kv::store::Store;
+use crate::kv::tokens::Tokens;
 use crate::limits::{
     CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MIN,
     IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX,
@@ -47,6 +49,9 @@ pub enum RestoreError {
     /// The session at this position, from 1, is invalid.
     #[error("its session number {0} is invalid")]
     Session(u32),
+    /// The tokens are invalid.
+    #[error("its tokens are invalid")]
+    Tokens,
     /// An idempotency record is invalid: its position, from 1, and the reason.
     #[error("its idempotency record number {0} {1}")]
     Record(u64, &'static str),
@@ -151,9 +156,12 @@ impl Restore {
     /// Parses the next part: the header, a record, an item or the trailer.
     fn read_next(&mut self, before: &Store) -> Result<(), RestoreError> {
         let Some((header, mut hash)) = self.header.clone() else {
-            let header = self.read_header()?;
+            let (version, header) = self.read_header()?;
             self.store.sessions = self.read_sessions(&header)?;
-            self.header = Some((header, header.hash(&self.store.sessions)));
+            if version == VERSION {
+                self.store.tokens = self.read_tokens(&header)?;
+            }
+            self.header = Some((header, header.hash(&self.store.sessions, &self.store.tokens)));
             return Ok(());
         };
         let records = self.store.idempotency.records.len() as u64;
@@ -193,7 +201,8 @@ impl Restore {
         Ok(&self.buffer[self.at - len..self.at])
     }
 
-    fn read_header(&mut self) -> Result<Header, RestoreError> {
+    /// Returns the version and the header.
+    fn read_header(&mut self) -> Result<(u32, Header), RestoreError> {
         ensure(self.take(MAGIC.len())? == MAGIC, RestoreError::NoSnapshot)?;
         let numbers = self.take(HEADER_BYTES - MAGIC.len())?;
         let version = u32_at(numbers, 0);
@@ -205,9 +214,9 @@ impl Restore {
             logical_time: LogicalTime(u64_at(numbers, 32)),
             records: u64_at(numbers, 40),
         };
-        // Version 1 differs only in its version number. Nodes neither send nor keep it, but `keva backup` reads it from
+        // Version 1 differs from version 3 only in its version number. Nodes neither send nor keep it, but `keva backup` reads it from
         // old files.
-        ensure([1, VERSION].contains(&version), RestoreError::Version(version))?;
+        ensure([1, VERSION_WITHOUT_TOKENS, VERSION].contains(&version), RestoreError::Version(version))?;
         let other_length = RestoreError::Length { expected: header.bytes, found: self.bytes };
         ensure(header.bytes == self.bytes, other_length)?;
         let at_least = (HEADER_BYTES + TRAILER_BYTES) as u128
@@ -216,7 +225,14 @@ impl Restore {
             + u128::from(header.items) * (ITEM_HEADER_BYTES + 1) as u128;
         let newest = header.applied_index.0.max(header.logical_time.0);
         ensure(at_least <= header.bytes.into() && newest <= COUNTER_MAX, RestoreError::Header)?;
-        Ok(header)
+        Ok((version, header))
+    }
+
+    fn read_tokens(&mut self, header: &Header) -> Result<Tokens, RestoreError> {
+        let length = u64_at(self.take(TOKENS_HEADER_BYTES)?, 0);
+        let length =
+            usize::try_from(length).ok().filter(|_| length < header.bytes).ok_or(RestoreError::Tokens)?;
+        Tokens::decode(self.take(length)?, header.applied_index).ok_or(RestoreError::Tokens)
     }
 
     fn read_sessions(&mut self, header: &Header) -> Result<Sessions, RestoreError> {

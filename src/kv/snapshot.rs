@@ -4,6 +4,7 @@
 //!  0        8         12         16              24      32      40             48        56
 //!  | magic  | version | sessions | applied index | items | bytes | logical time | records |               header
 //!  | origin | incarnation | seq |                                             one per session, by origin
+//!  | length | tokens |                                                        only in version 4
 //!  | revision | time | fingerprint | key len | outcome len | key | outcome |  one per record, by revision
 //!  | revision | end | key len | type len | value len | key | type | value |   one per item, by key
 //!  | state hash |                                                             trailer
@@ -12,6 +13,8 @@
 //! - Numbers are little-endian and have 64 bits, with these exceptions: 32 bits for `version`, `sessions`, `outcome
 //!   len` and `value len`; 16 bits for an item's `key len` and `type len`; 8 bits for a record's `key len`.
 //! - `bytes` is the length of the whole snapshot.
+//! - `tokens` is a MessagePack list of `length` bytes. A state without tokens is written as version 3, which nodes of
+//!   level 1 can read.
 //! - A record belongs to a write with an idempotency key. Its outcome is MessagePack.
 //! - `end` is the item's expiry time, or 0 if it never expires.
 //! - An item without a content type has `type len` `0xffff`.
@@ -22,6 +25,7 @@ use crate::kv::idempotency::Record;
 use crate::kv::items::Item;
 use crate::kv::session::Sessions;
 use crate::kv::state_hash::StateHash;
+use crate::kv::tokens::Tokens;
 use crate::limits::{
     CONTENT_TYPE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX,
     VALUE_BYTES_MAX,
@@ -30,7 +34,9 @@ use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
 pub(super) const MAGIC: [u8; 8] = *b"KEVAKEYS";
-pub(super) const VERSION: u32 = 3;
+pub(super) const VERSION: u32 = 4;
+pub(super) const VERSION_WITHOUT_TOKENS: u32 = 3;
+pub(super) const TOKENS_HEADER_BYTES: usize = 8;
 pub(super) const HEADER_BYTES: usize = 56;
 pub(super) const SESSION_BYTES: usize = 24;
 pub(super) const TRAILER_BYTES: usize = 8;
@@ -56,33 +62,42 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// Encodes the header and the sessions.
-    pub(super) fn encode(&self, sessions: &Sessions) -> Vec<u8> {
+    /// Encodes the header, the sessions and the tokens.
+    pub(super) fn encode(&self, sessions: &Sessions, tokens: &Tokens) -> Vec<u8> {
+        let version = if tokens_length(tokens).is_some() { VERSION } else { VERSION_WITHOUT_TOKENS };
         let numbers = [
             u64::from_le_bytes(MAGIC),
-            u64::from(VERSION) | u64::from(self.sessions) << 32,
+            u64::from(version) | u64::from(self.sessions) << 32,
             self.applied_index.0,
             self.items,
             self.bytes,
             self.logical_time.0,
             self.records,
         ];
-        numbers.into_iter().chain(sessions.numbers()).flat_map(u64::to_le_bytes).collect()
+        let numbers = numbers.into_iter().chain(sessions.numbers()).chain(tokens_length(tokens));
+        numbers.flat_map(u64::to_le_bytes).chain(tokens.encoded().iter().copied()).collect()
     }
 
-    /// Starts the state hash with the header and the sessions.
-    pub(super) fn hash(&self, sessions: &Sessions) -> StateHash {
+    /// Starts the state hash with the header, the sessions and the tokens.
+    pub(super) fn hash(&self, sessions: &Sessions, tokens: &Tokens) -> StateHash {
         let numbers =
             [self.applied_index.0, self.logical_time.0, self.sessions.into(), self.records, self.items];
         let mut hash = StateHash::new();
-        hash.numbers(numbers.into_iter().chain(sessions.numbers()));
+        hash.numbers(numbers.into_iter().chain(sessions.numbers()).chain(tokens_length(tokens)));
+        hash.bytes(tokens.encoded());
         hash
     }
 }
 
-/// The size of the header, the sessions and the trailer, in bytes.
-pub(super) fn frame_bytes(sessions: &Sessions) -> u64 {
-    (HEADER_BYTES + SESSION_BYTES * sessions.count() + TRAILER_BYTES) as u64
+/// The field `length`. `None` if there are no tokens.
+fn tokens_length(tokens: &Tokens) -> Option<u64> {
+    Some(tokens.encoded().len() as u64).filter(|length| *length > 0)
+}
+
+/// The size of the header, the sessions, the tokens and the trailer, in bytes.
+pub(super) fn frame_bytes(sessions: &Sessions, tokens: &Tokens) -> u64 {
+    let tokens = tokens_length(tokens).map_or(0, |length| TOKENS_HEADER_BYTES as u64 + length);
+    (HEADER_BYTES + SESSION_BYTES * sessions.count() + TRAILER_BYTES) as u64 + tokens
 }
 
 fn encode_numbers(numbers: [u64; 3], out: &mut Vec<u8>) {

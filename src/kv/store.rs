@@ -15,6 +15,7 @@ use crate::kv::payload::Payload;
 use crate::kv::range::KeyRange;
 use crate::kv::session::{Sessions, WriteId};
 use crate::kv::snapshot::{Header, frame_bytes, hash_item, hash_record};
+use crate::kv::tokens::Tokens;
 use crate::kv::views::Views;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
@@ -31,6 +32,7 @@ pub struct Store {
     pub(super) items: Items,
     pub(super) sessions: Sessions,
     pub(super) idempotency: Idempotency,
+    pub(super) tokens: Tokens,
     /// The changes of the last entry, until the caller takes them.
     pub(super) changes: Changes,
     /// Set while a prefix deletion is partly applied: the number of keys deleted so far.
@@ -45,6 +47,7 @@ impl PartialEq for Store {
             && self.items == other.items
             && self.sessions == other.sessions
             && self.idempotency == other.idempotency
+            && self.tokens == other.tokens
     }
 }
 
@@ -211,11 +214,17 @@ impl Store {
         &self.sessions
     }
 
+    /// The stored tokens.
+    #[must_use]
+    pub fn tokens(&self) -> &Tokens {
+        &self.tokens
+    }
+
     /// A hash of the whole state. It is equal on nodes that have applied the same entries. It reads every item, so it
     /// is meant for tests and simulators.
     #[must_use]
     pub fn state_hash(&self) -> u64 {
-        let mut hash = self.header().hash(&self.sessions);
+        let mut hash = self.header().hash(&self.sessions, &self.tokens);
         self.idempotency.records.iter().for_each(|record| hash_record(&mut hash, record));
         self.items.iter_from(Bound::Unbounded).for_each(|(key, item)| hash_item(&mut hash, key, item));
         hash.get()
@@ -224,7 +233,7 @@ impl Store {
     /// The exact size of a snapshot of the current state, in bytes.
     #[must_use]
     pub fn snapshot_bytes(&self) -> u64 {
-        frame_bytes(&self.sessions) + self.idempotency.bytes + self.items.bytes()
+        frame_bytes(&self.sessions, &self.tokens) + self.idempotency.bytes + self.items.bytes()
     }
 
     fn header(&self) -> Header {
@@ -247,7 +256,8 @@ impl Store {
         assert!(self.is_settled(), "a snapshot needs a settled state");
         assert!(self.views.capture.is_none(), "one snapshot at a time");
         let header = self.header();
-        self.views.capture = Some(Capture::new(&header, &self.sessions, self.idempotency.records.clone()));
+        self.views.capture =
+            Some(Capture::new(&header, &self.sessions, &self.tokens, self.idempotency.records.clone()));
         header.bytes
     }
 

@@ -36,6 +36,12 @@ pub const IDEMPOTENT_OUTCOME_BYTES_MAX: usize = 2 << 20;
 pub const TTL_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
 /// Most keys that one entry expires, so that it is applied quickly. Further keys go into the next entry.
 pub const EXPIRIES_MAX: usize = 256;
+/// Most tokens that a cluster stores, not counting root.
+pub const TOKENS_MAX: usize = 1_000;
+/// Most prefixes in the rights of one stored token.
+pub const TOKEN_PREFIXES_MAX: usize = 64;
+/// Most bytes in all prefixes of one stored token.
+pub const TOKEN_PREFIX_BYTES_MAX: usize = 4_096;
 /// Most operations in a transaction (`then` and `else` together), and most conditions. A transaction is applied in one
 /// step.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 1000;
@@ -198,6 +204,12 @@ pub const LINGER_MS_MAX: u64 = 300_000;
 pub const CLIENT_BYTES_PER_SECOND_MIN: u64 = 1 << 10;
 /// Default of `request_timeout`, in milliseconds. It is longer than the default election timeout.
 pub const REQUEST_TIMEOUT_MS_DEFAULT: u64 = 5_000;
+/// Longest body of a request that stores a token, in bytes. The longest rights fit even if JSON escapes every byte.
+pub const TOKEN_BODY_BYTES_MAX: usize = 8 * TOKEN_PREFIX_BYTES_MAX;
+/// A node trusts its copy of the stored tokens for this many milliseconds after it was known to be up to date.
+pub const TOKENS_TRUSTED_MS: u64 = 900;
+/// Milliseconds between the read barriers that renew this trust, so that requests do not have to wait for one.
+pub const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
 /// Longest request timeout, in milliseconds.
 pub const REQUEST_TIMEOUT_MS_MAX: u64 = 300_000;
 /// Default timeout of a readiness check, in milliseconds. Probes give up after one second or more.

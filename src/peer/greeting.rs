@@ -337,6 +337,7 @@ mod tests {
             may_vote: true,
             process_id: ProcessId { incarnation: Incarnation(5), process: 17 },
             level_max: 1,
+            level_automatic: 1,
             is_separate: false,
         };
         Identity {

@@ -7,6 +7,7 @@
 use crate::raft::message::Trouble;
 use crate::raft::progress::Progress;
 use crate::raft::raft::Raft;
+use crate::raft::role::Role;
 use crate::raft::storage::Storage;
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
@@ -30,6 +31,13 @@ impl<S: Storage> Raft<S> {
             ..Trouble::none(self.id())
         };
         self.peers().map(of_peer).chain([own]).filter(|it| *it != Trouble::none(it.id)).collect()
+    }
+
+    /// On the leader: the latest time since which a majority of the voters has responded.
+    #[must_use]
+    pub fn majority_heard_at(&self, now: Millis) -> Option<Millis> {
+        let Role::Leader(leader) = &self.role else { return None };
+        Some(leader.reached(self.configuration(), now, |peer| peer.last_contact))
     }
 
     /// Whether a sync on this node has been running for an election timeout or longer.

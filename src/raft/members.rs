@@ -27,11 +27,12 @@ const VERSION: u8 = 1;
 /// The newest format level that this program supports. A level covers the kinds of messages, entries and commands, and
 /// the snapshot encoding.
 ///
-/// A program that adds a format has a higher level, and uses the format only when all members support that level. So
-/// nodes can be upgraded one at a time in any order, and can be downgraded until the last one is upgraded.
-pub const LEVEL: u16 = 1;
+/// A program that adds a format has a higher level. A cluster's level rises only with the first write that needs it, and
+/// only if all members support it. So nodes can be upgraded one at a time in any order, and can be downgraded until a
+/// new feature is used.
+pub const LEVEL: u16 = 2;
 /// The format level of a new cluster.
-const LEVEL_FIRST: u16 = 1;
+pub const LEVEL_FIRST: u16 = 1;
 
 /// The placeholder for a node that was not told its own address. It is replaced by the address at which peers see the
 /// node.
@@ -60,12 +61,21 @@ pub struct Member {
     /// that `id` is a placeholder.
     #[serde(rename = "life")]
     pub process_id: ProcessId,
-    /// The [`LEVEL`] of the node's program.
+    /// The [`LEVEL`] of the node's program. A leader of level 1 drops this field from the configurations that it writes.
+    #[serde(rename = "level_supported", default = "level_first")]
     pub level_max: u16,
+    /// Always [`LEVEL_FIRST`]. A leader of level 1 raises the cluster's level to the lowest of these numbers without
+    /// being asked, even if it cannot read the result.
+    #[serde(rename = "level_max")]
+    pub level_automatic: u16,
     /// `keva recover` made a new cluster from this node's data. The other members accept no writes while it remains a
     /// member: see [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_separate: bool,
+}
+
+fn level_first() -> u16 {
+    LEVEL_FIRST
 }
 
 /// The members of a cluster, with the cluster's identity.
@@ -262,8 +272,7 @@ impl Configuration {
     }
 
     /// This configuration with the members' own updates applied. An update cannot change a vote, and one that changes
-    /// the name is ignored unless the node is the only member. The format level rises when all members support a higher
-    /// one.
+    /// the name is ignored unless the node is the only member.
     #[must_use]
     pub(super) fn with_updates(&self, updates: &BTreeMap<NodeId, Member>) -> Configuration {
         let updated = |known: &Member| match updates.get(&known.id) {
@@ -275,16 +284,7 @@ impl Configuration {
             },
             _ => known.clone(),
         };
-        let mut next = self.with_members(self.members.iter().map(updated).collect());
-        next.level = next.level.max(next.common_level());
-        next
-    }
-
-    /// The highest format level that all members support. A member that was never contacted may support only the first.
-    #[must_use]
-    pub(super) fn common_level(&self) -> u16 {
-        let known = |member: &Member| if member.is_met() { member.level_max } else { LEVEL_FIRST };
-        self.members.iter().map(known).min().unwrap_or(LEVEL_FIRST)
+        self.with_members(self.members.iter().map(updated).collect())
     }
 
     /// The number of nodes that are voters in exactly one of the two configurations.

@@ -180,6 +180,25 @@ impl<S: Storage> Raft<S> {
         self.change_members(now, &next)
     }
 
+    /// On the leader: raises the format level for a command of `bytes` bytes, which the caller proposes next. The caller
+    /// must have checked that all members support the level. Returns `false` and changes nothing if the disk has no
+    /// space for both entries.
+    ///
+    /// Like a member update, this changes no majority and is written at once. Every log has it before the command, so
+    /// no node can be admitted under the old level and then receive the command.
+    ///
+    /// # Errors
+    /// When storage fails.
+    pub fn raise_level(&mut self, now: Millis, level: u16, bytes: usize) -> Result<bool> {
+        let mut next = self.members.latest.clone();
+        next.level = next.level.max(level);
+        let both = 2 * ENTRY_HEADER_BYTES + next.encode().len() + bytes;
+        if self.storage.reserve(both, Purpose::Essential)? {
+            self.change_members(now, &next)?;
+        }
+        Ok(self.members.latest.level >= level)
+    }
+
     /// On the leader: registers a new node's request to join. The node may have to repeat it.
     ///
     /// # Errors

@@ -143,6 +143,7 @@ mod tests {
             may_vote: !text.ends_with('!'),
             process_id: STARTED_ONCE,
             level_max: 1,
+            level_automatic: 1,
             is_separate: false,
         }
     }
@@ -217,20 +218,6 @@ mod tests {
         let moved = next.get(NodeId(3)).expect("it stays");
         assert_eq!((moved.address.as_str(), moved.votes, moved.process_id), ("elsewhere", false, process_id));
         assert_eq!(next.with_updates(&updates), next);
-    }
-
-    /// The level rises once all members support it, and never falls.
-    #[test]
-    fn levels() {
-        let unmet = Member { process_id: ProcessId::default(), level_max: 9, ..member(3, "+c") };
-        let mut current = list("a b").with(unmet);
-        for (id, level_max, expected) in [(1, 3, 1), (2, 4, 1), (3, 2, 2), (3, 3, 3), (1, 2, 3)] {
-            let known = current.get(NodeId(id)).expect("it stays").clone();
-            let update = Member { level_max, process_id: STARTED_ONCE, ..known };
-            let updates = BTreeMap::from([(update.id, update)]);
-            current = current.with_updates(&updates);
-            assert_eq!(current.level, expected, "{current:?}");
-        }
     }
 
     #[test]

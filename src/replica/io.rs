@@ -7,6 +7,7 @@ pub use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResul
 pub use crate::kv::page::{Listed, Page};
 pub use crate::kv::range::KeyRange;
 pub use crate::kv::store::Store;
+pub use crate::kv::tokens::{StoredToken, TOKENS_LEVEL, TokenChange, Tokens};
 use crate::raft::message::{Envelope, JoinError};
 pub use crate::raft::message::{RemoveError, TransferError};
 pub use crate::raft::raft::Config as RaftConfig;
@@ -24,7 +25,8 @@ pub struct Ticket(pub u64);
 /// A client's request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// Change the data.
+    /// Change the data. A command of a new format level must follow a [`Request::Barrier`], because this node may
+    /// refuse it by what it knows.
     Write(Write),
     /// Read one key.
     Read {
@@ -60,7 +62,8 @@ pub enum Request {
 
 impl Request {
     /// Whether this node may answer from its applied state, however old that is.
-    pub(super) fn is_stale(&self) -> bool {
+    #[must_use]
+    pub fn is_stale(&self) -> bool {
         matches!(
             self,
             Request::Read { consistency: Consistency::Stale, .. }
@@ -126,6 +129,8 @@ pub enum Outcome {
     Removed,
     /// The member was not removed.
     NotRemoved(RemoveError),
+    /// The write had no effect, because these members are not known to support its format level.
+    NodesTooOld(Vec<String>),
     /// The request certainly had no effect and never will. Retrying is safe.
     NotApplied(NotApplied),
     /// The request may have reached the leader, but its result was not known by the deadline.

@@ -20,6 +20,7 @@ mod cluster;
 mod expiry;
 pub mod io;
 mod leadership;
+mod level;
 mod memory;
 mod needs_space;
 mod proposals;

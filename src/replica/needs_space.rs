@@ -26,6 +26,8 @@ fn command_grows(store: &Store, command: &Command) -> bool {
         Command::Transaction(Transaction { then, otherwise, .. }) => {
             branch_grows(store, then) || otherwise.as_ref().is_some_and(|other| branch_grows(store, other))
         }
+        // The tokens are bounded, and a leaked one must be replaceable on a full disk.
+        Command::Token(_) => false,
         Command::Delete { .. } | Command::DeletePrefix { .. } | Command::Expire { .. } | Command::Tick => {
             false
         }

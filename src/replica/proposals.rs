@@ -1,7 +1,7 @@
 //! How writes get into the log: the leader proposes them, and every other node forwards them to the leader.
 
 use crate::kv::command::Write;
-use crate::kv::payload::{Payload, deadline_of, idempotency_key_of, stamp};
+use crate::kv::payload::{Payload, deadline_of, idempotency_key_of, level_of, stamp};
 use crate::limits::STANDSTILL_MS;
 use crate::raft::message::Message;
 use crate::raft::raft::ProposeError;
@@ -55,7 +55,7 @@ impl<S: NodeStorage> Replica<S> {
         let time = self.clock.read(now);
         while self.is_leading() && !self.raft.is_transferring() {
             self.propose_placeholders(now, time)?;
-            let forwarded = self.propose_forwarded(time)?;
+            let forwarded = self.propose_forwarded(now, time)?;
             let own = self.propose_own(now, time)?;
             if !forwarded && !own {
                 break;
@@ -65,13 +65,13 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Handles the next forwarded write. Returns whether one left the queue: it was appended, refused or dropped.
-    fn propose_forwarded(&mut self, time: LogicalTime) -> Result<bool, StorageError> {
+    fn propose_forwarded(&mut self, now: Millis, time: LogicalTime) -> Result<bool, StorageError> {
         let Some(mut payload) = self.leadership.take_held() else { return Ok(false) };
         if deadline_of(&payload).is_some_and(|deadline| time - deadline > STANDSTILL_MS) {
             // The network or a node stalled. The client has given up, and other clients may have written newer values.
             return Ok(true);
         }
-        match self.propose_write(&mut payload, time)? {
+        match self.propose_write(now, &mut payload, time)? {
             Proposal::Appended(_) => {}
             // `refuse` only records the ID. `propose_placeholders` appends the entry that tells the origin.
             Proposal::DiskFull => self.leadership.refuse(&payload),
@@ -87,7 +87,7 @@ impl<S: NodeStorage> Replica<S> {
     fn propose_own(&mut self, now: Millis, time: LogicalTime) -> Result<bool, StorageError> {
         let Some(seq) = self.writes.next_to_offer(now) else { return Ok(false) };
         let mut payload = std::mem::take(self.writes.payload_mut(seq));
-        let proposal = self.propose_write(&mut payload, time)?;
+        let proposal = self.propose_write(now, &mut payload, time)?;
         *self.writes.payload_mut(seq) = payload;
         match proposal {
             Proposal::Appended(_) => self.writes.mark_offered(seq),
@@ -106,7 +106,15 @@ impl<S: NodeStorage> Replica<S> {
     ///
     /// Once the placeholder is applied, the write can never take effect, even if it is in an earlier leader's log. The
     /// origin of the write then reports the refusal to its client.
-    fn propose_write(&mut self, payload: &mut [u8], time: LogicalTime) -> Result<Proposal, StorageError> {
+    fn propose_write(
+        &mut self,
+        now: Millis,
+        payload: &mut [u8],
+        time: LogicalTime,
+    ) -> Result<Proposal, StorageError> {
+        if level_of(payload) > self.raft.configuration().level {
+            return self.propose_at_new_level(now, payload, time);
+        }
         if self.out_of_memory(payload.len()).next().is_some()
             && let Ok(Payload { id, write, .. }) = Payload::decode(payload)
             && self.grows(&write)
@@ -200,9 +208,11 @@ impl<S: NodeStorage> Replica<S> {
     /// attempt, or has proposed it as the current leader. If such a retry were refused, the client would wrongly
     /// conclude that nothing was written. A follower does not recognize the retry until it has applied the first attempt.
     fn grows(&self, write: &Write) -> bool {
-        let is_proposed = |key: &String| {
-            self.leadership.idempotency_keys.iter().any(|(_, proposed)| **proposed == *key.as_bytes())
-        };
-        !write.idempotency_key.as_ref().is_some_and(is_proposed) && grows(&self.store, write)
+        !write.idempotency_key.as_ref().is_some_and(|key| self.is_proposed(key)) && grows(&self.store, write)
+    }
+
+    /// Whether this leader has proposed a write with this idempotency key that is not applied yet.
+    pub(super) fn is_proposed(&self, key: &str) -> bool {
+        self.leadership.idempotency_keys.iter().any(|(_, proposed)| **proposed == *key.as_bytes())
     }
 }

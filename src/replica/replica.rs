@@ -16,6 +16,7 @@ use crate::replica::cluster::membership::MembershipState;
 use crate::replica::cluster::requests::ClusterRequests;
 use crate::replica::io::{Item, NotApplied, Outcome, Reply, Request, Ticket, TurnOutput};
 use crate::replica::leadership::Leadership;
+use crate::replica::level::Levels;
 use crate::replica::reads::{Reads, before_first_context};
 use crate::replica::restore::{Restoring, restore};
 use crate::replica::snapshots::Snapshots;
@@ -78,11 +79,15 @@ pub struct Replica<S: NodeStorage> {
     pub(super) leadership: Leadership,
     /// The unhealthy members, from the leader's last heartbeat. Cleared when `term_and_leader` changes.
     pub(super) leader_troubles: Vec<Trouble>,
+    /// When the last message from a leader arrived.
+    pub(super) leader_heard_at: Option<Millis>,
 
     /// This node's own description, and its search for a cluster while it is new.
     pub(super) bootstrap: Bootstrap,
     /// The cluster that this node belongs to, and what its peers have said about themselves.
     pub(super) membership: MembershipState,
+    /// What peers have said about format levels.
+    pub(super) levels: Levels,
     /// The cluster has removed this node. Never reset: the node stops once `replies` is empty.
     pub(super) is_removed: bool,
     /// A clean shutdown has begun. Never reset.
@@ -124,6 +129,7 @@ impl<S: NodeStorage> Replica<S> {
             leadership: Leadership::default(),
             cluster_requests: ClusterRequests::default(),
             is_removed: raft.storage().is_removed(),
+            levels: Levels::new(config.bootstrap.own.level_max),
             bootstrap: Bootstrap::new(config.bootstrap, config.digest, now),
             membership: MembershipState::default(),
             clock: Clock::starting_at(store.logical_time(), now),
@@ -131,6 +137,7 @@ impl<S: NodeStorage> Replica<S> {
             keys_per_turn: config.keys_per_turn,
             term_and_leader: (raft.term(), raft.leader()),
             leader_troubles: Vec::new(),
+            leader_heard_at: None,
             state_bytes_max: None,
             memory: None,
             snapshots: Snapshots::new(config.snapshot_log_bytes),
@@ -188,6 +195,9 @@ impl<S: NodeStorage> Replica<S> {
         self.compare_configuration(from)?;
         self.check_leader_change();
         let is_from_leader = to == self.raft.id() && self.term_and_leader == (term, Some(from));
+        if is_from_leader {
+            self.leader_heard_at = Some(now);
+        }
         if is_from_leader && let Some((time, troubles)) = heartbeat {
             self.leader_troubles = troubles;
             if time > LogicalTime::default() {
@@ -228,6 +238,11 @@ impl<S: NodeStorage> Replica<S> {
         assert!(!waits, "{ticket:?} is waiting already; each request needs its own ticket");
         if let Some(reason) = self.refusal(now, &request, deadline) {
             return self.answer(ticket, Outcome::NotApplied(reason));
+        }
+        if let Request::Write(write) = &request
+            && let Some(outcome) = self.level_refusal(write)
+        {
+            return self.answer(ticket, outcome);
         }
         let taken = match request {
             Request::Write(write) => self.writes.add(ticket, write, deadline),

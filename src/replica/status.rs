@@ -60,6 +60,23 @@ impl<S: NodeStorage> Replica<S> {
         troubles
     }
 
+    /// When this node last heard from a leader. On the leader: from a majority.
+    #[must_use]
+    pub fn last_contact(&self, now: Millis) -> Option<Millis> {
+        self.raft.majority_heard_at(now).or(self.leader_heard_at)
+    }
+
+    /// Whether this node knows of committed entries that it has not applied, or the leader reports that it lags.
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        self.store.applied_index() < self.raft.commit_index()
+            || self.raft.falls_behind()
+            || self
+                .leader_troubles
+                .iter()
+                .any(|trouble| trouble.id == self.raft.id() && trouble.lag.is_some())
+    }
+
     /// This node's part in its cluster.
     pub(super) fn member_status(&self) -> MemberStatus {
         let members = self.raft.configuration();

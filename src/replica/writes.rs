@@ -8,7 +8,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::kv::command::{Command, Transaction, Write};
+use crate::kv::command::{Command, Operation, Requirement, Transaction, Write};
 use crate::kv::payload::{Payload, is_same_write, stamp_deadline};
 use crate::kv::session::WriteId;
 use crate::limits::{FORWARD_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX};
@@ -55,6 +55,21 @@ struct PendingWrite {
 pub(crate) fn placeholder(reason: NotApplied) -> Command {
     let otherwise = (reason == NotApplied::OutOfMemory).then(Vec::new);
     Command::Transaction(Transaction { otherwise, ..Transaction::default() })
+}
+
+/// The placeholder for a write whose format level the cluster cannot use. Its conditions name the members that are too
+/// old, if that is the reason.
+pub(crate) fn level_placeholder(old_nodes: Vec<String>) -> Command {
+    let conditions = old_nodes.into_iter().map(|name| (name, Requirement::Absent)).collect();
+    let otherwise = Some(vec![Operation::Get { key: "level".into() }]);
+    Command::Transaction(Transaction { conditions, then: Vec::new(), otherwise })
+}
+
+/// The members that a [`level_placeholder`] names, if it is one and names any.
+fn old_nodes_in(command: &Command) -> Option<Vec<String>> {
+    let Command::Transaction(Transaction { conditions, .. }) = command else { return None };
+    let names: Vec<String> = conditions.iter().map(|(name, _)| name.clone()).collect();
+    (!names.is_empty() && *command == level_placeholder(names.clone())).then_some(names)
 }
 
 impl Writes {
@@ -176,8 +191,11 @@ impl Writes {
     ) {
         // The outcome for a write that can never take effect. If the applied entry is a `placeholder`, that gives the
         // reason.
-        let overtaken = || {
+        let overtaken = |has_same_id: bool| {
             let command = Payload::decode(payload).map(|payload| payload.write.command);
+            if has_same_id && let Some(names) = command.as_ref().ok().and_then(old_nodes_in) {
+                return Outcome::NodesTooOld(names);
+            }
             let mut reasons = [NotApplied::DiskFull, NotApplied::OutOfMemory].into_iter();
             let reason = reasons.find(|reason| command == Ok(placeholder(*reason)));
             Outcome::NotApplied(reason.unwrap_or(NotApplied::TooLate))
@@ -185,7 +203,7 @@ impl Writes {
         while let Some((&oldest, write)) = self.waiting.range(..=seq).next() {
             let is_applied = oldest == seq && is_same_write(&write.payload, payload);
             // The outcome may hold megabytes, so it is moved, not cloned.
-            let outcome = outcome.take_if(|_| is_applied).unwrap_or_else(overtaken);
+            let outcome = outcome.take_if(|_| is_applied).unwrap_or_else(|| overtaken(oldest == seq));
             replies.extend(self.remove(oldest).ticket.map(|ticket| Reply { ticket, revision, outcome }));
         }
     }

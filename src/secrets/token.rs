@@ -17,7 +17,7 @@ pub struct Token(String);
 
 /// The SHA-256 of a token. It is not secret, because the token cannot be computed from it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TokenHash([u8; 32]);
+pub struct TokenHash(pub [u8; 32]);
 
 impl Token {
     /// Generates a token.
@@ -30,6 +30,13 @@ impl Token {
     #[must_use]
     pub fn root(secret: &Secret) -> Token {
         Token::new(secret.derive("root token 1"))
+    }
+
+    /// The token that proves possession of the secret. It counts as root, cannot be removed, and is never written to a
+    /// file.
+    #[must_use]
+    pub fn of_secret(secret: &Secret) -> Token {
+        Token::new(secret.derive("secret token 1"))
     }
 
     fn new(bits: [u8; 32]) -> Token {

@@ -57,7 +57,8 @@ impl Backups {
         let mut piece = Vec::new();
         replica.begin_backup();
         let store = replica.store();
-        let writer = BackupWriter::begin(store.applied_index(), store.key_count(), time, &mut piece);
+        let writer =
+            BackupWriter::begin(store.applied_index(), store.key_count(), store.tokens(), time, &mut piece);
         self.current = Some(Backup { id, writer, piece, is_ready: false });
     }
 

@@ -26,6 +26,8 @@ pub(super) struct ClientSocket {
     pub(super) tickets: Vec<Ticket>,
     /// The requests in `tickets` are writes to the store. This is not about writing to the socket.
     is_writing: bool,
+    /// A request waits until its token is confirmed. Later ones must not overtake it.
+    pub(super) is_held: bool,
     /// Set if the last response is a stream.
     stream: Option<Stream>,
     /// The connection is in the table's `readable` list. It is read once in a turn.
@@ -60,6 +62,7 @@ impl ClientSocket {
             read_at: Millis(0),
             tickets: Vec::new(),
             is_writing: false,
+            is_held: false,
             stream: None,
             is_listed: false,
             is_queued: false,
@@ -132,7 +135,7 @@ impl ClientSocket {
     /// order, and the order among reads does not matter.
     pub(super) fn has_call(&self) -> bool {
         let is_next = |call: &Call| self.tickets.is_empty() || self.is_writing == is_write(call);
-        self.calls.front().is_some_and(|(_, call)| is_next(call))
+        !self.is_held && self.calls.front().is_some_and(|(_, call)| is_next(call))
     }
 
     /// Takes the next request that may start, with the time at which it was read.
@@ -266,7 +269,7 @@ mod tests {
 
     /// A connection that watches all keys.
     fn watching() -> ClientSocket {
-        let (mut socket, Call { id, action }, _) = asked("/v1/storage/keys?watch");
+        let (mut socket, Call { id, action, .. }, _) = asked("/v1/storage/keys?watch");
         let Action::Submit { render: Render::Watch(watch), .. } = action else { panic!("{action:?}") };
         socket.begin_stream(TICKET);
         socket.connection.respond(NOW, id, watch.stream.response(Index(0)));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use crate::api::{Action, Render};
+use crate::api::{Action, Grant, Render};
 use crate::http::response::Response;
 use crate::limits::{
     CLIENT_IDLE_MS_MIN, CLIENT_READ_BYTES_PER_TURN_MAX, CLIENT_WRITE_BYTES_PER_TURN_MAX,
@@ -70,7 +70,9 @@ pub(super) struct PendingRequest {
     /// How long the request may have waited unread during a standstill.
     pub(super) standstill_ms: u64,
     /// How to render the replica's reply. `None`: the replica was not asked, or the stream has started.
-    render: Option<Render>,
+    pub(super) render: Option<Render>,
+    /// See [`Call::revocable`].
+    pub(super) revocable: Option<Rc<Grant>>,
 }
 
 impl Clients {
@@ -214,7 +216,7 @@ impl Clients {
     pub fn take_call(&mut self) -> Option<(Ticket, Action)> {
         while let Some(key) = self.with_calls.pop_front() {
             let Some(client) = self.table.get_mut(key) else { continue };
-            let Some((read_at, Call { id: call, action })) = client.take_call() else { continue };
+            let Some((read_at, Call { id: call, action, revocable })) = client.take_call() else { continue };
             let ticket = Ticket(self.next_ticket);
             self.next_ticket += 1;
             client.tickets.push(ticket);
@@ -222,10 +224,18 @@ impl Clients {
                 client.set_send_timeout(self.context.limits.stall_timeout_ms);
             }
             let standstill_ms = self.standstill.standstill_ms(read_at);
-            self.waiting.insert(ticket, PendingRequest { client: key, call, standstill_ms, render: None });
+            self.waiting
+                .insert(ticket, PendingRequest { client: key, call, standstill_ms, render: None, revocable });
             return Some((ticket, action));
         }
         None
+    }
+
+    /// Sets whether the later requests of this request's connection must wait.
+    pub(super) fn set_held(&mut self, ticket: Ticket, is_held: bool) {
+        if let Some((_, client)) = self.streaming(ticket) {
+            client.is_held = is_held;
+        }
     }
 
     /// Records how to render the replica's reply to a request.

@@ -15,6 +15,7 @@ mod client_socket;
 mod memory;
 
 mod requests;
+mod revocation;
 mod setup;
 mod status_tracker;
 mod systemd;

@@ -21,6 +21,7 @@ use crate::server::backup::Backups;
 use crate::server::client::ClientContext;
 use crate::server::clients::Clients;
 use crate::server::requests::HUB_TICKET;
+use crate::server::revocation::{RENEWAL_TICKET, Revocation};
 use crate::server::setup::NodeSetup;
 use crate::server::status_tracker::StatusTracker;
 use crate::util::time::Millis;
@@ -89,6 +90,7 @@ pub struct Node<S: NodeStorage> {
     /// The backup that is being sent to a client.
     pub backups: Backups,
     pub(super) tracker: StatusTracker,
+    pub(super) revocation: Revocation,
     /// Bytes of the node's own snapshot that are written in one turn.
     snapshot_bytes: usize,
     /// When maintenance is due.
@@ -144,12 +146,14 @@ impl<S: NodeStorage> Node<S> {
             context,
             turns: TurnTimes::default(),
             tracker,
+            revocation: Revocation::default(),
             step: Step::Read,
             now,
             is_asked_to_stop: false,
             stop_by: None,
         };
         node.publish_status();
+        node.adopt_tokens();
         Ok(node)
     }
 
@@ -204,6 +208,7 @@ impl<S: NodeStorage> Node<S> {
                 Step::Answer
             }
             Step::Answer => {
+                self.adopt_tokens();
                 self.answer_all();
                 self.advance_streams();
                 self.replica.drain_immediate(self.now, &mut self.messages)?;
@@ -229,6 +234,7 @@ impl<S: NodeStorage> Node<S> {
 
     fn read(&mut self) {
         self.peers.read(self.now);
+        self.renew_trust();
         self.clients.read(self.now);
         // This comes last, so that requests that arrived before the signal are answered.
         if std::mem::take(&mut self.is_asked_to_stop) {
@@ -250,7 +256,7 @@ impl<S: NodeStorage> Node<S> {
             Some(PeerEvent::Lost { peer }) => self.replica.handle_peer_lost(self.now, peer),
             None => {
                 let Some((ticket, action)) = self.clients.take_call() else { return Ok(false) };
-                self.start_request(ticket, action);
+                self.admit(ticket, action);
             }
         }
         Ok(true)
@@ -308,6 +314,7 @@ impl<S: NodeStorage> Node<S> {
         for ticket in std::mem::take(&mut self.clients.cancelled) {
             self.replica.cancel(ticket);
             self.hub.remove(ticket);
+            self.revocation.held.remove(&ticket);
             self.backups.forget(ticket, &mut self.replica);
         }
     }
@@ -336,6 +343,7 @@ impl<S: NodeStorage> Node<S> {
             self.peers.next_deadline(),
             self.clients.next_deadline(),
             self.hub.next_deadline(),
+            self.renewal_deadline(),
             self.stop_by,
             Some(self.maintenance_at),
         ];
@@ -361,6 +369,7 @@ impl<S: NodeStorage> Node<S> {
         self.backups.abort(&mut self.replica, &mut self.clients);
         self.clients.start_shutdown(self.now);
         self.replica.cancel(HUB_TICKET);
+        self.replica.cancel(RENEWAL_TICKET);
         self.hub.end_waits();
         self.replica.start_shutdown(self.now);
     }

@@ -4,7 +4,7 @@
 use crate::api::action::{Stream, Wait, WaitTarget, Watch};
 use crate::api::{
     Action, Member, NodeView, Render, describe, given_up, no_such_node, render, render_ready, render_remove,
-    render_transfer,
+    render_tokens, render_transfer,
 };
 use crate::http::problem::Problem;
 use crate::http::response::Response;
@@ -21,7 +21,7 @@ use crate::watch::{Outlets, WaitOutcome};
 pub(super) const HUB_TICKET: Ticket = Ticket(0);
 
 impl<S: NodeStorage> Node<S> {
-    /// Starts a request that has been received completely.
+    /// Starts a request that was admitted.
     pub(super) fn start_request(&mut self, ticket: Ticket, action: Action) {
         match action {
             Action::Submit { request, timeout_ms, render } => {
@@ -67,7 +67,7 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    fn deadline(&self, timeout_ms: Option<u64>, standstill_ms: u64) -> Millis {
+    pub(super) fn deadline(&self, timeout_ms: Option<u64>, standstill_ms: u64) -> Millis {
         let timeout_ms = timeout_ms.unwrap_or(self.context.limits.request_timeout_ms);
         self.now.after(timeout_ms.saturating_sub(standstill_ms))
     }
@@ -121,7 +121,9 @@ impl<S: NodeStorage> Node<S> {
     /// Turns the replica's replies into responses.
     pub(super) fn answer_all(&mut self) {
         for reply in std::mem::take(&mut self.replies) {
-            self.answer(reply);
+            if let Some(reply) = self.take_barrier_reply(reply) {
+                self.answer(reply);
+            }
         }
     }
 
@@ -140,6 +142,7 @@ impl<S: NodeStorage> Node<S> {
             Render::Watch(watch) if can_begin => return self.begin_stream(*watch, ticket),
             Render::Wait(wait) if can_begin => return self.begin_wait(wait, reply),
             Render::Backup(stream) if can_begin => return self.begin_backup(&stream, ticket),
+            Render::Tokens if can_begin => render_tokens(&self.context.access, self.replica.store().tokens()),
             Render::Ready { verbose } => render_ready(verbose, &reply, &self.view()),
             // `GivenUp`: `keva recover` has made a new cluster that replaces this one.
             _ if reply.outcome == Outcome::NotApplied(NotApplied::GivenUp) => given_up(&self.view()),
@@ -150,7 +153,7 @@ impl<S: NodeStorage> Node<S> {
         self.respond(ticket, response);
     }
 
-    fn render(&self, how: Render, reply: Reply) -> Response {
+    pub(super) fn render(&self, how: Render, reply: Reply) -> Response {
         render(how, reply, self.tracker.leader(), self.replica.logical_now(self.now))
     }
 
@@ -280,11 +283,11 @@ impl<S: NodeStorage> Node<S> {
         self.respond(ticket, response);
     }
 
-    fn refuse(&mut self, ticket: Ticket, problem: &Problem) {
+    pub(super) fn refuse(&mut self, ticket: Ticket, problem: &Problem) {
         self.respond(ticket, problem.to_response());
     }
 
-    fn respond(&mut self, ticket: Ticket, response: Response) {
+    pub(super) fn respond(&mut self, ticket: Ticket, response: Response) {
         self.clients.respond(self.now, ticket, response);
     }
 }

@@ -218,6 +218,7 @@ impl<S> NodeSetup<'_, S> {
         let host = if has_address { &self.node.address } else { &self.node.identity };
         let https_address = (!allows_plain_http).then(|| host_and_port(host, self.node.user_port));
         Access::guarded(tokens.chain(self.config.secrets.iter().map(root)), anonymous, https_address)
+            .with_secrets(self.config.secrets.iter().map(|secret| Token::of_secret(secret).hash()))
     }
 }
 

@@ -11,14 +11,15 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use keva::config::NodeConfig;
 use keva::kv::payload::Payload;
 use keva::kv::store::Store;
 use keva::peer::frame::{FRAME_PREFIX_BYTES, decode_frame, encode_frame};
 use keva::peer::greeting::Greeting;
 use keva::peer::seal::Seal;
-use keva::raft::members::{Configuration, LEVEL};
+use keva::raft::members::{Configuration, LEVEL, Member};
 use keva::raft::message::Envelope;
-use keva::raft::types::{EntryId, Index, Term};
+use keva::raft::types::{EntryId, Index, NodeId, ProcessId, Term};
 use keva::secrets::{Keyring, Secret};
 use keva::util::rng::Rng;
 use serde::{Deserialize, Serialize};
@@ -191,7 +192,9 @@ fn check_contents(samples: &Samples) {
     assert_eq!(Configuration::decode(&newer), Ok(members));
     for old in &samples.payloads {
         let payload = Payload::decode(old).expect("commands stay");
-        level_1::check_command(old);
+        if payload.write.command.level() == 1 {
+            level_1::check_command(old);
+        }
         assert_eq!(payload.encode(), old[..]);
     }
     for old in &samples.states {
@@ -222,6 +225,17 @@ fn formats_only_grow() {
         check_contents(&samples);
         check_files(&samples);
     }
+}
+
+/// A leader of level 1 raises the level as soon as every member's `level_max` allows it, and then cannot read its own entry.
+#[test]
+fn an_old_leader_sees_no_reason_to_raise_the_level() {
+    let member = NodeConfig::anywhere("host1").member(NodeId(1), ProcessId::default());
+    assert_eq!(member.level_max, LEVEL);
+    let mut sent = serde_json::to_value(member).expect("plain data");
+    assert_eq!(sent["level_max"], 1);
+    sent.as_object_mut().expect("it has fields").remove("level_supported");
+    assert_eq!(serde_json::from_value::<Member>(sent).expect("as level 1 writes it").level_max, 1);
 }
 
 #[test]

@@ -125,7 +125,7 @@ fn check_action(action: &Action) {
 /// Responds to all calls of the connection and takes its output.
 fn run(client: &mut Client) {
     loop {
-        while let Some(Call { id, action }) = client.connection.next_call(client.now) {
+        while let Some(Call { id, action, .. }) = client.connection.next_call(client.now) {
             check_action(&action);
             client.calls.push(format!("{action:?}"));
             let response = client.node.answer(action);

@@ -10,6 +10,7 @@ use keva::util::time::LogicalTime;
 
 use crate::bytes::{below, input, noise, number, one_in, pick};
 use crate::driver::{bounded, drive};
+use support::commands::{put_token, remove_token};
 
 /// `serde` reserves at most this much for a length whose bytes are missing.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
@@ -69,7 +70,9 @@ fn transaction(rng: &mut Rng) -> Transaction {
 /// A command of any kind.
 pub(crate) fn command(rng: &mut Rng) -> Command {
     let (key, condition, ttl_ms) = (key(rng), condition(rng), ttl(rng));
-    match rng.range(0, 10) {
+    match rng.range(0, 12) {
+        10 if one_in(rng, 2) => remove_token(&key),
+        10 | 11 => put_token(&key, &below(rng, 9).to_string(), &[&key], one_in(rng, 2)),
         0 | 1 => Command::Delete { key, condition },
         2 => Command::Append {
             key,
@@ -115,6 +118,8 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
         b"Transaction",
         b"Expire",
         b"Tick",
+        b"Token",
+        b"Remove",
         b"Get",
         b"Value",
         b"Revisions",

@@ -347,7 +347,7 @@ fn clients_that_do_not_read() {
     let mut client = Client::new();
     client.feed(put("k", &"x".repeat(VALUE_BYTES_MAX)));
     client.connection.receive(client.now, get("k").as_bytes());
-    let Call { id, action } = client.next_call().unwrap();
+    let Call { id, action, .. } = client.next_call().unwrap();
     let response = client.node.answer(action);
     client.connection.respond(Millis(5_000), id, response);
     assert_eq!(client.connection.next_deadline(), Millis(35_000));

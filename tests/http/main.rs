@@ -11,5 +11,6 @@ mod pages;
 mod rights;
 mod rules;
 mod summary;
+mod tokens;
 mod transactions;
 mod writes;

@@ -135,6 +135,7 @@ fn paths_and_methods() {
             .unwrap()
             .replace("KEY", "{key}")
             .replace("NODE", "{name}")
+            .replace("NAME", "{name}")
             .replace("TOPIC", "{topic}");
         assert!(document.0["paths"].get(&path).is_some(), "{path} is not in the document");
     }

@@ -45,9 +45,12 @@ enum Needs {
     /// To read, or write, everything.
     ReadAll,
     WriteAll,
+    /// To be root. Without a secret, a token of keva.toml that may write everything counts as root.
+    Root,
 }
 
 const TXN: &str = "/v1/storage/txn";
+const TOKEN_BODY: &str = r#"{"sha256":"0707070707070707070707070707070707070707070707070707070707070707"}"#;
 
 /// Every path and method of the API's own description, with a request for it.
 const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
@@ -65,6 +68,9 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("POST", "/v1/cluster/leader", "/v1/cluster/leader", "", Needs::WriteAll),
     ("DELETE", "/v1/cluster/members/{name}", "/v1/cluster/members/a", "", Needs::WriteAll),
     ("POST", "/v1/cluster/members/{name}", "/v1/cluster/members/a?delete", "", Needs::WriteAll),
+    ("GET", "/v1/access", "/v1/access", "", Needs::Root),
+    ("PUT", "/v1/access/{name}", "/v1/access/app", TOKEN_BODY, Needs::Root),
+    ("DELETE", "/v1/access/{name}", "/v1/access/app", "", Needs::Root),
     ("GET", "/v1/snapshot", "/v1/snapshot", "", Needs::ReadAll),
     ("GET", "/v1/storage/key/{key}", "/v1/storage/key/app/k", "", Needs::Read),
     ("GET", "/v1/storage/key/{key}", "/v1/storage/key/%61pp%2Fk", "", Needs::Read),
@@ -140,7 +146,9 @@ fn every_request_needs_its_right() {
             for is_anonymous in [false, true] {
                 let headers = if is_anonymous { String::new() } else { bearer(&token) };
                 let answer = ask(Some(rights), is_anonymous, &headers);
-                if allowed.contains(needs) {
+                if *needs == Needs::Root && allowed.contains(&Needs::WriteAll) && !is_anonymous {
+                    assert_eq!(answer.1, 1, "{method} {target} reaches the node");
+                } else if allowed.contains(needs) {
                     assert!(status(&answer.0) < 400, "{method} {target} {body} by {rights:?}: {}", answer.0);
                 } else {
                     refused(answer, if is_anonymous { 401 } else { 403 }, &format!("{rights:?}"));

@@ -11,5 +11,6 @@ mod parts;
 mod payloads;
 mod snapshots;
 mod strategies;
+mod tokens;
 mod transactions;
 mod writes;

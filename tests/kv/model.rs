@@ -11,6 +11,7 @@ use keva::kv::payload::Payload;
 use keva::kv::range::KeyRange;
 use keva::kv::restore::Restore;
 use keva::kv::store::Store;
+use keva::kv::tokens::{StoredToken, TokenChange};
 use keva::limits::IDEMPOTENCY_MS_MIN;
 use keva::raft::types::Index;
 use keva::util::time::LogicalTime;
@@ -38,6 +39,7 @@ type Keys = BTreeMap<String, Key>;
 struct Model {
     keys: Keys,
     time: u64,
+    tokens: BTreeMap<String, (Index, StoredToken)>,
     /// By idempotency key: the time, the command, its revision and its outcome.
     names: BTreeMap<String, (u64, Command, u64, Applied)>,
 }
@@ -99,11 +101,31 @@ impl Model {
                 Applied::Written
             }
             Command::Tick => Applied::Written,
+            Command::Token(change) => {
+                self.change_token(Index(revision), change).map_or_else(refused, |()| Applied::Written)
+            }
         };
         if !matches!(outcome, Applied::Refused(_)) {
             self.keys = keys;
         }
         outcome
+    }
+
+    /// `None`: refused.
+    fn change_token(&mut self, revision: Index, change: &TokenChange) -> Option<()> {
+        let (new, replace) = match change {
+            TokenChange::Put { token, replace } => (token, *replace),
+            TokenChange::Remove { name } => return self.tokens.remove(name).map(drop),
+        };
+        let is_in_the_way = |(_, old): &(Index, StoredToken)| match old.name == new.name {
+            true => old.sha256 != new.sha256 && !replace,
+            false => old.sha256 == new.sha256,
+        };
+        if self.tokens.values().any(is_in_the_way) {
+            return None;
+        }
+        self.tokens.entry(new.name.clone()).or_insert((revision, new.clone())).1 = new.clone();
+        Some(())
     }
 
     fn set(
@@ -313,6 +335,7 @@ impl Run {
         let range = KeyRange::default();
         let items = self.store.range(&range).map(|(key, item)| (key.to_owned(), item.clone()));
         assert_eq!(keys_of(items), self.model.keys);
+        assert!(self.store.tokens().iter().eq(self.model.tokens.values()));
         assert_eq!(self.store.logical_time().0, self.model.time);
         let mut ends: Vec<_> =
             self.model.keys.iter().filter_map(|(key, item)| Some((item.end?, key))).collect();
@@ -345,9 +368,9 @@ impl Run {
         let Some((_, bytes)) = &mut self.draft else { return };
         let before = bytes.len();
         let is_whole = self.store.write_snapshot(bytes, budget);
-        // A slice exceeds its budget by one piece at most: an item, a record, the header with the sessions, or the
-        // trailer.
-        let piece = (HEADER_BYTES + 3 * SESSION_BYTES).max(largest_part(self.longest_value));
+        // A slice exceeds its budget by one piece at most: an item, a record, the header with the sessions and
+        // tokens, or the trailer.
+        let piece = (HEADER_BYTES + 3 * (SESSION_BYTES + 64)).max(largest_part(self.longest_value));
         assert!(bytes.len() - before < budget.saturating_add(piece + 8), "{budget}: {piece}");
         if !is_whole {
             return;

@@ -181,8 +181,10 @@ fn payloads_that_are_cut_or_damaged_are_refused() {
     let good = raw(&put("k", "v"), 1);
     assert!(Payload::decode(&good).is_ok());
     let mut newer = good.clone();
-    newer[32] = 2;
-    assert_eq!(Payload::decode(&newer), Err(PayloadError::Version(2)));
+    for (version, error) in [(2, PayloadError::Header), (3, PayloadError::Version(3))] {
+        newer[32] = version;
+        assert_eq!(Payload::decode(&newer), Err(error));
+    }
     for at in [0, 8, 16] {
         let mut zero = good.clone();
         zero[at] = 0;

@@ -7,6 +7,8 @@ use proptest::collection::vec;
 use proptest::option::weighted;
 use proptest::prelude::*;
 
+use support::commands::{put_token, remove_token};
+
 /// What commands are made of.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Inputs {
@@ -81,6 +83,9 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
         1 => vec((key(), (0..=inputs.pick(40, COUNTER_MAX)).prop_map(Index)), 1..9)
             .prop_map(|keys| Command::Expire { keys }),
         1 => Just(Command::Tick),
+        1 => ("[a-c]", "[0-3]", key(), any::<bool>())
+            .prop_map(|(name, token, prefix, replace)| put_token(&name, &token, &[&prefix], replace)),
+        1 => "[a-c]".prop_map(|name| remove_token(&name)),
     ]
     .boxed()
 }

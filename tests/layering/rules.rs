@@ -123,7 +123,10 @@ const IMPORTS: &[(&str, &[&str])] = &[
         ],
     ),
     ("cli", &["config", "secrets", "logging", "util", "limits"]),
-    ("stopped", &["cli", "storage", "replica", "raft", "kv", "api::backup", "config", "util", "limits"]),
+    (
+        "stopped",
+        &["cli", "storage", "replica", "raft", "kv", "api::backup", "config", "secrets", "util", "limits"],
+    ),
 ];
 
 /// A broken rule.

@@ -205,21 +205,21 @@ fn a_new_process_is_listed_at_once() {
     let up = cluster.up();
     introduce(&mut cluster, follower, 6, &up);
     let process_id = introduce(&mut cluster, follower, 7, &[first]);
-    assert_eq!(listed(&cluster, first), (Some(process_id), LEVEL));
+    assert_eq!(listed(&cluster, first), (Some(process_id), 1));
 
     cluster.run_until("all nodes have that configuration", |cluster| {
         cluster.up().iter().all(|id| listed(cluster, *id).0 == Some(process_id))
     });
     cluster.crash(first);
     let leader = next_leader(&mut cluster);
-    assert_eq!(listed(&cluster, leader), (Some(process_id), LEVEL));
+    assert_eq!(listed(&cluster, leader), (Some(process_id), 1));
 
     let others: Vec<NodeId> = cluster.up().into_iter().filter(|id| *id != leader).collect();
     let process_id = introduce(&mut cluster, follower, 8, &others);
     cluster.start(first);
     cluster.crash(leader);
     let leader = next_leader(&mut cluster);
-    assert_eq!(listed(&cluster, leader), (Some(process_id), LEVEL));
+    assert_eq!(listed(&cluster, leader), (Some(process_id), 1));
 }
 
 /// A peer's latest process has only called this node, and an earlier one answers when this node dials. The peer is asked

@@ -401,7 +401,7 @@ fn write_command(rng: &mut Rng, command: &Command) -> Request {
             request.body = Some(transaction_json(transaction).to_string().into_bytes());
             request
         }
-        Command::Expire { .. } | Command::Tick => unreachable!("users cannot ask for it"),
+        Command::Expire { .. } | Command::Tick | Command::Token(_) => unreachable!("users do not ask for it"),
     }
 }
 

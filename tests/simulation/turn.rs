@@ -379,6 +379,7 @@ fn note_reply(env: &mut Env, outcome: &Outcome, is_later_term: bool, is_leader: 
         Outcome::OutcomeUnknown => env.mark(Mark::WriteUnknown),
         Outcome::Applied(_) | Outcome::Page(_) | Outcome::Count(_) | Outcome::Reached => {}
         Outcome::Removed | Outcome::NotRemoved(_) => {}
+        Outcome::NodesTooOld(_) => panic!("no client changes tokens"),
         Outcome::Transferred(_) => env.mark(Mark::TransferDone),
         Outcome::NotTransferred(_, TransferError::NoSuccessor) => env.mark(Mark::TransferImpossible),
         Outcome::NotTransferred(_, TransferError::Busy) => env.mark(Mark::TransferBusy),

@@ -1,7 +1,9 @@
 //! Short ways to build commands.
 
 use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction};
+use keva::kv::tokens::{StoredToken, TokenChange};
 use keva::raft::types::Index;
+use keva::secrets::TokenHash;
 
 pub fn put(key: &str, value: &str) -> Command {
     put_if(key, value, Condition::default())
@@ -46,6 +48,18 @@ pub fn delete_prefix(prefix: &str) -> Command {
 
 pub fn expire(keys: &[(&str, u64)]) -> Command {
     Command::Expire { keys: keys.iter().map(|(key, revision)| ((*key).into(), Index(*revision))).collect() }
+}
+
+/// Stores the token whose text is `token`.
+pub fn put_token(name: &str, token: &str, write: &[&str], replace: bool) -> Command {
+    let (sha256, write) =
+        (TokenHash::of(token.as_bytes()).0, write.iter().map(ToString::to_string).collect());
+    let token = StoredToken { name: name.into(), sha256, read: Vec::new(), write };
+    Command::Token(Box::new(TokenChange::Put { token, replace }))
+}
+
+pub fn remove_token(name: &str) -> Command {
+    Command::Token(Box::new(TokenChange::Remove { name: name.into() }))
 }
 
 /// A transaction without `otherwise`.

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use keva::api::action::{Wait, WaitTarget};
 use keva::api::{
-    Action, HostNames, Member, NodeView, Render, describe, no_such_node, render, render_ready, render_remove,
-    render_transfer,
+    Access, Action, HostNames, Member, NodeView, Render, describe, no_such_node, render, render_ready,
+    render_remove, render_tokens, render_transfer,
 };
 use keva::config::LimitSettings;
 use keva::http::response::Response;
@@ -111,6 +111,7 @@ impl TestNode {
         };
         let reply = reply(revision.0, outcome);
         match how {
+            Render::Tokens => render_tokens(&Access::default(), self.store.tokens()),
             Render::Remove { name } => render_remove(&name, reply.outcome, view),
             Render::Ready { verbose } => render_ready(verbose, &reply, view),
             Render::Wait(wait) => render(wait.into_render(), reply, None, self.time),
@@ -237,9 +238,10 @@ impl Client {
 
     /// Answers every call that the connection makes, and takes no output.
     pub fn answer_calls(&mut self) {
-        while let Some(Call { id, action }) = self.connection.next_call(self.now) {
+        while let Some(Call { id, action, .. }) = self.connection.next_call(self.now) {
             self.calls.push(format!("{action:?}"));
             let response = self.node.answer(action);
+            self.context.access.set_stored(self.node.store.tokens());
             self.connection.respond(self.now, id, response);
         }
     }

@@ -1,6 +1,6 @@
 //! Configurations for tests: nodes with small IDs, named n1, n2 and so on.
 
-use keva::raft::members::{Configuration, LEVEL, Member, Membership, first_entry};
+use keva::raft::members::{Configuration, LEVEL, LEVEL_FIRST, Member, Membership, first_entry};
 use keva::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
 use keva::replica::bootstrap::BootstrapConfig;
 
@@ -17,6 +17,7 @@ pub fn member(id: NodeId, wait_time_ms: u64) -> Member {
         may_vote: true,
         process_id: ProcessId { incarnation: Incarnation(1), process: 1 },
         level_max: LEVEL,
+        level_automatic: LEVEL_FIRST,
         is_separate: false,
     }
 }

@@ -440,6 +440,7 @@ mod tests {
             may_vote: true,
             process_id: ProcessId::default(),
             level_max: 1,
+            level_automatic: 1,
             is_separate: false,
         }
     }

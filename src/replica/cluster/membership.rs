@@ -101,6 +101,7 @@ impl<S: NodeStorage> Replica<S> {
     /// When the storage fails.
     pub fn handle_peer_info(&mut self, now: Millis, other: PeerInfo) -> Result<(), StorageError> {
         let (id, process_id) = (other.member.id, other.member.process_id);
+        self.levels.on_greeting(&other);
         if self.raft.leader() == Some(id) {
             // The leader may have opened a new link. Responses on the old one are lost then.
             self.reads.ask_again();

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::api::Action;
 use crate::api::failure::not_applied;
+use crate::api::{Action, Grant};
 use crate::http::problem::Problem;
 use crate::http::response::{Persistence, Response};
 use crate::http::status::Status;
@@ -23,6 +23,8 @@ pub struct Call {
     pub id: CallId,
     /// What to do.
     pub action: Action,
+    /// The client's rights, if a change to the stored tokens can end them.
+    pub revocable: Option<Rc<Grant>>,
 }
 
 /// One client's connection without its socket: it takes bytes and returns bytes.
@@ -151,7 +153,9 @@ impl ClientConnection {
 
     /// Returns the request if the node must execute it. Otherwise answers it here.
     fn take_request(&mut self, request: Incoming) -> Option<Call> {
-        let Incoming { action: Some(action), mut persistence, is_head } = request else { return None };
+        let Incoming { action: Some(action), mut persistence, is_head, revocable } = request else {
+            return None;
+        };
         if let ConnectionStage::Stopping { grace_until } = &mut self.stage {
             *grace_until = None;
         }
@@ -164,7 +168,7 @@ impl ClientConnection {
         let id = self.outbox.open(self.context.responses.time.get(), persistence, is_head, options);
         let response = match action {
             Action::Answer(response) => response,
-            action if !self.is_surplus || options.is_probe => return Some(Call { id, action }),
+            action if !self.is_surplus || options.is_probe => return Some(Call { id, action, revocable }),
             _ => too_many_connections().to_response(),
         };
         self.outbox.answer(id, response, &self.context.responses);

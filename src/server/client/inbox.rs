@@ -25,6 +25,8 @@ pub(crate) struct Incoming {
     pub(crate) persistence: Persistence,
     /// The method is `HEAD`.
     pub(crate) is_head: bool,
+    /// The client's rights, if a change to the stored tokens can end them.
+    pub(crate) revocable: Option<Rc<Grant>>,
 }
 
 /// The state of the request parser.
@@ -130,7 +132,7 @@ impl Inbox {
     fn end_with(&mut self, problem: &Problem, is_head: bool) -> Incoming {
         self.end();
         let action = Some(Action::Answer(problem.to_response()));
-        Incoming { action, persistence: Persistence::Close, is_head }
+        Incoming { action, persistence: Persistence::Close, is_head, revocable: None }
     }
 
     /// Stops reading requests, and discards an incomplete one.
@@ -210,7 +212,12 @@ impl Inbox {
         self.input.consume(end);
         match prepared {
             Ok(((action, decoder), grant)) => {
-                let request = Incoming { action: Some(action), persistence: framing.persistence, is_head };
+                let request = Incoming {
+                    action: Some(action),
+                    persistence: framing.persistence,
+                    is_head,
+                    revocable: None,
+                };
                 let (pace, expects_continue) = (Pace::new(now), framing.expects_continue);
                 self.partial = Some(PartialRequest { request, grant, decoder, pace, expects_continue });
                 Ok(None)
@@ -228,12 +235,17 @@ impl Inbox {
         match BodyDecoder::new(framing.length, DRAIN_BYTES_MAX, false) {
             Ok(decoder) if is_end_known && framing.persistence != Persistence::Close => {
                 let persistence = framing.persistence;
-                let request = Incoming { action: None, persistence, is_head };
+                let request = Incoming { action: None, persistence, is_head, revocable: None };
                 let pace = Pace::new(now);
                 let grant = Rc::default();
                 self.partial =
                     Some(PartialRequest { request, grant, decoder, pace, expects_continue: false });
-                Incoming { action: Some(Action::Answer(problem.to_response())), persistence, is_head }
+                Incoming {
+                    action: Some(Action::Answer(problem.to_response())),
+                    persistence,
+                    is_head,
+                    revocable: None,
+                }
             }
             _ => self.end_with(problem, is_head),
         }
@@ -258,6 +270,7 @@ impl Inbox {
         {
             request.action = Some(Action::Answer(problem.to_response()));
         }
+        request.revocable = Some(grant).filter(|grant| grant.is_revocable());
         Ok(Some(request))
     }
 }

@@ -75,6 +75,8 @@ pub(crate) struct Cluster {
     pub(crate) history_bytes: usize,
     /// Bytes of a snapshot that each node writes per millisecond. `None` turns maintenance off.
     pub(crate) maintenance_budget: Option<usize>,
+    /// Forwarded writes need not be readable at level 1.
+    pub(crate) may_forward_tokens: bool,
 }
 
 pub(crate) fn node(n: u64) -> NodeId {
@@ -300,7 +302,10 @@ impl Cluster {
 
     fn send(&mut self, envelope: Envelope) {
         self.check_time(&envelope);
-        level_1::check_message(&envelope);
+        let is_forward_to_new = is_forward(&envelope) && self.may_forward_tokens;
+        if self.replica(envelope.from).raft().configuration().level == 1 && !is_forward_to_new {
+            level_1::check_message(&envelope);
+        }
         let link = (envelope.from, envelope.to);
         let lost = self.lose.as_mut().is_some_and(|lose| lose(&envelope));
         if lost || self.cut.contains(&link) || self.nodes[&envelope.to].replica.is_none() {

@@ -205,6 +205,7 @@ impl Model {
                 Decision::Internal
             }
             Command::Tick => Decision::Internal,
+            Command::Token(_) => panic!("no client changes tokens"),
         };
         self.commit(revision, staged);
         decision

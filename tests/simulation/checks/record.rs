@@ -57,9 +57,11 @@ fn tag_of(command: &Command) -> Option<u64> {
             Operation::Add { by, .. } => of_sum(*by),
             Operation::Delete { .. } | Operation::Get { .. } => None,
         }),
-        Command::Delete { .. } | Command::DeletePrefix { .. } | Command::Expire { .. } | Command::Tick => {
-            None
-        }
+        Command::Delete { .. }
+        | Command::DeletePrefix { .. }
+        | Command::Expire { .. }
+        | Command::Tick
+        | Command::Token(_) => None,
     }
 }
 

@@ -1,0 +1,62 @@
+//! The tokens of a backup. They may have been removed since, so a restore never brings them back without naming them.
+
+use std::io::BufRead;
+
+use serde::Deserialize;
+
+use crate::cli::client::Client;
+use crate::cli::failure::Failure;
+use crate::cli::output::warn;
+use crate::cli::request::Request;
+use crate::cli::snapshot_file::SnapshotFile;
+use crate::cli::stopped_node::SavedToken;
+use crate::config::{ROOT, check_identity};
+
+/// The tokens in the first line of a backup.
+#[derive(Deserialize)]
+pub(super) struct SavedTokens {
+    #[serde(default)]
+    pub(super) tokens: Vec<SavedToken>,
+}
+
+impl SavedTokens {
+    /// Reads them from a file of which nothing was read yet.
+    pub(super) fn read(mut file: SnapshotFile<impl BufRead>) -> Result<SavedTokens, String> {
+        let mut line = Vec::new();
+        file.read_line(&mut line)?;
+        let saved: SavedTokens = serde_json::from_slice(&line).map_err(|error| error.to_string())?;
+        let names = saved.tokens.iter().try_for_each(|token| check_identity(&token.name));
+        names.map(|()| saved).map_err(|problem| format!("it has a token with an invalid name: {problem}"))
+    }
+
+    /// Stores them in a running cluster. Root comes last, because the client's own token may end with it.
+    pub(super) fn store(&self, client: &mut Client) -> Result<(), Failure> {
+        let (root, others): (Vec<_>, Vec<_>) = self.tokens.iter().partition(|token| token.name == ROOT);
+        for SavedToken { name, sha256, read, write } in others.into_iter().chain(root) {
+            let body = serde_json::json!({"sha256": sha256, "read": read, "write": write}).to_string();
+            let request =
+                Request::write("PUT", &format!("/v1/access/{name}"), body.into_bytes()).flag("replace");
+            client.execute(&request).map_err(|reason| {
+                Failure::failed(format!(
+                    "the keys were restored, but not the token {name}: {reason}; fix that, then restore with --merge --tokens"
+                ))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Tells the user which tokens the backup has, and what became of them.
+    pub(super) fn report(&self, are_restored: bool) {
+        let names = self.tokens.iter().map(|token| token.name.as_str()).collect::<Vec<_>>().join(", ");
+        match are_restored {
+            _ if names.is_empty() => {}
+            true => warn(&format!(
+                "these tokens are valid again as in the backup: {names}. If you have removed or replaced one since, do that \
+                 again (keva access)"
+            )),
+            false => warn(&format!(
+                "these tokens of the backup were not restored: {names}. To make them valid again, restore with --merge --tokens"
+            )),
+        }
+    }
+}

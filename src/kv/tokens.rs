@@ -1,0 +1,171 @@
+//! The tokens that the cluster stores (`keva access`): their names, hashes and rights.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::kv::outcome::Refusal;
+use crate::limits::{IDENTITY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX};
+use crate::raft::types::Index;
+use crate::util::pack::unpack;
+
+/// The format level from which a cluster stores tokens.
+pub const TOKENS_LEVEL: u16 = 2;
+/// The administrator's token. It has all rights, and can be replaced but not removed.
+const ROOT: &str = "root";
+
+/// One token. The token itself is known only to its client.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoredToken {
+    /// 1 to `IDENTITY_BYTES_MAX` bytes.
+    pub name: String,
+    /// The hash of the token.
+    #[serde(with = "serde_bytes")]
+    pub sha256: [u8; 32],
+    /// Prefixes that may be read.
+    pub read: Vec<String>,
+    /// Prefixes that may be read and written.
+    pub write: Vec<String>,
+}
+
+/// A change to the stored tokens.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum TokenChange {
+    /// Add a token, or set the rights of the one with this name and hash.
+    Put {
+        /// The token.
+        token: StoredToken,
+        /// The name may have another hash so far.
+        replace: bool,
+    },
+    /// Remove a token.
+    Remove {
+        /// Its name.
+        name: String,
+    },
+}
+
+/// All stored tokens. A clone is cheap, and later changes do not affect it.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Tokens(Arc<Table>);
+
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+struct Table {
+    /// Each token with the index of the entry that added its name.
+    by_name: BTreeMap<String, (Index, StoredToken)>,
+    /// The values of `by_name` as a MessagePack list. Empty if there are none.
+    encoded: Vec<u8>,
+}
+
+fn is_valid_name(name: &str) -> bool {
+    (1..=IDENTITY_BYTES_MAX).contains(&name.len())
+}
+
+impl StoredToken {
+    fn is_valid(&self) -> bool {
+        let count_max = if self.name == ROOT { 0 } else { TOKEN_PREFIXES_MAX };
+        let bytes: usize = self.read.iter().chain(&self.write).map(String::len).sum();
+        is_valid_name(&self.name)
+            && self.read.len() + self.write.len() <= count_max
+            && bytes <= TOKEN_PREFIX_BYTES_MAX
+    }
+}
+
+impl TokenChange {
+    pub(super) fn is_valid(&self) -> bool {
+        match self {
+            TokenChange::Put { token, .. } => token.is_valid(),
+            TokenChange::Remove { name } => is_valid_name(name) && name != ROOT,
+        }
+    }
+}
+
+impl Tokens {
+    /// The tokens, sorted by name. Each comes with the index of the entry that added its name, which tells it from an
+    /// earlier token that had this name and was removed.
+    pub fn iter(&self) -> impl Iterator<Item = &(Index, StoredToken)> {
+        self.0.by_name.values()
+    }
+
+    /// The token with this name.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&StoredToken> {
+        self.0.by_name.get(name).map(|(_, token)| token)
+    }
+
+    /// Whether one is an unchanged clone of the other. Takes constant time.
+    #[must_use]
+    pub fn is_clone_of(&self, other: &Tokens) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    /// Checks that the change can be applied.
+    ///
+    /// # Errors
+    /// With the reason why it cannot.
+    pub fn check(&self, change: &TokenChange) -> Result<(), Refusal> {
+        let (token, replace) = match change {
+            TokenChange::Put { token, replace } => (token, *replace),
+            TokenChange::Remove { name } => {
+                return self.get(name).map(drop).ok_or_else(|| Refusal::NoSuchToken { name: name.clone() });
+            }
+        };
+        let mut others = self.iter().map(|(_, other)| other).filter(|other| other.name != token.name);
+        if let Some(other) = others.find(|other| other.sha256 == token.sha256) {
+            return Err(Refusal::TokenHashInUse { name: other.name.clone() });
+        }
+        match self.get(&token.name) {
+            Some(old) if old.sha256 != token.sha256 && !replace => {
+                Err(Refusal::TokenNameInUse { name: token.name.clone() })
+            }
+            None if token.name != ROOT && self.count_without_root() >= TOKENS_MAX => {
+                Err(Refusal::TooManyTokens)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn count_without_root(&self) -> usize {
+        self.0.by_name.len() - usize::from(self.get(ROOT).is_some())
+    }
+
+    /// Applies the change of the entry at `index`.
+    pub(super) fn apply(&mut self, index: Index, change: TokenChange) -> Result<(), Refusal> {
+        self.check(&change)?;
+        let table = Arc::make_mut(&mut self.0);
+        match change {
+            TokenChange::Put { token, .. } => {
+                let added = table.by_name.get(&token.name).map_or(index, |(added, _)| *added);
+                table.by_name.insert(token.name.clone(), (added, token));
+            }
+            TokenChange::Remove { name } => drop(table.by_name.remove(&name)),
+        }
+        table.encoded = encode(&table.by_name);
+        Ok(())
+    }
+
+    /// The tokens as a snapshot holds them. Empty if there are none.
+    pub(super) fn encoded(&self) -> &[u8] {
+        &self.0.encoded
+    }
+
+    /// Decodes the tokens of a snapshot up to `applied`. `None` unless applying entries can result in these bytes.
+    pub(super) fn decode(bytes: &[u8], applied: Index) -> Option<Tokens> {
+        let list: Vec<(Index, StoredToken)> = unpack(bytes).ok()??;
+        let mut hashes = BTreeSet::new();
+        let is_valid = list.iter().all(|(added, token)| {
+            (Index(1)..=applied).contains(added) && token.is_valid() && hashes.insert(token.sha256)
+        });
+        let by_name = list.into_iter().map(|(added, token)| (token.name.clone(), (added, token))).collect();
+        let tokens = Tokens(Arc::new(Table { encoded: encode(&by_name), by_name }));
+        (is_valid && tokens.encoded() == bytes && tokens.count_without_root() <= TOKENS_MAX).then_some(tokens)
+    }
+}
+
+fn encode(by_name: &BTreeMap<String, (Index, StoredToken)>) -> Vec<u8> {
+    if by_name.is_empty() {
+        return Vec::new();
+    }
+    rmp_serde::to_vec(&by_name.values().collect::<Vec<_>>()).expect("encoding into memory cannot fail")
+}

@@ -1,0 +1,117 @@
+//! `/v1/access`, and what clients may do with the tokens that the cluster stores.
+
+use std::rc::Rc;
+
+use keva::api::{Access, HostNames, check_token_change, render_tokens};
+use keva::config::{ROOT, Rights};
+use keva::kv::command::Command;
+use keva::secrets::TokenHash;
+use keva::server::client::ClientContext;
+use serde_json::{Value, json};
+
+use support::commands::{put_token, remove_token};
+use support::http::{Answer, Client};
+
+fn hash(token: &str) -> TokenHash {
+    TokenHash::of(token.as_bytes())
+}
+
+/// A node with the tokens `derived` (root), `secret`, and `file` from keva.toml, which may write all keys.
+fn client() -> Client {
+    let tokens =
+        [("derived", ROOT), ("file", "file")].map(|(token, name)| (hash(token), name.into(), Rights::all()));
+    let access = Access::guarded(tokens, None, None).with_secrets([hash("secret")]);
+    Client::with(Rc::new(ClientContext {
+        access,
+        hosts: HostNames::new(&["h"], &[]),
+        ..ClientContext::default()
+    }))
+}
+
+/// Sends `request`, a method and a target, with a token.
+fn ask(client: &mut Client, token: &str, request: &str, body: &str) -> Answer {
+    let (method, target) = request.split_once(' ').unwrap();
+    client.tell(method, target, &format!("Authorization: Bearer {token}\r\n"), body)
+}
+
+fn body(token: &str, write: &[&str]) -> String {
+    json!({"sha256": hash(token).to_string(), "write": write}).to_string()
+}
+
+#[test]
+fn tokens_are_added_changed_and_removed() {
+    let (mut client, none) = (client(), String::new);
+    for (token, request, body, expected) in [
+        ("one", "PUT /v1/storage/key/a", none(), "token-unknown"),
+        ("derived", "PUT /v1/access/web", body("one", &["a"]), ""),
+        ("one", "PUT /v1/storage/key/a", none(), ""),
+        ("one", "PUT /v1/storage/key/b", none(), "not-allowed"),
+        ("derived", "PUT /v1/access/web", body("one", &[""]), ""),
+        ("one", "PUT /v1/storage/key/b", none(), ""),
+        // The right to write all keys does not make an administrator.
+        ("one", "PUT /v1/access/more", body("two", &[]), "not-allowed"),
+        ("file", "GET /v1/access", none(), "not-allowed"),
+        ("derived", "PUT /v1/access/web", body("two", &["a"]), "token-exists"),
+        ("derived", "PUT /v1/access/other?replace", body("one", &[]), "token-exists"),
+        ("derived", "PUT /v1/access/web?replace", body("two", &["a"]), ""),
+        ("one", "PUT /v1/storage/key/a", none(), "token-unknown"),
+        ("derived", "PUT /v1/access/root", body("new", &[]), "token-exists"),
+        ("derived", "PUT /v1/access/root?replace", body("new", &["a"]), "bad-token"),
+        ("derived", "PUT /v1/access/root?replace", body("new", &[]), ""),
+        ("derived", "GET /v1/cluster", none(), "token-unknown"),
+        ("new", "PUT /v1/storage/key/b", none(), ""),
+        ("new", "DELETE /v1/access/root", none(), "token-not-removable"),
+        ("secret", "DELETE /v1/access/web", none(), ""),
+        ("new", "DELETE /v1/access/web", none(), "no-such-token"),
+        ("two", "PUT /v1/storage/key/a", none(), "token-unknown"),
+        ("new", "PUT /v1/access/a%20b", body("three", &[]), "bad-token"),
+        ("new", "PUT /v1/access/web", r#"{"sha256":"07"}"#.into(), "bad-token"),
+        ("new", "PUT /v1/access/web", body("three", &[]).replace("write", "writes"), "bad-token"),
+    ] {
+        let answer = ask(&mut client, token, request, &body);
+        let code = if answer.status == 200 { none() } else { answer.member("code") };
+        assert_eq!(code, expected, "{request} {body} by {token}");
+    }
+    assert_eq!(Client::refusal("GET", "/v1/access", "", "").problem(), (409, "authentication-off".into()));
+}
+
+#[test]
+fn the_tokens_of_the_node_are_listed_and_cannot_be_changed() {
+    let mut client = client();
+    let sources = |client: &Client| {
+        let list = render_tokens(&client.context.access, client.node.store.tokens()).body;
+        let list: Value = serde_json::from_slice(list.as_slice()).unwrap();
+        let line = |it: &Value| json!([it["name"], it["source"], it["write"]]);
+        Value::from_iter(list["tokens"].as_array().unwrap().iter().map(line))
+    };
+    assert_eq!(sources(&client), json!([["file", "keva.toml", [""]], ["root", "secret", [""]]]));
+    ask(&mut client, "secret", "PUT /v1/access/app", &body("one", &["a"]));
+    ask(&mut client, "secret", "PUT /v1/access/root?replace", &body("new", &[]));
+    let expected = json!([["app", "cluster", ["a"]], ["file", "keva.toml", [""]], ["root", "cluster", [""]]]);
+    assert_eq!(sources(&client), expected);
+    for (command, expected) in [
+        (put_token("file", "two", &[], true), Err("token-exists")),
+        (put_token("web", "file", &[], true), Err("token-exists")),
+        (put_token("web", "secret", &[], true), Err("token-exists")),
+        (put_token("root", "derived", &[], true), Err("token-exists")),
+        (remove_token("file"), Err("token-not-removable")),
+        (put_token("root", "two", &[], true), Ok(())),
+    ] {
+        let Command::Token(change) = command else { unreachable!() };
+        let result = check_token_change(&client.context.access, client.node.store.tokens(), &change);
+        assert_eq!(result.map_err(|problem| problem.code), expected, "{change:?}");
+    }
+}
+
+#[test]
+fn idempotency_keys_outlive_a_replacement_but_not_a_removal() {
+    let mut client = client();
+    for (is_removed, token, sum) in [(false, "one", "1"), (false, "two", "1"), (true, "three", "2")] {
+        if is_removed {
+            ask(&mut client, "secret", "DELETE /v1/access/web", "");
+        }
+        ask(&mut client, "secret", "PUT /v1/access/web?replace", &body(token, &["n"]));
+        let headers = format!("Authorization: Bearer {token}\r\nIdempotency-Key: nightly\r\n");
+        assert_eq!(client.tell("POST", "/v1/storage/key/n?add=1", &headers, "").text(), sum, "{token}");
+    }
+}

@@ -1,0 +1,117 @@
+//! The format level rises with the first write that needs it, and only if every member can apply that write.
+
+use std::sync::atomic::Ordering;
+
+use keva::kv::command::Write;
+use keva::raft::members::Member;
+use keva::raft::message::JoinError;
+use keva::raft::plan::{PeerHealth, check_applicant};
+use keva::raft::types::{NodeId, ProcessId};
+use keva::replica::bootstrap::PeerInfo;
+use keva::replica::io::{Applied, Outcome, Refusal, Request};
+
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_forward, put, write_of};
+use support::commands::{put_token, remove_token};
+use support::members::member;
+
+fn add_token() -> Request {
+    write_of(put_token("web", "token", &["app/"], false))
+}
+
+/// The node `to` gets a greeting from a process of `id` that supports this level.
+fn greet(cluster: &mut Cluster, to: NodeId, id: NodeId, level_max: u16) {
+    let incarnation = cluster.incarnation(id);
+    let process_id = ProcessId { incarnation, process: incarnation.0 };
+    let member = Member { level_max, process_id, ..member(id, ELECTION_TIMEOUT_MS) };
+    let other =
+        PeerInfo { member, seen_at: "here".into(), membership: None, digest: 0, has_lost_data: false };
+    let now = cluster.clock(to);
+    cluster.replica_mut(to).handle_peer_info(now, other).expect("memory works");
+}
+
+/// The level of each running node, and whether it has the token.
+fn states(cluster: &mut Cluster) -> Vec<(u16, bool)> {
+    cluster.settle();
+    let replicas = cluster.up().into_iter().map(|id| cluster.replica(id));
+    replicas.map(|it| (it.raft().configuration().level, it.store().tokens().get("web").is_some())).collect()
+}
+
+#[test]
+fn the_first_token_raises_the_level_without_a_dead_member() {
+    let (mut cluster, [leader, follower, dead]) = Cluster::of_three(1);
+    cluster.may_forward_tokens = true;
+    cluster.write(follower, "k", "v");
+    assert_eq!(states(&mut cluster), [(1, false); 3]);
+    cluster.crash(dead);
+    assert_eq!(cluster.ask(follower, add_token()), WRITTEN);
+    cluster.start(dead);
+    assert_eq!(states(&mut cluster), [(2, true); 3]);
+    let old = Member { level_max: 1, ..member(NodeId(4), ELECTION_TIMEOUT_MS) };
+    let configuration = cluster.replica(leader).raft().configuration();
+    assert_eq!(check_applicant(configuration, |_| PeerHealth::default(), &old), Err(JoinError::TooOld));
+}
+
+/// The cluster of this test checks that every message is readable at level 1.
+#[test]
+fn nothing_new_is_sent_to_an_old_leader() {
+    let (mut cluster, [leader, follower, _]) = Cluster::of_three(2);
+    greet(&mut cluster, follower, leader, 1);
+    assert_eq!(cluster.ask(follower, add_token()), Outcome::NodesTooOld(vec![leader.to_string()]));
+    assert_eq!(states(&mut cluster), [(1, false); 3]);
+}
+
+/// The leader learns of an old member while the write is on its way.
+#[test]
+fn the_leader_checks_the_members_again() {
+    let (mut cluster, [leader, follower, old]) = Cluster::of_three(3);
+    cluster.may_forward_tokens = true;
+    let ticket = cluster.submit(follower, add_token(), TIMEOUT_MS);
+    cluster.run_until("it is forwarded", |cluster| cluster.sent.iter().any(is_forward));
+    greet(&mut cluster, leader, old, 1);
+    assert_eq!(cluster.await_reply(ticket).outcome, Outcome::NodesTooOld(vec![old.to_string()]));
+    assert_eq!(states(&mut cluster), [(1, false); 3]);
+    greet(&mut cluster, leader, old, 2);
+    cluster.settle();
+    assert_eq!(cluster.ask(follower, add_token()), WRITTEN);
+}
+
+#[test]
+fn a_write_that_fails_raises_nothing() {
+    let (mut cluster, leader) = Cluster::with_leader(1, 4);
+    let once = |command| Request::Write(Write { command, idempotency_key: Some("once".into()) });
+    let token = || once(put_token("web", "token", &[], false));
+    // Only the leader's check can see the first use of the idempotency key.
+    cluster.submit(leader, once(put("k", "v")), TIMEOUT_MS);
+    assert!(matches!(cluster.ask(leader, token()), Outcome::NotApplied(_)));
+    assert_eq!(cluster.ask(leader, token()), Outcome::Applied(Applied::KeyReused));
+    let missing = Applied::Refused(Refusal::NoSuchToken { name: "web".into() });
+    assert_eq!(cluster.ask(leader, write_of(remove_token("web"))), Outcome::Applied(missing));
+    cluster.faults(leader).no_space.store(true, Ordering::SeqCst);
+    assert!(matches!(cluster.ask(leader, add_token()), Outcome::NotApplied(_)));
+    assert_eq!(states(&mut cluster), [(1, false)]);
+}
+
+#[test]
+fn tokens_change_without_space_or_memory() {
+    let (mut cluster, leader) = Cluster::with_leader(1, 5);
+    cluster.faults(leader).full.store(true, Ordering::SeqCst);
+    cluster.replica_mut(leader).set_memory_use(1, 1);
+    assert!(matches!(cluster.ask(leader, write_of(put("k", "v"))), Outcome::NotApplied(_)));
+    assert_eq!(cluster.ask(leader, add_token()), WRITTEN);
+    assert_eq!(cluster.ask(leader, write_of(remove_token("web"))), WRITTEN);
+}
+
+/// The leader dies at every moment of the first change.
+#[test]
+fn the_first_token_survives_a_failover() {
+    for delay in 0..6 {
+        let (mut cluster, [leader, follower, _]) = Cluster::of_three(delay);
+        cluster.may_forward_tokens = true;
+        let ticket = cluster.submit(follower, add_token(), TIMEOUT_MS);
+        cluster.run(delay);
+        cluster.crash(leader);
+        assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
+        cluster.start(leader);
+        assert_eq!(states(&mut cluster), [(2, true); 3]);
+    }
+}
