@@ -37,6 +37,9 @@ Examples:
   Create the secret that nodes on different hosts need (secret_file in keva.toml):
     keva secret keva.secret
 
+  Give an application access to some keys (this writes the file web.access):
+    keva access add web --read app/ --write app/visits/ --secret-file keva.secret
+
   Check the files of a stopped node for damage:
     keva check --working-directory ./workdir1
 
@@ -136,7 +139,7 @@ Examples (they take effect in new shells):
         rotate: bool,
     },
 
-    /// Create a token and a credentials file for a client
+    /// Create an access file without a running cluster: for root, or for a token in keva.toml
     Token(TokenArguments),
 
     /// Print the cluster's CA certificate, for browsers and other clients that use https://
@@ -169,7 +172,7 @@ pub struct StoppedNode {
 const ACCESS_OPTIONS: [&str; 3] = ["--endpoint", "--timeout", "--access-file"];
 
 /// Command names that users know from other tools, for "did you mean" hints.
-const OTHER_NAMES: [(&str, &[&str]); 12] = [
+const OTHER_NAMES: [(&str, &[&str]); 13] = [
     ("keva put", &["write", "create", "store", "add", "incr"]),
     ("keva get", &["read", "cat", "fetch", "show"]),
     ("keva delete", &["del", "unset"]),
@@ -177,6 +180,7 @@ const OTHER_NAMES: [(&str, &[&str]); 12] = [
     ("keva watch", &["subscribe", "follow", "tail"]),
     ("keva txn", &["transaction", "multi", "cas"]),
     ("keva status", &["health", "info", "cluster", "members", "nodes"]),
+    ("keva access", &["auth", "acl", "user", "users", "tokens", "grant", "revoke"]),
     ("keva backup", &["snapshot", "save", "dump", "export"]),
     ("keva restore", &["load", "import"]),
     ("keva lock", &["exec", "flock", "with"]),

@@ -48,13 +48,19 @@ pub(super) struct ClientOptions {
     #[arg(env = "KEVA_ENDPOINT", hide_env_values = true)]
     pub(super) endpoint: Vec<String>,
 
-    /// Credentials file, created by keva token
+    /// Access file, created by keva access add or keva token
     #[arg(long, value_name = "FILE", env = "KEVA_ACCESS_FILE", hide_env_values = true)]
     pub(super) access_file: Option<PathBuf>,
 
     /// How long to keep trying
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration)]
     pub(super) timeout: Duration,
+}
+
+impl ClientOptions {
+    pub(super) fn read_access_file(&self) -> Result<Option<AccessFile>, Failure> {
+        self.access_file.as_deref().map(AccessFile::read).transpose().map_err(Failure::usage)
+    }
 }
 
 /// A client with retries and failover.
@@ -77,8 +83,12 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(access: &ClientOptions) -> Result<Client, Failure> {
-        let file = access.access_file.as_deref().map(AccessFile::read).transpose().map_err(Failure::usage)?;
-        let endpoint = |text: &String| Endpoint::parse(text, file.clone());
+        Client::with_access(access, access.read_access_file()?.as_ref())
+    }
+
+    /// A client that uses `file` instead of the access file in the options.
+    pub(super) fn with_access(access: &ClientOptions, file: Option<&AccessFile>) -> Result<Client, Failure> {
+        let endpoint = |text: &String| Endpoint::parse(text, file.cloned());
         Ok(Client::at(access.endpoint.iter().map(endpoint).collect::<Result<_, _>>()?, access.timeout))
     }
 

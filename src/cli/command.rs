@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 
+use crate::cli::access::Access;
 use crate::cli::backup::Backup;
 use crate::cli::bench::Bench;
 use crate::cli::client::{Client, ClientOptions};
@@ -46,6 +47,8 @@ pub enum ClientCommand {
     Status(WithOptions<Status>),
     /// Remove a node from the cluster
     Remove(WithOptions<Remove>),
+    /// Add, list and remove the tokens of clients, while the cluster runs
+    Access(Access),
     /// Save all keys and values of the cluster, or of a stopped node, to a file
     Backup(WithOptions<Backup>),
     /// Restore a backup into a running cluster, or create a new cluster from it
@@ -98,6 +101,7 @@ impl ClientCommand {
             ClientCommand::Txn(it) => it.run(Txn::run),
             ClientCommand::Status(it) => it.run(Status::run),
             ClientCommand::Remove(it) => it.run(Remove::run),
+            ClientCommand::Access(it) => it.run(),
             ClientCommand::Backup(it) => match &it.command.working_directory {
                 Some(directory) => it.command.save_stopped(directory, stopped, signals),
                 None => it.run_with(signals, Backup::run),

@@ -6,6 +6,7 @@
 //! Every write has an idempotency key, so it takes effect once even if it is sent many times. This lets commands retry on
 //! all known nodes until their timeout.
 
+mod access;
 mod arguments;
 mod backup;
 mod backup_directory;
@@ -28,6 +29,7 @@ mod lock_key;
 mod manual;
 mod once;
 mod output;
+mod pending_file;
 mod progress;
 mod put;
 mod remove;

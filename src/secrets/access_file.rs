@@ -28,7 +28,14 @@ impl AccessFile {
     /// # Errors
     /// A message for the user.
     pub fn write(&self, path: &Path, replace: bool) -> Result<(), String> {
-        let (shown, token) = (path.display(), self.token.as_str());
+        write_private(path, &self.to_text(path), replace, "name another file, or remove it first")
+    }
+
+    /// The content of the file, with a comment that says how to use it at `path`.
+    #[must_use]
+    pub fn to_text(&self, path: &Path) -> String {
+        // After a line break, curl would read the rest of the name as an option.
+        let (shown, token) = (path.to_string_lossy().replace(char::is_control, "?"), self.token.as_str());
         let mut text = format!(
             "# For curl -K {shown}, and for KEVA_ACCESS_FILE={shown}\nheader = \"{BEARER}{token}\"\n"
         );
@@ -37,7 +44,7 @@ impl AccessFile {
             // `insecure` skips the checks of names and dates. curl still checks the pinned key.
             text += &format!("pinnedpubkey = \"{}\"\ninsecure\n", pins.join(";"));
         }
-        write_private(path, &text, replace, "name another file, or remove it first")
+        text
     }
 
     /// Reads the file.
@@ -57,7 +64,7 @@ impl AccessFile {
     /// # Errors
     /// A message that is meant to follow the file name.
     pub fn parse(text: &str) -> Result<AccessFile, &'static str> {
-        let missing = "there is no token in it; create the file with keva token";
+        let missing = "there is no token in it; create the file with keva access add or keva token";
         let token = options(text).find_map(|(name, value)| {
             let value = value.strip_prefix(BEARER).filter(|_| ["header", "H"].contains(&name))?;
             Token::parse(value.trim())
@@ -100,6 +107,12 @@ mod tests {
             let refused = file.write(&path, false).expect_err("it is there");
             assert!(refused.contains("stays as it is"), "{refused}");
         }
+    }
+
+    #[test]
+    fn the_name_of_the_file_stays_in_the_comment() {
+        let file = AccessFile { token: Token::random(), pins: Vec::new() };
+        assert_eq!(file.to_text(Path::new("a\ninsecure\n")).lines().count(), 2);
     }
 
     #[test]

@@ -126,7 +126,9 @@ fn explain(error: io::Error, pins: &[Pin]) -> io::Error {
     let reason = error.get_ref().and_then(|reason| reason.downcast_ref());
     let advice = match reason {
         Some(Error::InvalidCertificate(reason)) => match reason {
-            _ if !pins.is_empty() => "its key differs from the access file; update that with keva token",
+            _ if !pins.is_empty() => {
+                "its key differs from the access file or the secret; see keva help security"
+            }
             NotValidForNameContext { .. } => "name the node in --endpoint as its certificate does",
             ExpiredContext { .. } => "give the node a new certificate, or correct this host's clock",
             _ => NAME_AUTHORITY,

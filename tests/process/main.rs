@@ -1,5 +1,7 @@
 //! The program as users run it: real processes on this machine, with their sockets, files and signals.
 
+#[cfg(feature = "tls")]
+mod access;
 mod alerts;
 mod api_status;
 mod backup;

@@ -145,21 +145,26 @@ fn check_changes(changes: &str) -> u64 {
     sum
 }
 
+fn older_program() -> PathBuf {
+    std::env::var_os("KEVA_OLDER_BIN").expect("scripts/check.sh upgrade sets it").into()
+}
+
+fn start_older_nodes(settings: &str) -> Cluster {
+    let mut cluster = Cluster::create(&ClusterOptions::new(3).settings(settings));
+    let secret = cluster.directory().join("keva.secret");
+    assert!(Command::new(older_program()).arg("secret").arg(secret).status().expect("it starts").success());
+    (0..3).for_each(|node| cluster.node(node).set_program(&older_program()));
+    cluster.start_all();
+    cluster
+}
+
 /// Three nodes of the older program become three of today's, one by one and under load; then two go back. A client of the
 /// nodes that stay sees no error, even one that tries nothing twice.
 #[test]
 #[ignore = "scripts/check.sh upgrade builds the older program"]
 fn nodes_are_upgraded_one_by_one_and_go_back() {
-    let older = PathBuf::from(std::env::var_os("KEVA_OLDER_BIN").expect("scripts/check.sh upgrade sets it"));
-    let today = NodeProcess::program();
-    let mut cluster = Cluster::create(&ClusterOptions::new(3).settings(SETTINGS));
-    let secret = cluster.directory().join("keva.secret");
-    assert!(Command::new(&older).arg("secret").arg(secret).status().expect("it starts").success());
-    for node in 0..3 {
-        cluster.node(node).set_program(&older);
-        cluster.node(node).start();
-    }
-    cluster.wait_all_ready();
+    let (older, today) = (older_program(), NodeProcess::program());
+    let mut cluster = start_older_nodes(SETTINGS);
     start(&cluster, &today, "today-with-older-nodes", 0, COMMANDS).finish(&cluster);
 
     let mut jobs = Vec::new();
@@ -218,4 +223,54 @@ fn nodes_are_upgraded_one_by_one_and_go_back() {
     // They restore a backup, and so have to be alone.
     start(&cluster, &today, "today-asks-an-older-node", 0, COMMANDS).finish(&cluster);
     start(&cluster, &older, "older-asks-a-node-of-today", 1, COMMANDS).finish(&cluster);
+}
+
+/// An upgrade alone changes no format, and neither does a refused `keva access add`. The first stored token does.
+#[cfg(feature = "tls")]
+#[test]
+#[ignore = "scripts/check.sh upgrade builds the older program"]
+fn nodes_can_go_back_until_the_first_token_is_added() {
+    use crate::access::{assert_fails, succeed};
+    use support::disks::{SMALL_FILES, file_names, wait_said, write_some};
+
+    let (older, today) = (older_program(), NodeProcess::program());
+    let mut cluster = start_older_nodes(&format!("{SETTINGS}{SMALL_FILES}"));
+    let switch = |cluster: &mut Cluster, nodes: &[usize], program: &Path| {
+        for &node in nodes {
+            stop(cluster, node);
+            cluster.node(node).set_program(program);
+            cluster.start_node(node);
+        }
+    };
+    assert_fails(&cluster, "access add web", 1, "update the nodes");
+    switch(&mut cluster, &[2], &today);
+    assert_fails(&cluster, "access add web", 1, "host1, host2");
+    switch(&mut cluster, &[0, 1], &today);
+    succeed(&cluster, "access add root");
+    assert_fails(&cluster, "access remove web", 1, "web");
+    let mut written = Vec::new();
+    for node in 0..3 {
+        let directory = cluster.node(node).working_directory().to_owned();
+        wait_for("a snapshot", || {
+            write_some(&mut cluster.client(node), &format!("key{}", written.len()), 100, &mut written);
+            file_names(&directory).into_iter().find(|name| name.ends_with(".snap"))
+        });
+    }
+    switch(&mut cluster, &[0, 1, 2], &today);
+    switch(&mut cluster, &[0, 1, 2], &older);
+    write_some(&mut cluster.client(0), "back", 1, &mut written);
+    (0..3).for_each(|node| assert_all_there(&mut cluster.client(node), &written));
+
+    switch(&mut cluster, &[0, 1, 2], &today);
+    succeed(&cluster, "access add web --write a");
+    succeed(&cluster, "put a 1 --access-file web.access");
+    stop(&mut cluster, 0);
+    let offset = cluster.node(0).log_length();
+    cluster.node(0).set_program(&older);
+    cluster.node(0).start();
+    assert_eq!(cluster.node(0).wait_exit().code(), Some(2));
+    wait_said(&mut cluster, 0, offset, &["format 2", "Upgrade this node"]);
+    cluster.node(0).set_program(&today);
+    cluster.start_node(0);
+    assert_all_there(&mut cluster.client(0), &written);
 }

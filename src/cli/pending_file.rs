@@ -1,0 +1,125 @@
+//! `FILE.pending`: holds a new token from before the cluster is told of it until the cluster has confirmed it.
+//!
+//! So `FILE` keeps its old token if the cluster refuses the new one, and the new token is not lost with the reply or the
+//! process. The next run sends the same token again, which also makes a delayed first request harmless.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FlockOperation, OFlags, flock};
+use rustix::io::Errno;
+use rustix::process::geteuid;
+
+use crate::cli::failure::Failure;
+use crate::secrets::{AccessFile, Pin, Token};
+use crate::util::files::{rename, sync_name, with_suffix};
+
+/// The open and locked file. Dropping it deletes the file, unless the cluster may know its token.
+pub(super) struct PendingFile {
+    /// `FILE` as the user gave it.
+    name: PathBuf,
+    /// `FILE` without symbolic links.
+    target: PathBuf,
+    path: PathBuf,
+    file: File,
+    /// The content of `FILE`, if it exists.
+    pub(super) old: Option<AccessFile>,
+    /// The token that an earlier run has left. The cluster may know it.
+    pub(super) token: Option<Token>,
+    is_kept: bool,
+}
+
+impl PendingFile {
+    /// Opens or creates the pending file for the access file `name`, and reads both.
+    pub(super) fn open(name: &Path) -> Result<PendingFile, Failure> {
+        let existing = fs::metadata(name).ok();
+        let is_directory = name.as_os_str().as_encoded_bytes().last().is_none_or(|last| *last == b'/');
+        if is_directory || existing.as_ref().map_or(name.is_symlink(), |it| !it.is_file()) {
+            return Err(Failure::usage(format!(
+                "{} is not a regular file; name another file",
+                name.display()
+            )));
+        }
+        let target = fs::canonicalize(name).unwrap_or_else(|_| name.to_owned());
+        let path = with_suffix(&target, ".pending");
+        let (shown, failed) = (path.display(), |error| Failure::cannot_write(&path, &error));
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).mode(0o600);
+        let file = options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(&path).map_err(failed)?;
+        let is_locked = flock(&file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK);
+        let own = file.metadata().map_err(failed)?;
+        // The other run may have renamed or deleted the file before this one got the lock.
+        if is_locked || !fs::metadata(&path).is_ok_and(|now| now.ino() == own.ino()) {
+            return Err(Failure::failed(format!(
+                "another keva access add is using {shown}; wait for it to end"
+            )));
+        }
+        // In a shared directory, another user could choose the token, or read it.
+        if !own.is_file()
+            || own.uid() != geteuid().as_raw() && existing.is_none_or(|it| it.uid() != own.uid())
+        {
+            return Err(Failure::failed(format!("{shown} is not a file of this user; name another file")));
+        }
+        let token = AccessFile::read(&path).ok().map(|it| it.token);
+        let is_kept = token.is_some();
+        let mut pending =
+            PendingFile { name: name.to_owned(), target, path, file, old: None, token, is_kept };
+        if pending.target.exists() {
+            let problem =
+                "cannot be read as an access file, and stays as it is; name another file, or remove it first";
+            let old = AccessFile::read(name)
+                .map_err(|_| Failure::failed(format!("{} {problem}", name.display())))?;
+            // If the operator has finished an earlier run by copying this file, its token is no longer new.
+            pending.is_kept &= pending.token.take_if(|token| *token == old.token).is_none();
+            pending.old = Some(old);
+        }
+        Ok(pending)
+    }
+
+    /// Makes the new access file durable, with the owner and permissions of the old one. Returns its token.
+    pub(super) fn prepare(&mut self, pins: Vec<Pin>) -> Result<Token, Failure> {
+        let access = AccessFile { token: self.token.clone().unwrap_or_else(Token::random), pins };
+        self.write(&access.to_text(&self.name)).map_err(|error| Failure::cannot_write(&self.path, &error))?;
+        Ok(access.token)
+    }
+
+    fn write(&self, text: &str) -> io::Result<()> {
+        let old = fs::metadata(&self.target).ok();
+        old.iter().try_for_each(|old| fchown(&self.file, Some(old.uid()), Some(old.gid())))?;
+        self.file.set_permissions(old.map_or(Permissions::from_mode(0o600), |old| old.permissions()))?;
+        // Truncating first could lose the token of an earlier run.
+        self.file.write_all_at(text.as_bytes(), 0)?;
+        self.file.set_len(text.len() as u64)?;
+        self.file.sync_all()?;
+        sync_name(&self.path)
+    }
+
+    /// Puts the file in the place of the access file. Call it when the cluster has confirmed the token.
+    pub(super) fn commit(mut self) -> Result<(), Failure> {
+        self.is_kept = true;
+        rename(&self.path, &self.target).map_err(|error| {
+            let reason = Failure::cannot_write(&self.name, &error).reason;
+            self.keep(&reason)
+        })
+    }
+
+    /// Keeps the file for the next run, and adds that to the reason for a failure.
+    pub(super) fn keep(&mut self, reason: &str) -> Failure {
+        self.is_kept = true;
+        let shown = self.path.display();
+        Failure::failed(format!(
+            "{reason}; the new token is in {shown}: run the same command again to finish"
+        ))
+    }
+}
+
+impl Drop for PendingFile {
+    fn drop(&mut self) {
+        if !self.is_kept {
+            // The next run can use a file that is left.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
