@@ -46,6 +46,7 @@ readonly MUTANTS=(
     "two-spares-get-votes-while-all-voters-answer a-spare-for-the-dead"
     "one-voter-changes-at-a-time successor"
     "a-node-that-lost-its-disk-gets-a-new-number successor"
+    "all-hosts-of-a-list-elect-the-first-leader founding"
 )
 
 short=false proofs=true mutants=true seconds=3600 scenarios=()

@@ -12,6 +12,7 @@ use keva::raft::types::{EntryId, Index, NodeId, RoleName, Term};
 use stateright::{Model, Property};
 
 use crate::disk::{Bytes, Disk};
+use crate::founding::{Hosts, host_actions};
 use crate::membership;
 use crate::node::{Ending, Node, Turn};
 use crate::wire::Wire;
@@ -33,6 +34,16 @@ pub(crate) struct Budget {
     pub(crate) heartbeats: u8,
     /// How many configurations are written.
     pub(crate) lists: u8,
+    /// With hosts: how many disks are lost, and how often nodes campaign without entries and with entries.
+    pub(crate) disks: u8,
+    pub(crate) foundings: u8,
+    pub(crate) elections: u8,
+}
+
+impl Budget {
+    pub(crate) fn endings(self) -> &'static [Ending] {
+        if self.crashes > 0 { &[Ending::Whole, Ending::CrashBeforeSync] } else { &[Ending::Whole] }
+    }
 }
 
 /// A small cluster and the bounds of what happens to it.
@@ -41,6 +52,8 @@ pub(crate) struct Cluster {
     pub(crate) disks: Vec<Disk>,
     /// With these members the cluster begins.
     pub(crate) founders: Configuration,
+    /// The hosts of a `--join` list, if the cluster has one: see `founding`.
+    pub(crate) hosts: Hosts,
     /// The other nodes, as they ask to join.
     pub(crate) newcomers: Vec<Member>,
     /// Which nodes may campaign, and for which terms.
@@ -65,7 +78,8 @@ pub(crate) struct Cluster {
 #[derive(Clone, Debug)]
 pub(crate) struct State {
     pub(crate) nodes: Vec<Arc<Node>>,
-    wire: Wire,
+    pub(crate) hosts: Hosts,
+    pub(crate) wire: Wire,
     pub(crate) budget: Budget,
     pub(crate) observer: Observer,
 }
@@ -80,6 +94,8 @@ pub(crate) struct Observer {
     /// For each pending read: its node, its context, and the highest committed index when it began.
     pending_reads: Vec<(NodeId, ReadContext, Index)>,
     pub(crate) reads_done: u8,
+    /// All disks that had a committed entry were lost.
+    pub(crate) has_lost_cluster: bool,
     /// The rule that was broken.
     pub(crate) broken: Option<String>,
 }
@@ -93,6 +109,9 @@ pub(crate) enum Action {
     Propose(NodeId),
     Read(NodeId),
     Crash(NodeId),
+    /// These are described in `founding`.
+    Ready(Vec<NodeId>, Box<Action>),
+    Lose(NodeId, NodeId),
     /// These are described in `membership`.
     Elect(NodeId, Vec<NodeId>),
     Meet(NodeId, NodeId),
@@ -114,7 +133,7 @@ impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.nodes.iter().for_each(|node| node.hash().hash(hasher));
         self.wire.hash().hash(hasher);
-        (self.budget, &self.observer).hash(hasher);
+        (self.budget, &self.observer, &self.hosts).hash(hasher);
     }
 }
 
@@ -123,7 +142,7 @@ impl PartialEq for State {
         let hashes = |state: &State| state.nodes.iter().map(|node| node.hash()).collect::<Vec<_>>();
         hashes(self) == hashes(other)
             && self.wire.hash() == other.wire.hash()
-            && (self.budget, &self.observer) == (other.budget, &other.observer)
+            && (self.budget, &self.observer, &self.hosts) == (other.budget, &other.observer, &other.hosts)
     }
 }
 
@@ -146,7 +165,7 @@ impl Cluster {
     }
 
     /// Carries out an action on a copy. `None` when nothing changes.
-    fn act(&self, before: &State, action: &Action) -> Option<State> {
+    pub(crate) fn act(&self, before: &State, action: &Action) -> Option<State> {
         let id = action.node();
         let mut node = (*before.nodes[position(id)]).clone();
         let mut ending = Ending::Whole;
@@ -176,13 +195,15 @@ impl Cluster {
             Action::Elect(..) | Action::Meet(..) | Action::Reconsider { .. } => {
                 return self.change(before, action);
             }
+            Action::Ready(..) | Action::Lose(..) => unreachable!("only hosts do this"),
         }
         let crashes = ending == Ending::CrashBeforeSync || matches!(action, Action::Crash(_));
         budget.crashes -= u8::from(crashes);
         let Turn { mut sent, reads } = node.finish(ending);
         sent.retain(|envelope| {
             let is_wanted = self.pre_votes || !matches!(envelope.message, Message::PreVote { .. });
-            is_wanted && !before.wire.has(envelope) && !is_dead(envelope, before.node(envelope.to))
+            let is_heard = !before.hosts.is_lost(envelope.to) && !is_dead(envelope, before.node(envelope.to));
+            is_wanted && is_heard && !before.wire.has(envelope)
         });
         if sent.is_empty()
             && node.hash() == before.node(id).hash()
@@ -241,11 +262,13 @@ impl Action {
     pub(crate) fn node(&self) -> NodeId {
         match self {
             Action::Deliver(envelope, _) => envelope.to,
+            Action::Ready(_, action) => action.node(),
             Action::Timeout(node)
             | Action::Heartbeat(node)
             | Action::Propose(node)
             | Action::Read(node)
             | Action::Crash(node)
+            | Action::Lose(node, _)
             | Action::Elect(node, _)
             | Action::Meet(node, _)
             | Action::Reconsider { leader: node, .. } => *node,
@@ -260,12 +283,20 @@ impl Model for Cluster {
     fn init_states(&self) -> Vec<State> {
         let start = |(id, disk): (u64, &Disk)| {
             let founders = self.founders.get(NodeId(id)).map(|_| self.founders.clone());
-            Arc::new(Node::start(NodeId(id), founders, disk.clone(), keva::util::time::Millis(1)))
+            let is_unanimous = !self.hosts.is_empty();
+            Arc::new(Node::start(
+                NodeId(id),
+                founders,
+                is_unanimous,
+                disk.clone(),
+                keva::util::time::Millis(1),
+            ))
         };
         let nodes: Vec<Arc<Node>> = (1..).zip(&self.disks).map(start).collect();
         let mut observer = Observer::default();
         observer.observe(&nodes.iter().map(|node| &node.raft).collect::<Vec<_>>());
-        let state = State { nodes, wire: Wire::default(), budget: self.budget, observer };
+        let state =
+            State { nodes, hosts: self.hosts.clone(), wire: Wire::default(), budget: self.budget, observer };
         let mut state = match self.leader {
             Some(leader) => self.settled(state, leader),
             None => state,
@@ -283,9 +314,10 @@ impl Model for Cluster {
         if self.has_changes() {
             return self.changes(state, actions);
         }
-        let budget = state.budget;
-        let endings: &[Ending] =
-            if budget.crashes > 0 { &[Ending::Whole, Ending::CrashBeforeSync] } else { &[Ending::Whole] };
+        if !self.hosts.is_empty() {
+            return host_actions(state, actions);
+        }
+        let (budget, endings) = (state.budget, state.budget.endings());
         for envelope in state.wire.messages() {
             actions.extend(endings.iter().map(|ending| Action::Deliver(envelope.clone(), *ending)));
         }
@@ -311,7 +343,8 @@ impl Model for Cluster {
     }
 
     fn next_state(&self, before: &State, action: Action) -> Option<State> {
-        let state = match catch_unwind(AssertUnwindSafe(|| self.act(before, &action))) {
+        let act = if self.hosts.is_empty() { Cluster::act } else { Cluster::act_on_host };
+        let state = match catch_unwind(AssertUnwindSafe(|| act(self, before, &action))) {
             Ok(state) => state?,
             Err(panic) => {
                 let text = panic.downcast_ref::<String>().map(String::as_str);
@@ -358,6 +391,12 @@ impl Observer {
         self.pending_reads.retain(|(asker, name, _)| (*asker, *name) != (id, context));
         self.pending_reads.push((id, context, latest));
         self.pending_reads.sort_unstable();
+    }
+
+    /// No disk has an entry any more, so the hosts may begin again.
+    pub(crate) fn forget_cluster(&mut self) {
+        let has_lost_cluster = self.has_lost_cluster || !self.committed.is_empty();
+        *self = Observer { has_lost_cluster, ..Observer::default() };
     }
 
     /// The node has restarted, and lost its pending reads.

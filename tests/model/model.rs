@@ -3,6 +3,7 @@
 
 mod cluster;
 mod disk;
+mod founding;
 #[path = "../support/members.rs"]
 #[allow(dead_code, unreachable_pub, reason = "shared with tests that need more of it")]
 mod members;

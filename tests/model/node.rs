@@ -24,6 +24,7 @@ pub(crate) struct Node {
     clock: Millis,
     /// The cluster that it may found.
     founders: Option<Configuration>,
+    is_founding_unanimous: bool,
     /// Hash of everything that decides its behaviour. It is computed on demand, and cleared by each turn.
     hash: OnceLock<u64>,
 }
@@ -45,17 +46,23 @@ pub(crate) enum Ending {
 }
 
 impl Node {
-    pub(crate) fn start(id: NodeId, founders: Option<Configuration>, disk: Disk, clock: Millis) -> Node {
+    pub(crate) fn start(
+        id: NodeId,
+        founders: Option<Configuration>,
+        is_founding_unanimous: bool,
+        disk: Disk,
+        clock: Millis,
+    ) -> Node {
         let config = Config {
             id,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
             commit_delay_ms: 0,
             seed: id.0,
             founders: founders.clone(),
-            is_founding_unanimous: false,
+            is_founding_unanimous,
         };
         let raft = Raft::new(config, disk, clock).expect("the disk is sound");
-        Node { raft, clock, founders, hash: OnceLock::new() }
+        Node { raft, clock, founders, is_founding_unanimous, hash: OnceLock::new() }
     }
 
     pub(crate) fn hash(&self) -> u64 {
@@ -120,7 +127,19 @@ impl Node {
     /// Power off and on.
     pub(crate) fn restart(&mut self) {
         let disk = self.raft.storage().clone().crash();
-        *self = Node::start(self.raft.id(), self.founders.clone(), disk, self.clock);
+        *self =
+            Node::start(self.raft.id(), self.founders.clone(), self.is_founding_unanimous, disk, self.clock);
+    }
+
+    /// The disk is lost. Nothing of the node remains, so that states do not differ by what it held.
+    pub(crate) fn erase(&mut self) {
+        *self = Node::start(self.raft.id(), None, self.is_founding_unanimous, Disk::default(), self.clock);
+    }
+
+    /// These founders last until the next restart.
+    pub(crate) fn set_founders(&mut self, founders: Option<Configuration>) {
+        self.hash = OnceLock::new();
+        self.raft.set_founders(self.clock, founders).expect("memory does not fail");
     }
 
     // ---- members ----------------------------------------------------------------------------------------
@@ -146,7 +165,8 @@ impl Node {
             self.reconnect(Ending::Whole);
             return;
         }
-        let new = Node::start(self.raft.id(), None, self.raft.storage().clone().crash(), self.clock);
+        let durable = self.raft.storage().clone().crash();
+        let new = Node::start(self.raft.id(), None, self.is_founding_unanimous, durable, self.clock);
         let members = |raft: &Raft<Disk>| (raft.configuration_index(), raft.configuration().clone());
         assert_eq!(members(&self.raft), members(&new.raft), "the storage has other members");
         *self = new;

@@ -7,6 +7,7 @@ use crate::cluster::{
     Budget, Cluster, has_five_voters, has_installed, has_other_voters, has_read, has_two_leaders, is_figure_8,
 };
 use crate::disk::Disk;
+use crate::founding::{Hosts, has_majority_for_second, is_founded, is_founded_after_loss, is_founded_again};
 use crate::members;
 use crate::node::WAIT_TIME_MS;
 
@@ -96,7 +97,59 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         is_short: false,
         cluster: || reads(Reads { reader: 3, reads: 1, heartbeats: 0, writer: 2 }),
     },
+    Scenario {
+        name: "founding",
+        is_short: false,
+        cluster: || Cluster {
+            reachable: &[
+                ("a cluster", is_founded),
+                ("a cluster after a lost disk", is_founded_after_loss),
+                ("a cluster after a lost cluster", is_founded_again),
+            ],
+            ..founding(3, Budget { disks: 2, foundings: 3, ..Budget::default() })
+        },
+    },
+    Scenario {
+        name: "founding-crash",
+        is_short: false,
+        cluster: || founding(3, Budget { disks: 2, foundings: 2, crashes: 1, ..Budget::default() }),
+    },
+    Scenario {
+        name: "founding-election",
+        is_short: false,
+        cluster: || founding(3, Budget { disks: 2, foundings: 2, elections: 1, ..Budget::default() }),
+    },
+    Scenario {
+        name: "founding-five",
+        is_short: false,
+        cluster: || five_hosts(Budget { disks: 3, foundings: 1, ..Budget::default() }),
+    },
 ];
+
+/// New hosts with the same `--join` list. There are unused IDs below and above theirs, for the successors of lost disks.
+fn founding(count: u64, budget: Budget) -> Cluster {
+    let spare = u64::from(budget.disks);
+    Cluster {
+        disks: vec![Disk::default(); (count + 2 * spare) as usize],
+        founders: Configuration::default(),
+        hosts: Hosts::new((spare + 1..=spare + count).map(NodeId)),
+        budget,
+        reachable: &[("a cluster", is_founded), ("a cluster after a lost disk", is_founded_after_loss)],
+        ..elections(&[], &[], 0)
+    }
+}
+
+/// Five hosts have a cluster. Some are replaced, and stale greetings call all five new.
+fn five_hosts(budget: Budget) -> Cluster {
+    let ids = (1..=5).map(|id| NodeId(id + u64::from(budget.disks)));
+    let founders = ids.clone().map(|id| members::member(id, WAIT_TIME_MS)).collect();
+    Cluster {
+        founders: Configuration::new(ClusterId(7), None, founders),
+        leader: ids.min(),
+        reachable: &[("a majority for a second cluster", has_majority_for_second)],
+        ..founding(5, budget)
+    }
+}
 
 /// A cluster whose members change. Learners (`copies`) and new nodes get the IDs after the voters. Each has the name
 /// and address of the node that is listed for it.
@@ -150,6 +203,7 @@ fn elections(candidates: &[u64], terms: &[u64], crashes: u8) -> Cluster {
     Cluster {
         disks: vec![Disk::default(); 3],
         founders: members::voters(3, WAIT_TIME_MS),
+        hosts: Hosts::default(),
         newcomers: Vec::new(),
         pre_votes: false,
         campaigns: campaigns(candidates, terms),

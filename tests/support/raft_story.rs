@@ -18,7 +18,8 @@ use super::raft_text::{parse_envelope, parse_id, parse_node};
 pub enum StoryCommand {
     /// Starts a cluster. With `leader`, that node has been elected in term 1 and all nodes know that. With `only`, the
     /// other nodes are down, and the story speaks for them. A node's disk is given as the terms of its entries, and
-    /// optionally term=, vote=, commit= and snapshot=. Spare nodes are new, and run.
+    /// optionally term=, vote=, commit= and snapshot=. Spare nodes are new, and run. With `unanimous`, the nodes found
+    /// the cluster as the hosts of a `--join` list do.
     /// Example: cluster nodes=3 spare=1 n1="1 1 2 term=3 vote=2"
     Cluster {
         #[arg(key)]
@@ -29,6 +30,8 @@ pub enum StoryCommand {
         leader: Option<u64>,
         #[arg(key)]
         only: Option<u64>,
+        #[arg(key)]
+        unanimous: Option<bool>,
         #[arg(key, many, optional)]
         disks: BTreeMap<String, String>,
     },
@@ -190,8 +193,9 @@ impl goldenscript::Runner for StoryRunner {
         command: &StoryCommand,
         _context: &goldenscript::Context,
     ) -> Result<String, Box<dyn Error>> {
-        if let StoryCommand::Cluster { nodes, spare, leader, only, disks } = command {
-            self.cluster = Some(start(*nodes, spare.unwrap_or(0), *leader, *only, disks)?);
+        if let StoryCommand::Cluster { nodes, spare, leader, only, unanimous, disks } = command {
+            let is_unanimous = unanimous.unwrap_or(false);
+            self.cluster = Some(start(*nodes, spare.unwrap_or(0), *leader, *only, is_unanimous, disks)?);
             return Ok(String::new());
         }
         let cluster = self.cluster.as_mut().ok_or("a story begins with a cluster")?;
@@ -378,6 +382,7 @@ fn start(
     spare: u64,
     leader: Option<u64>,
     only: Option<u64>,
+    is_founding_unanimous: bool,
     disks: &BTreeMap<String, String>,
 ) -> Result<Cluster, Box<dyn Error>> {
     let mut parsed = BTreeMap::new();
@@ -386,7 +391,7 @@ fn start(
     }
     let started: Vec<NodeId> =
         (1..=nodes + spare).filter(|id| only.is_none_or(|only| only == *id)).map(NodeId).collect();
-    let mut cluster = Cluster::new(nodes, spare, &started, parsed)?;
+    let mut cluster = Cluster::new(nodes, spare, is_founding_unanimous, &started, parsed)?;
     if let Some(leader) = leader {
         cluster.timeout(NodeId(leader))?;
         cluster.stabilize(&started)?;

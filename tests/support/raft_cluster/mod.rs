@@ -77,6 +77,7 @@ impl Cluster {
     pub fn new(
         count: u64,
         spare: u64,
+        is_founding_unanimous: bool,
         started: &[NodeId],
         mut disks: BTreeMap<NodeId, MemoryStorage>,
     ) -> Result<Cluster, StorageError> {
@@ -95,7 +96,7 @@ impl Cluster {
             let disk = disks.remove(&id).unwrap_or_default();
             let process = Process::Crashed(Box::new(disk));
             let node = Node {
-                config: config(id.0, count),
+                config: Config { is_founding_unanimous, ..config(id.0, count) },
                 process,
                 noted: None,
                 noted_commit: Index(0),
