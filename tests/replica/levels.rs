@@ -23,8 +23,14 @@ fn greet(cluster: &mut Cluster, to: NodeId, id: NodeId, level_max: u16) {
     let incarnation = cluster.incarnation(id);
     let process_id = ProcessId { incarnation, process: incarnation.0 };
     let member = Member { level_max, process_id, ..member(id, ELECTION_TIMEOUT_MS) };
-    let other =
-        PeerInfo { member, seen_at: "here".into(), membership: None, digest: 0, has_lost_data: false };
+    let other = PeerInfo {
+        member,
+        seen_at: "here".into(),
+        membership: None,
+        digest: 0,
+        claim: None,
+        has_lost_data: false,
+    };
     let now = cluster.clock(to);
     cluster.replica_mut(to).handle_peer_info(now, other).expect("memory works");
 }
