@@ -115,7 +115,7 @@ fn a_complete_list_of_new_hosts_founds_a_cluster_after_a_pause() {
     let twin = PeerInfo { member: Member { name: "n3".into(), ..d.member.clone() }, ..d.clone() };
     let (had_data, caller) = (PeerInfo { has_lost_data: true, ..d.clone() }, host(9, 0));
     let member_calls = PeerInfo { membership: membership(7), ..caller.clone() };
-    let rows: [(u16, &[&PeerInfo], &str); 16] = [
+    let rows: [(u16, &[&PeerInfo], &str); 17] = [
         (1, &[&b, &c, &d], "n1 n2 n3 (n4)"),
         (9, &[&b, &c], "n1 n2 n3"),
         (1, &[&b, &c, &d, &caller], "n1 n2 n3 (n4)"),
@@ -124,6 +124,7 @@ fn a_complete_list_of_new_hosts_founds_a_cluster_after_a_pause() {
         (1, &[&b, &c, &namesake, &d], "n1 n2 n3 (n4)"),
         (1, &[&b, &c, &twin, &d], "n1 n2 n3 (n4)"),
         (1, &[&b, &c, &twin], "the host at host-n4 is called n3 too"),
+        (1, &[&b, &c, &d, &host(5, 1)], "a leads to this node and also to n5"),
         (1, &[&b], "waiting for c, d; a new cluster needs all"),
         (1, &[&b, &c, &other_list], "waiting for d; n4 has another --join list"),
         (1, &[&b, &c, &namesake], "the host at host-n4 is called n1 too"),

@@ -15,7 +15,7 @@
 //! - It held data before. The operator may still want that data.
 //! - A host of its keva.toml runs an incompatible version of Keva. That host may hold a cluster that is being upgraded.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::limits::{JOIN_ERRORS_BEFORE_WARNING, JOIN_PAUSE_MS, MEMBERS_MAX};
 use crate::raft::members::{Configuration, Member, Membership};
@@ -77,8 +77,8 @@ pub(crate) struct Bootstrap {
     obstacle: Option<String>,
     /// Since when enough nodes have been present to found a cluster. `None`: there are too few.
     ready_since: Option<Millis>,
-    /// The nodes that have connected, by name; new hosts of a `--join` list by name and ID. At most [`MEMBERS_MAX`].
-    met: BTreeMap<String, PeerInfo>,
+    /// The nodes that have connected, sorted by name and ID. At most [`MEMBERS_MAX`].
+    met: Vec<PeerInfo>,
     /// Hosts of keva.toml that run an incompatible version. A host is taken out when its handshake succeeds.
     other_versions: BTreeSet<String>,
     /// The nodes that were last logged as missing.
@@ -101,7 +101,7 @@ impl Bootstrap {
             ready_since: config.join_list.is_empty().then_some(now),
             config,
             digest,
-            met: BTreeMap::new(),
+            met: Vec::new(),
             other_versions: BTreeSet::new(),
             logged_missing: Vec::new(),
             ask_at: now,
@@ -115,28 +115,28 @@ impl Bootstrap {
         other.membership.is_none() && self.digest != 0 && other.digest == self.digest && !other.has_lost_data
     }
 
+    /// The node with this name, unless it is a new host of a `--join` list: those may still have equal names.
+    fn named(&self, name: &str) -> Option<&PeerInfo> {
+        self.met.iter().find(|other| other.member.name == name && other.claim.is_none())
+    }
+
     /// Records a node. Logs the reason if no cluster can be founded with it.
     pub(super) fn meet(&mut self, other: PeerInfo) {
-        let name = other.member.name.clone();
-        self.other_versions.remove(&name);
-        if self.claim.is_some() {
-            // A host of the list may come back under another name.
-            self.met.retain(|_, known| {
-                let has_position = known.claim.zip(other.claim).is_some_and(|(old, new)| old.overlaps(new));
-                // New hosts may still have equal names.
-                let has_name = known.member.name == name && known.claim.and(other.claim).is_none();
-                known.member.id != other.member.id
-                    && !has_name
-                    && !known.member.has_address_of(&other.member)
-                    && !has_position
-            });
-        }
-        let name =
-            if self.claim.and(other.claim).is_some() { format!("{name} {}", other.member.id) } else { name };
-        if self.met.len() >= MEMBERS_MAX && !self.met.contains_key(&name) {
+        let name = &other.member.name;
+        self.other_versions.remove(name);
+        let (has_list, is_news) = (self.claim.is_some(), !self.met.contains(&other));
+        self.met.retain(|known| {
+            let has_name = known.member.name == *name;
+            // A host of the list may come back under another name, or have the name of another new host.
+            let is_same_host = known.member.id == other.member.id
+                || known.member.has_address_of(&other.member)
+                || known.claim.zip(other.claim).map_or(has_name, |(old, new)| old.overlaps(new));
+            if has_list { !is_same_host } else { !has_name }
+        });
+        if self.met.len() >= MEMBERS_MAX {
             return;
         }
-        if self.digest != 0 && other.membership.is_none() && self.met.get(&name) != Some(&other) {
+        if self.digest != 0 && other.membership.is_none() && is_news {
             if other.digest != self.digest && other.digest != 0 {
                 log::warn!(
                     "first start: the keva.toml of {name} lists other nodes or votes; make the files equal"
@@ -148,7 +148,9 @@ impl Bootstrap {
                 );
             }
         }
-        self.met.insert(name, other);
+        let position =
+            self.met.partition_point(|it| (&it.member.name, it.member.id) < (name, other.member.id));
+        self.met.insert(position, other);
     }
 
     /// The nodes that this node waits for before it founds a cluster.
@@ -172,10 +174,10 @@ impl Bootstrap {
         let count = self.error.filter(|(known, _)| *known == error).map_or(1, |(_, count)| count + 1);
         self.error = Some((error, count));
         if count == JOIN_ERRORS_BEFORE_WARNING {
-            let same_name = self.met.get(&self.config.own.name).filter(|_| error == JoinError::NameInUse);
+            let same_name = self.named(&self.config.own.name).filter(|_| error == JoinError::NameInUse);
             let address = same_name.map_or(String::new(), |other| format!(" ({})", other.member.place()));
-            let hosts = self.met.iter().filter(|(_, other)| other.membership.is_some());
-            let hosts: Vec<&str> = hosts.map(|(name, _)| name.as_str()).collect();
+            let hosts = self.met.iter().filter(|other| other.membership.is_some());
+            let hosts: Vec<&str> = hosts.map(|other| other.member.name.as_str()).collect();
             log::warn!("cannot join the cluster of {}: {}{address}", hosts.join(", "), describe(error));
         }
     }
@@ -190,7 +192,7 @@ impl Bootstrap {
     fn founders_of_list(&mut self, now: Millis) -> Option<Vec<Member>> {
         let BootstrapConfig { own, join_list, pause_ms, has_lost_data, .. } = &self.config;
         let own = NewNode { member: own, claim: self.claim, has_lost_data: *has_lost_data };
-        let others = self.met.values();
+        let others = self.met.iter();
         let others =
             others.map(|it| NewNode { member: &it.member, claim: it.claim, has_lost_data: it.has_lost_data });
         let founders = join_list::founders(join_list, own, &others.collect::<Vec<NewNode<'_>>>());
@@ -211,7 +213,7 @@ impl Bootstrap {
         if self.digest == 0 || *has_lost_data || !self.other_versions.is_empty() {
             return None;
         }
-        let met = |member: &Member| self.met.get(&member.name).filter(|other| self.may_found_with(other));
+        let met = |member: &Member| self.named(&member.name).filter(|other| self.may_found_with(other));
         let missing = others.iter().filter(|member| met(member).is_none()).map(|member| member.name.clone());
         let missing: Vec<String> = missing.collect();
         let is_majority = 2 * missing.len() < 1 + others.len();
@@ -284,7 +286,7 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(());
         }
         let cluster_of = |other: &PeerInfo| Some((other.membership?.cluster, other.member.id));
-        let hosts: Vec<(ClusterId, NodeId)> = self.bootstrap.met.values().filter_map(cluster_of).collect();
+        let hosts: Vec<(ClusterId, NodeId)> = self.bootstrap.met.iter().filter_map(cluster_of).collect();
         let Some((cluster, _)) = hosts.first().copied() else {
             // The host of the cluster that could not be joined has been emptied.
             self.bootstrap.error = None;
@@ -319,7 +321,7 @@ impl<S: NodeStorage> Replica<S> {
         if self.has_joined() {
             return Millis::NEVER;
         }
-        if met.values().any(|other| other.membership.is_some()) {
+        if met.iter().any(|other| other.membership.is_some()) {
             return *ask_at;
         }
         // After the pause only a new handshake can change anything, and that is input.
@@ -489,7 +491,7 @@ mod tests {
         for (met, expected) in rows {
             for (now, expected) in [Millis(PAUSE.0 - 1), PAUSE].into_iter().zip(expected) {
                 let mut bootstrap = bootstrap(false);
-                bootstrap.met.extend(met.iter().map(|&other| (other.member.name.clone(), other.clone())));
+                bootstrap.met.extend(met.iter().copied().cloned());
                 let founders = bootstrap
                     .founders(now)
                     .map(|founders| founders.voters().map(|id| id.0).collect::<Vec<u64>>());

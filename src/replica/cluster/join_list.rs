@@ -67,6 +67,15 @@ pub(super) fn founders(
     if let Some(NewNode { member, .. }) = others.iter().find(|other| other.member.name == own.member.name) {
         return Err(name_in_use(member));
     }
+    // With a name that leads to many hosts, several groups of them could each complete the list.
+    let shared = |other: &NewNode<'_>| Some(positions(other)? & positions(&own)?).filter(|it| *it != 0);
+    if let Some((other, shared)) = others.iter().find_map(|other| Some((other, shared(other)?))) {
+        return Err(format!(
+            "{} leads to this node and also to {}; to create a cluster, list each host by an address of its own",
+            list[shared.trailing_zeros() as usize],
+            other.member.name
+        ));
+    }
     let claimed = nodes().filter_map(positions).fold(0, |all, positions| all | positions);
     let missing = list.iter().enumerate().filter(|(position, _)| claimed & 1 << position == 0);
     let missing: Vec<&str> = missing.map(|(_, host)| host.as_str()).collect();
