@@ -1,6 +1,6 @@
 //! `keva manual` and `keva completions`. Both are generated from the `clap` definitions.
 
-use clap::CommandFactory as _;
+use clap::{Command, CommandFactory as _};
 use clap_complete::{generate, shells};
 use clap_mangen::Man;
 
@@ -23,9 +23,28 @@ pub fn print_manual(name: Option<&str>) -> Result<(), Failure> {
     };
     let mut text = Vec::new();
     Man::new(page.clone()).render(&mut text).map_err(Failure::failed)?;
+    let (mut text, mut sections) = (String::from_utf8_lossy(&text).into_owned(), String::new());
+    // The commands of a command have no pages of their own.
+    if let Some(name) = name {
+        for command in page.get_subcommands() {
+            let word = command.get_name();
+            text =
+                text.replace(&format!("keva\\-{name}\\-{word}(1)"), &format!("\\fBkeva {name} {word}\\fR"));
+            sections += &own_options(command)?.replace(".SH OPTIONS", &format!(".SS keva {name} {word}"));
+        }
+    }
     // Users copy commands from the examples, so turn hyphenation and justification off.
-    let text = String::from_utf8_lossy(&text).replace("\n.SH EXTRA\n", "\n.SH NOTES\n.nh\n.ad l\n");
-    print(text.as_bytes())
+    print(text.replace("\n.SH EXTRA\n", &format!("\n{sections}.SH NOTES\n.nh\n.ad l\n")).as_bytes())
+}
+
+/// The section with the arguments of a command, without those that it inherits.
+fn own_options(command: &Command) -> Result<String, Failure> {
+    let own = command.get_arguments().filter(|it| !it.is_global_set() && it.get_id() != "help");
+    let mut text = Vec::new();
+    Man::new(Command::new("").disable_help_flag(true).args(own))
+        .render_options_section(&mut text)
+        .map_err(Failure::failed)?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
 /// Prints the completion script for a shell.

@@ -94,6 +94,8 @@ fn manual_and_completions() {
     for (words, part) in [
         (&["manual"][..], "keva\\-put(1)\nSet the value of a key\n"),
         (&["manual", "put"], "\\-\\-if\\-absent"),
+        (&["manual", "access"], "\\fBkeva access add\\fR\n"),
+        (&["manual", "access"], "\\-\\-write"),
         (&["completions", "bash"], "--if-absent"),
         (&["completions", "fish"], "-l if-absent"),
         (&["completions", "zsh"], "--if-absent"),
