@@ -199,7 +199,12 @@ impl Access {
     /// The grant that has replaced `grant`. `None` if it is not outdated.
     fn current(&self, grant: &Grant) -> Result<Option<Rc<Grant>>, Problem> {
         let Some(token) = grant.token.as_ref().filter(|_| grant.is_outdated.get()) else { return Ok(None) };
-        self.grants.borrow().get(&token.hash).cloned().map(Some).ok_or_else(token_unknown)
+        self.grants
+            .borrow()
+            .get(&token.hash)
+            .cloned()
+            .map(Some)
+            .ok_or_else(|| self.refusal(token.hash, false))
     }
 
     /// Authenticates a request. `is_private`: the connection cannot be read by others on the network.
@@ -215,12 +220,22 @@ impl Access {
             return Ok(Rc::clone(plaintext.unwrap_or(&self.anonymous)));
         };
         if plaintext.is_some() {
-            let detail = "this token was sent unencrypted and may have been read: create a new one with keva token, and use https://";
+            let detail = "this token was sent unencrypted and may have been read: replace it (keva access add NAME --replace), and use https://";
             return Err(Problem::new(Status::FORBIDDEN, "https-needed", detail));
         }
         let hash = TokenHash::of(&token_in(credentials).ok_or_else(token_unknown)?);
-        let unknown = || if self.is_behind.get() { tokens_unconfirmed() } else { token_unknown() };
-        self.grants.borrow().get(&hash).cloned().ok_or_else(unknown)
+        self.grants.borrow().get(&hash).cloned().ok_or_else(|| self.refusal(hash, self.is_behind.get()))
+    }
+
+    /// The answer to a token that has no grant. `may_be_new`: it may just have been added.
+    fn refusal(&self, hash: TokenHash, may_be_new: bool) -> Problem {
+        // Of the local tokens, only the derived root can lose its grant.
+        if self.local().into_iter().flatten().any(|(_, token)| token.hash == hash) {
+            let detail = "this root token comes from the secret, and has been replaced; use the newer access file, or \
+                          replace the token again: keva access add root --replace --secret-file FILE";
+            return Problem::new(Status::UNAUTHORIZED, "token-unknown", detail);
+        }
+        if may_be_new { tokens_unconfirmed() } else { token_unknown() }
     }
 }
 
@@ -421,7 +436,7 @@ impl Grant {
             Some(_) => (Status::FORBIDDEN, "https-needed"),
             None => (Status::UNAUTHORIZED, "token-needed"),
         };
-        let detail = "this needs a token: create FILE with keva token, then use curl -K FILE https://... or keva --access-file FILE";
+        let detail = "this needs a token: create FILE with keva access add, then use curl -K FILE https://... or keva --access-file FILE";
         Problem::new(status, code, detail)
     }
 }

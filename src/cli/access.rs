@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::cli::client::{Client, ClientOptions};
+use crate::cli::endpoint::Endpoint;
 use crate::cli::failure::Failure;
 use crate::cli::output::{print, print_line, warn};
 use crate::cli::pending_file::PendingFile;
@@ -137,6 +138,13 @@ impl Access {
             && !is_option(&self.cluster.config_file, "KEVA_CONFIG_FILE");
         let config = if prefers_file { None } else { Some(self.cluster.read()?) };
         if let Some(config) = config.filter(|config| !config.secrets.is_empty()) {
+            // Unlike other tokens, that of the secret cannot be replaced after it was read on the network.
+            let is_exposed = |text: &&String| Endpoint::parse(text, None).is_ok_and(|it| it.is_exposed());
+            if let Some(endpoint) = self.options.endpoint.iter().find(is_exposed) {
+                return Err(Failure::usage(format!(
+                    "{endpoint} would get the secret's token unencrypted; omit http://, or use --access-file root.access"
+                )));
+            }
             // During a rotation, the nodes may know only one of the secrets. Older nodes know only the root token, and
             // tell that they are older only to a client that has it.
             let secrets = || config.secrets.iter();

@@ -75,6 +75,11 @@ impl Endpoint {
         self.host == "localhost" || is_loopback(&self.host)
     }
 
+    /// Whether `http://` was chosen for another host, although this program has TLS.
+    pub(super) fn is_exposed(&self) -> bool {
+        cfg!(feature = "tls") && self.is_encrypted == Some(false) && !self.is_local()
+    }
+
     /// Connects to the node. With TLS, also verifies its identity.
     pub(super) fn connect(&self, timeout: Duration) -> io::Result<Box<dyn Transport>> {
         let stream = self.connect_tcp(timeout)?;

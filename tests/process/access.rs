@@ -12,7 +12,7 @@ use keva::secrets::{AccessFile, Secret};
 use crate::program::{change_config, keva, outcome, read, write};
 use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions, wait_for, wait_until};
-use support::disks::{file_names, stop};
+use support::disks::{empty_directory, file_names, stop};
 use support::http_client::Connection;
 
 /// The empty table makes nodes on a loopback address ask for tokens.
@@ -163,13 +163,41 @@ fn root_is_replaced_with_its_own_file_or_with_the_secret() {
     assert_fails(&cluster, "access add root copy.access", 1, "add --replace");
     assert_fails(&cluster, "token root root.access", 1, "keva access add");
     assert_eq!(outcome(&mut command(&cluster, "token root derived.access")).0, 0);
-    assert_fails(&cluster, "get a --access-file derived.access", 1, "replaced");
+    assert_fails(&cluster, "get a --access-file derived.access", 1, "add root --replace");
     // The node does not know the newest secret yet.
     assert_eq!(outcome(&mut command(&cluster, "secret --rotate keva.secret")).0, 0);
     assert!(succeed(&cluster, "access add root").starts_with("kept the token root"));
     // An option counts more than a variable.
     assert_fails(&cluster, "access list --access-file derived.access", 1, "replaced");
     assert_eq!(outcome(command(&cluster, "access list").env("KEVA_ACCESS_FILE", "derived.access")).0, 0);
+}
+
+#[test]
+fn a_restore_names_the_tokens_of_the_backup_and_brings_them_back_on_request() {
+    let mut cluster = start(ClusterOptions::new(1));
+    for words in [
+        "access add root --replace",
+        "access add web --write app/",
+        "backup saved --access-file root.access",
+        "access remove web",
+    ] {
+        succeed(&cluster, words);
+    }
+    let web = bearer(&cluster, "web.access");
+    let restore = |cluster: &Cluster, options: &str, report: &str| {
+        let (code, _, errors) = outcome(&mut command(cluster, &format!("restore saved {options}")));
+        assert!(code == 0 && errors.contains(&format!("{report}: root, web.")), "{options}: {errors}");
+    };
+    restore(&cluster, "--timeout 4m --access-file root.access", "were not restored");
+    assert_refused(&cluster, 0, &web);
+    restore(&cluster, "--timeout 4m --access-file root.access --merge --tokens", "as in the backup");
+    assert_eq!(status(&cluster, 0, "PUT", KEY, &web), Some(200));
+    stop(&mut cluster, 0);
+    empty_directory(&cluster.directory().join("workdir1"));
+    restore(&cluster, "--working-directory workdir1 --node-identity host1", "as in the backup");
+    cluster.start_node(0);
+    wait_accepted(&cluster, 0, &web);
+    succeed(&cluster, "access list --access-file root.access");
 }
 
 #[test]
@@ -198,6 +226,8 @@ fn a_refusal_changes_no_file() {
         ("access remove gone", 1, "gone"),
         ("access remove root", 1, "replace"),
         ("access remove web?x", 2, "the token's name"),
+        // The invalid name makes sure that nothing is sent.
+        ("access remove web?x --endpoint http://host.invalid", 2, "unencrypted"),
         ("access", 2, "add, list"),
     ] {
         assert_fails(&cluster, words, code, reason);
