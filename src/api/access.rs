@@ -240,8 +240,9 @@ impl Access {
 }
 
 fn token_unknown() -> Problem {
-    let detail = "this node does not know the token; it may have been removed or replaced (see keva access list); if it \
-                  belongs to keva.toml, copy the current keva.toml to this node and restart it";
+    let detail = "this node does not know the token; it was removed or replaced, or belongs to another cluster; an \
+                  administrator can create a new one: keva access add NAME --replace --secret-file FILE (a token from \
+                  a configuration file works only on nodes that were started with it)";
     Problem::new(Status::UNAUTHORIZED, "token-unknown", detail)
 }
 

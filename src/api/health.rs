@@ -71,6 +71,9 @@ fn not_ready(reason: NotApplied, verbose: bool, view: &NodeView<'_>) -> Problem 
         let detail = "not ready; GET /readyz?verbose says why";
         return Problem::new(Status::SERVICE_UNAVAILABLE, "not-ready", detail);
     }
+    if let Some(obstacle) = &view.status.founding_obstacle {
+        return Problem::new(Status::SERVICE_UNAVAILABLE, "not-ready", format!("not ready: {obstacle}"));
+    }
     let leader =
         view.leader().map_or("no leader is known".into(), |leader| format!("the leader is {leader}"));
     let why = match reason {

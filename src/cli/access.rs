@@ -99,6 +99,17 @@ impl TokenJson {
     fn is(&self, token: &Token) -> bool {
         self.sha256 == token.hash().to_string()
     }
+
+    /// Names the rights of this token that the given prefixes do not cover. The right to write includes reading.
+    fn rights_beyond(&self, read: &[String], write: &[String]) -> Option<String> {
+        let beyond = |verb: &str, old: &[String], new: &[String]| {
+            let lost = old.iter().filter(|old| !new.iter().any(|new| old.starts_with(new)));
+            let lost: Vec<String> = lost.cloned().collect();
+            (!lost.is_empty()).then(|| format!("{verb} {}", prefixes(&lost)))
+        };
+        let lost = [beyond("read", &self.read, &[read, write].concat()), beyond("write", &self.write, write)];
+        lost.into_iter().flatten().reduce(|read, write| format!("{read} and {write}"))
+    }
 }
 
 /// What identifies the administrator to the nodes, and the nodes to the administrator.
@@ -223,6 +234,9 @@ impl Add {
             pending.commit()?;
             if known.is_some() && (self.replace || old.is_some()) { "replaced" } else { "added" }
         };
+        if let Some(lost) = known.filter(|_| name != ROOT).and_then(|it| it.rights_beyond(read, write)) {
+            warn(&format!("the token {name} loses its right to {lost}; to keep a right, repeat its option"));
+        }
         let shown = path.display();
         if is_public(&path).unwrap_or(false) {
             warn(&format!("all users of this host can read {shown}; restrict it with chmod o-r"));
@@ -279,8 +293,8 @@ impl Add {
                  write a new token to it"
             ))),
             (None, ..) => Err(Failure::failed(format!(
-                "the token {name} exists already, and {shown} does not; name its access file, or add --replace to \
-                 revoke it and create a new one"
+                "the cluster has a token {name}, but the file {shown} is missing; name the file that has the token, or \
+                 add --replace to revoke the token and create a new one"
             ))),
         }
     }

@@ -202,7 +202,11 @@ impl Arguments {
         matches.and_then(|matches| Arguments::from_arg_matches(&matches)).map_err(|error| {
             let word = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
             let asks = |word: &OsString| ["-h", "--help", "-V", "--version"].iter().any(|it| word == it);
-            let failure = if error.use_stderr() {
+            let has_comma = |word: &OsString| word.as_encoded_bytes().ends_with(b",");
+            let is_split = words.windows(2).any(|pair| pair[0] == "--join" && has_comma(&pair[1]));
+            let failure = if error.use_stderr() && is_split {
+                Failure::usage("write the hosts without spaces, as in --join host1,host2,host3")
+            } else if error.use_stderr() {
                 Failure::usage(usage_line(&error, word))
             } else if words.iter().take_while(|word| *word != "--").any(asks) {
                 // The reader may have closed the pipe already, as in `keva --help | head -1`.

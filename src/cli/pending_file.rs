@@ -44,7 +44,10 @@ impl PendingFile {
         }
         let target = fs::canonicalize(name).unwrap_or_else(|_| name.to_owned());
         let path = with_suffix(&target, ".pending");
-        let (shown, failed) = (path.display(), |error| Failure::cannot_write(&path, &error));
+        let shown = path.display();
+        // The user did not type the pending file's name, so it is shown only if that file is in the way.
+        let failed =
+            |error| Failure::cannot_write(if path.symlink_metadata().is_ok() { &path } else { name }, &error);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).mode(0o600);
         let file = options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(&path).map_err(failed)?;

@@ -1,7 +1,7 @@
 //! `keva restore`.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -117,7 +117,7 @@ impl Restore {
             saved.store(&mut client)?;
         }
         saved.report(self.tokens);
-        print_line(count)
+        print_count(count)
     }
 
     /// Creates the first node of a new cluster in `directory`.
@@ -138,7 +138,7 @@ impl Restore {
              the other nodes with empty directories, and they join it",
             directory.display()
         ));
-        print_line(count)
+        print_count(count)
     }
 
     /// Verifies the whole file. Returns its revision and its number of keys.
@@ -204,6 +204,16 @@ impl Restore {
             ))),
         }
     }
+}
+
+/// Prints the number of restored keys. Scripts get only the number.
+fn print_count(count: u64) -> Result<(), Failure> {
+    let keys = if count == 1 { "key" } else { "keys" };
+    print_line(if io::stdout().is_terminal() {
+        format!("restored {count} {keys}")
+    } else {
+        count.to_string()
+    })
 }
 
 /// Sends empty transactions until the cluster has reached `revision`.

@@ -58,5 +58,12 @@ impl SavedTokens {
                 "these tokens of the backup were not restored: {names}. To make them valid again, restore with --merge --tokens"
             )),
         }
+        // Only a stored root token keeps the one from the secret invalid.
+        if !are_restored && self.tokens.iter().any(|token| token.name == ROOT) {
+            warn(
+                "root's token had been replaced, but a new cluster with the same secret accepts the first one again. To \
+                 revoke it, run keva access add root --replace --secret-file keva.secret",
+            );
+        }
     }
 }

@@ -168,6 +168,10 @@ fn to_join(arguments: &NodeArguments, identity: Option<String>) -> Result<(Confi
     if count > NODES_MAX {
         return Err(format!("--join: {count} nodes; a cluster has at most {NODES_MAX}"));
     }
+    if arguments.config_file.is_none() && config.secrets.is_empty() {
+        return Err("--join needs the cluster's secret: add --secret-file keva.secret; for a new cluster, create it once \
+                    with keva secret keva.secret (to run without one, see trusted_network in keva help security)".into());
+    }
     config.refuse_unsafe(&node)?;
     Ok((config, node))
 }

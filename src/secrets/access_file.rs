@@ -53,8 +53,15 @@ impl AccessFile {
     /// A message for the user.
     pub fn read(path: &Path) -> Result<AccessFile, String> {
         let shown = path.display();
-        let bytes =
-            fs::read(path).map_err(|error| format!("{shown}: cannot read the access file: {error}"))?;
+        let bytes = fs::read(path).map_err(|error| {
+            let is_missing = error.kind() == std::io::ErrorKind::NotFound;
+            let advice = if is_missing {
+                "; check the path, or create the file: keva access add NAME --secret-file FILE"
+            } else {
+                ""
+            };
+            format!("{shown}: cannot read the access file: {error}{advice}")
+        })?;
         let text = decode(&bytes).map_err(|problem| format!("{shown}{problem}"))?;
         AccessFile::parse(&text).map_err(|problem| format!("{shown}: {problem}"))
     }

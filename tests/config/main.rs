@@ -490,6 +490,10 @@ fn a_node_that_joins() {
     assert!(slip[0].contains("no [[node]] table for 'host1'"), "{slip:?}");
     let open = started(&["cluster = 'x'"], &hosts).expect_err("no secret");
     assert!(open.contains("add --secret-file keva.secret"), "{open}");
+    let Arguments { node: bare, .. } =
+        Arguments::read(["keva", "--join", "host1"].map(Into::into)).expect("valid");
+    let open = Settings::from_arguments(&bare, None).expect_err("no secret");
+    assert!(open.starts_with("--join needs the cluster's secret"), "{open}");
     for bad in ["", "host1:x", "host1:0", "a b", "[::1"] {
         let problem = started(&[], &["host2", bad]).expect_err(bad);
         assert!(problem.contains("--join") && problem.contains("write host or host:port"), "{problem}");

@@ -337,6 +337,10 @@ fn readiness() {
         let detail = json["detail"].as_str().unwrap();
         assert!(response.status.code == 503 && detail.starts_with(start), "{detail}");
     }
+    let new = ReplicaStatus { leader: None, founding_obstacle: Some("waiting for c".into()), ..status() };
+    let failed = reply(0, Outcome::NotApplied(NotApplied::NotReady));
+    let response = render_ready(true, &failed, &view_of(&new, &nodes, LINK));
+    assert_eq!(json(&response)["detail"], "not ready: waiting for c");
 }
 
 #[test]

@@ -187,6 +187,7 @@ fn a_restore_names_the_tokens_of_the_backup_and_brings_them_back_on_request() {
     let restore = |cluster: &Cluster, options: &str, report: &str| {
         let (code, _, errors) = outcome(&mut command(cluster, &format!("restore saved {options}")));
         assert!(code == 0 && errors.contains(&format!("{report}: root, web.")), "{options}: {errors}");
+        assert_eq!(errors.contains("add root --replace"), report == "were not restored", "{errors}");
     };
     restore(&cluster, "--timeout 4m --access-file root.access", "were not restored");
     assert_refused(&cluster, 0, &web);
@@ -212,11 +213,13 @@ fn a_refusal_changes_no_file() {
     let (before, tokens) = (files(), succeed(&cluster, "access list --json"));
     let too_long = format!("access add web --replace --read {}", "x".repeat(10_000));
     for (words, code, reason) in [
-        ("access add web other.access", 1, "the token web exists already"),
+        ("access add web other.access", 1, "has a token web, but the file other.access is missing"),
         ("access add gone", 1, "does not know as gone"),
         ("access add new web.access --replace", 1, "has the token web"),
         ("access add new keva.secret --replace", 1, "cannot be read as an access file"),
-        ("access add new missing/new.access", 1, "cannot write"),
+        ("access add new missing/new.access", 1, "cannot write missing/new.access: "),
+        ("access list --access-file missing.access", 2, "keva access add NAME"),
+        ("--join localhost, localhost", 2, "without spaces"),
         ("access add new workdir1", 2, "not a regular file"),
         ("access add ../new", 2, "the token's name"),
         ("access add .new", 2, "would be hidden"),
@@ -235,6 +238,14 @@ fn a_refusal_changes_no_file() {
     let (code, _, errors) = outcome(command(&cluster, "access list").env_remove("KEVA_SECRET_FILE"));
     assert!(code == 1 && errors.contains("add --secret-file"), "{errors}");
     assert_eq!((files(), succeed(&cluster, "access list --json")), (before, tokens));
+}
+
+#[test]
+fn lost_rights_are_named() {
+    let cluster = start(ClusterOptions::new(1));
+    succeed(&cluster, "access add web --read app/ --read shop/a --write logs/");
+    let (code, _, errors) = outcome(&mut command(&cluster, "access add web --read logs/ --write shop/"));
+    assert!(code == 0 && errors.contains("loses its right to read app/ and write logs/;"), "{errors}");
 }
 
 /// How a run of `keva access add` ends.
