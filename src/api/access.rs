@@ -178,6 +178,12 @@ impl Access {
         self.local.is_some()
     }
 
+    /// Whether tokens from other hosts are accepted only over TLS.
+    #[must_use]
+    pub fn tokens_need_tls(&self) -> bool {
+        self.plaintext.is_some()
+    }
+
     /// Checks an action again that was allowed under `grant`, in case the stored tokens have changed since.
     ///
     /// # Errors
@@ -345,6 +351,7 @@ impl Grant {
             | Render::Write { .. }
             | Render::Read { .. }
             | Render::Listing { .. }
+            | Render::Patroni(_)
             | Render::TransferLeader
             | Render::Remove { .. } => Ok(()),
         }

@@ -57,7 +57,12 @@ pub struct RequestOptions {
     pub is_event_source: bool,
     /// The response is a stream, so it is the last one on its connection.
     pub is_streamed: bool,
+    /// See [`rewording`](super::route::rewording).
+    pub reword: Option<Reword>,
 }
+
+/// Turns an error response into the form that a certain client understands.
+pub type Reword = fn(Response) -> Response;
 
 impl Action {
     /// See [`RequestOptions`].
@@ -73,7 +78,11 @@ impl Action {
                         transaction.operations().any(|operation| matches!(operation, Operation::Get { .. }));
                 }
             }
-            Action::Submit { render, .. } => match render {
+            Action::Submit { request, render, .. } => match render {
+                Render::Patroni(_) => {
+                    options.work = Some(Work::Read);
+                    options.reads_many = matches!(request, Request::List { .. });
+                }
                 Render::Listing { .. } => (options.work, options.reads_many) = (Some(Work::Read), true),
                 Render::Read { .. } => options.work = Some(Work::Read),
                 Render::Ready { .. } => options.is_probe = true,
@@ -93,6 +102,13 @@ impl Action {
         }
         options
     }
+
+    /// Tells the action how the client is connected. `tokens_need_tls`: other hosts would refuse its token in plaintext.
+    pub fn set_transport(&mut self, is_encrypted: bool, tokens_need_tls: bool) {
+        if let Action::Describe(StatusPage::Machines { is_tls, is_local, .. }) = self {
+            (*is_tls, *is_local) = (is_encrypted, tokens_need_tls && !is_encrypted);
+        }
+    }
 }
 
 /// How to turn a reply of the replica into a response.
@@ -102,7 +118,7 @@ pub enum Render {
     Write {
         /// The write sets the value of one key: a put, an append or an add. The key's new revision becomes the `ETag`.
         is_put: bool,
-        /// Kept for the error message if the condition fails. `None` for an unconditional write.
+        /// What the response needs to know of the request. `None` for an ordinary write without a condition.
         wanted: Option<Box<Precondition>>,
     },
     /// The value of a key.
@@ -139,6 +155,8 @@ pub enum Render {
     Wait(Box<Wait>),
     /// The start of a backup stream.
     Backup(Box<Stream>),
+    /// A key or a directory, for Patroni.
+    Patroni(Box<PatroniRead>),
 }
 
 /// The precondition of a write.
@@ -148,6 +166,58 @@ pub enum Precondition {
     Condition(String, Condition),
     /// The conditions of a transaction, by key. Expected values are left out because they may be large.
     Requirements(Vec<(String, Requirement)>),
+    /// The write of Terraform, whose response depends on the lock that it finds.
+    Terraform(TerraformWrite),
+    /// The write of Patroni, whose response names the kind of condition that failed.
+    Patroni(PatroniWrite),
+}
+
+/// A change to a Terraform state or its lock.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TerraformWrite {
+    pub(super) verb: TerraformVerb,
+    /// `terraform/NAME/`.
+    pub(super) prefix: String,
+    /// The ID of the client's lock. Empty if it names none.
+    pub(super) id: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum TerraformVerb {
+    Store,
+    Delete,
+    Lock,
+    Unlock,
+    /// An `UNLOCK` with an ID that the user has typed.
+    ForceUnlock,
+}
+
+/// A write of Patroni.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum PatroniWrite {
+    /// It sets a key.
+    Put {
+        /// The key.
+        key: String,
+        /// The value, which the response repeats.
+        value: String,
+        /// The key must not exist yet.
+        is_new: bool,
+    },
+    /// It deletes a key or a directory.
+    Delete {
+        /// The key, or the directory without its last slash.
+        key: String,
+    },
+}
+
+/// A read of Patroni.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PatroniRead {
+    /// The key, or the directory without its last slash.
+    pub(super) key: String,
+    /// See [`Wait::from`].
+    pub(super) from: Option<Index>,
 }
 
 /// The format of a listing.
@@ -175,6 +245,15 @@ pub enum StatusPage {
     },
     /// The metrics, for Prometheus.
     Metrics,
+    /// The URLs of the nodes, for Patroni.
+    Machines {
+        /// The host and port that the client has used.
+        asked: String,
+        /// The client uses `https://`.
+        is_tls: bool,
+        /// The client sends a token in plaintext, so it must not be sent to other hosts.
+        is_local: bool,
+    },
 }
 
 /// A response with a streamed body.
@@ -224,6 +303,8 @@ pub struct Wait {
     pub target: WaitTarget,
     /// `If-Match`: a mismatch fails at once. `If-None-Match`: the revisions that the client already has.
     pub condition: Condition,
+    /// Replaces `condition` for Patroni: the wait ends when the key is missing, or has this revision or a later one.
+    pub from: Option<Index>,
 }
 
 /// What a long poll returns.
@@ -251,6 +332,9 @@ impl Wait {
     pub fn into_render(self) -> Render {
         let condition = self.condition;
         match self.target {
+            WaitTarget::Key { key, .. } if self.from.is_some() => {
+                Render::Patroni(Box::new(PatroniRead { key, from: self.from }))
+            }
             WaitTarget::Key { key, missing_is_error } => {
                 Render::Read { missing_is_error: missing_is_error.then_some(key), condition }
             }

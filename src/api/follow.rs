@@ -42,6 +42,9 @@ impl Wait {
     pub fn is_answer(&self, item: Option<&Item>) -> bool {
         let Condition { if_match, if_none_match: known } = &self.condition;
         let current = item.map(|item| item.revision);
+        if let Some(from) = self.from {
+            return current.is_none_or(|current| current >= from);
+        }
         let is_refused = if_match.as_ref().is_some_and(|matcher| !matcher.matches(current));
         is_refused || known.as_ref().map_or(current.is_some(), |known| !known.matches(current))
     }
@@ -74,7 +77,7 @@ pub fn follow_key(
             let subscription =
                 Subscription::new(KeyRange::key(&key), WatchKind::Wait(wait_for), None, consistency);
             let target = WaitTarget::Key { key: key.clone(), missing_is_error };
-            Render::Wait(Box::new(Wait { subscription, wait_ms, target, condition }))
+            Render::Wait(Box::new(Wait { subscription, wait_ms, target, condition, from: None }))
         }
     };
     Ok(Action::Submit { request: Request::Read { key, consistency }, timeout_ms, render })
@@ -111,7 +114,10 @@ pub fn follow_listing(
         Some(wait_ms) if since.is_some() => {
             let subscription = Subscription::new(range, WatchKind::Wait(WaitFor::Change), since, consistency);
             let target = WaitTarget::List { listing, form };
-            (Request::Barrier, Render::Wait(Box::new(Wait { subscription, wait_ms, target, condition })))
+            (
+                Request::Barrier,
+                Render::Wait(Box::new(Wait { subscription, wait_ms, target, condition, from: None })),
+            )
         }
         // The client has no revision to compare with, so it gets the current listing at once.
         _ => (Request::List { range, listing, consistency }, Render::Listing { form, condition }),

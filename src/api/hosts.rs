@@ -88,7 +88,7 @@ impl HostNames {
     /// # Errors
     /// 403 for such a write.
     pub fn refuse_cross_site(&self, head: &RequestHead<'_, '_>) -> Result<(), Problem> {
-        let writes = matches!(head.method, "POST" | "PUT" | "DELETE");
+        let writes = matches!(head.method, "POST" | "PUT" | "DELETE" | "LOCK" | "UNLOCK");
         if !writes || !self.is_cross_site(head) {
             return Ok(());
         }

@@ -4,6 +4,9 @@
 //! paths and parameters are refused, never ignored. [`render()`] turns a reply of the replica into a response, and
 //! [`describe()`] reports the state of the node and its cluster.
 //!
+//! `terraform.rs` and `patroni.rs` serve those tools in their own protocols. They build ordinary requests, so the rest
+//! of the node does not know them.
+//!
 //! # How to add an operation
 //!
 //! Start with the enum variant. The matches that decide on rights are exhaustive, so the compiler leads you to them.
@@ -53,12 +56,14 @@ mod hosts;
 mod key;
 mod listing;
 mod metrics;
+mod patroni;
 pub mod query;
 mod render;
 pub mod route;
 mod status_page;
 mod summary;
 pub mod target;
+mod terraform;
 mod tokens;
 mod transaction;
 pub mod transaction_json;

@@ -4,7 +4,7 @@ use crate::api::action::{DONE, Precondition, Render, StatusPage};
 use crate::api::condition::{WEAK_TAG_HINT, check_read_conditions};
 use crate::api::failure::{behind, key_reused, nodes_too_old, not_applied, outcome_unknown, refused};
 use crate::api::view::NodeView;
-use crate::api::{cluster, key, listing, metrics, status_page, transaction};
+use crate::api::{cluster, key, listing, metrics, patroni, status_page, terraform, transaction};
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
@@ -21,6 +21,7 @@ pub fn describe(page: StatusPage, view: &NodeView<'_>) -> Response {
         StatusPage::Leader => cluster::leader(view),
         StatusPage::Html { rights, is_anonymous } => status_page::html(view, &rights, is_anonymous),
         StatusPage::Metrics => metrics::metrics(view),
+        StatusPage::Machines { asked, is_tls, is_local } => patroni::machines(&asked, is_tls, is_local, view),
     }
 }
 
@@ -49,6 +50,8 @@ pub fn render(render: Render, reply: Reply, leader: Option<&str>, time: LogicalT
         (Outcome::Count(count), Render::Listing { form, condition }) => {
             listed(&condition, revision, || listing::count(count, form, revision))
         }
+        (Outcome::Value(item), Render::Patroni(read)) => patroni::value(&read, item.as_ref(), revision, time),
+        (Outcome::Page(page), Render::Patroni(read)) => patroni::directory(&read, &page, time),
         (outcome, render) => unreachable!("the reply {outcome:?} does not belong to {render:?}"),
     };
     Response { revision: Some(revision), ..response }
@@ -69,6 +72,14 @@ fn listed(condition: &Condition, revision: Index, make: impl FnOnce() -> Respons
 fn applied(outcome: Applied, revision: Index, is_put: bool, wanted: Option<&Precondition>) -> Response {
     let etag = is_put.then_some(revision);
     match outcome {
+        Applied::Transaction(result) if let Some(Precondition::Terraform(write)) = wanted => {
+            terraform::done(write, &result)
+        }
+        Applied::Transaction(_) | Applied::RequirementFailed { .. } | Applied::Deleted(_)
+            if let Some(Precondition::Patroni(write)) = wanted =>
+        {
+            patroni::done(write, &outcome, revision)
+        }
         Applied::Written => Response { etag, ..Response::new(Status::OK, JSON, DONE) },
         Applied::Counted(value) => Response { etag, ..Response::new(Status::OK, TEXT, value.to_string()) },
         Applied::Deleted(count) => Response::new(Status::OK, JSON, format!("{{\"deleted\":{count}}}")),

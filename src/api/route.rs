@@ -1,12 +1,12 @@
 //! The routing table: turns the head of a request into an [`Action`].
 
 use crate::api::access::Grant;
-use crate::api::action::{Action, Render, StatusPage};
+use crate::api::action::{Action, Precondition, Render, Reword, StatusPage};
 use crate::api::headers::{ALLOW_READ, check_method, method_not_allowed, preferred, refuse_form};
 use crate::api::hosts::HostNames;
 use crate::api::query::{Query, bad_parameter, shortened};
 use crate::api::target::Target;
-use crate::api::{backup, key, listing, status_page, tokens, transaction};
+use crate::api::{backup, key, listing, patroni, status_page, terraform, tokens, transaction};
 use crate::config::Rights;
 use crate::http::framing::BodyLength;
 use crate::http::head::RequestHead;
@@ -31,7 +31,12 @@ impl Action {
     /// The maximum size of the body in bytes, given the maximum size of a value. `None`: the body is ignored.
     #[must_use]
     pub fn body_bytes_max(&self, value_bytes_max: usize) -> Option<usize> {
-        let Action::Submit { request: Request::Write(write), .. } = self else { return None };
+        let Action::Submit { request: Request::Write(write), render, .. } = self else { return None };
+        if let Render::Write { wanted: Some(wanted), .. } = render
+            && let Precondition::Terraform(wanted) = &**wanted
+        {
+            return Some(terraform::body_bytes_max(wanted, value_bytes_max));
+        }
         match write.command {
             Command::Put { .. } | Command::Append { .. } => Some(value_bytes_max),
             Command::Transaction(_) => Some(value_bytes_max.max(TRANSACTION_BODY_BYTES_MIN)),
@@ -55,8 +60,15 @@ impl Action {
                 refuse_form(content_type.as_deref(), &body)?;
                 (*value, *bytes_max) = (body, value_bytes_max as u64);
             }
-            Command::Transaction(_) => {
-                (write.command, *render) = transaction::parse(&body, value_bytes_max)?;
+            command @ Command::Transaction(_) => {
+                let Render::Write { wanted, .. } = render else { unreachable!("a transaction is a write") };
+                match wanted.as_deref_mut() {
+                    Some(Precondition::Terraform(wanted)) => *command = terraform::parse(wanted, body)?,
+                    Some(Precondition::Patroni(wanted)) => {
+                        patroni::set_body(wanted, command, &body, value_bytes_max)?;
+                    }
+                    _ => (*command, *render) = transaction::parse(&body, value_bytes_max)?,
+                }
             }
             Command::Token(change) => tokens::set_body(change, &body)?,
             _ => {}
@@ -90,6 +102,17 @@ pub fn route(
     grant.scope_idempotency_key(&mut action);
     grant.pass_rights_to_page(&mut action);
     Ok(action)
+}
+
+/// The function for all error responses to this request, if its client needs them in another form. Errors arise in many
+/// places, even before the request is routed, so the connection applies it.
+#[must_use]
+pub fn rewording(head: &RequestHead<'_, '_>) -> Option<Reword> {
+    match head.target {
+        target if target.starts_with("/v2/") => Some(patroni::reword),
+        target if target.starts_with("/v1/terraform/") && head.method == "POST" => Some(terraform::reword),
+        _ => None,
+    }
 }
 
 /// The `https://` URL to redirect to, if a browser uses plaintext for a page that needs a token. Over HTTPS, the
@@ -151,6 +174,10 @@ fn find(head: &RequestHead<'_, '_>, length: BodyLength, hosts: &HostNames) -> Re
         _ if let Some(name) = path.strip_prefix("/v1/access/") => {
             tokens::route_change(head, name, query, length)
         }
+        _ if let Some(name) = path.strip_prefix("/v1/terraform/") => {
+            terraform::route(head, name, query, length)
+        }
+        _ if let Some(path) = path.strip_prefix("/v2/") => patroni::route(head, path, query, length),
         _ => Err(not_found(path)),
     }
 }

@@ -36,6 +36,8 @@ pub struct Response {
     pub etag: Option<Index>,
     /// `Keva-Revision`.
     pub revision: Option<Index>,
+    /// The name of a second header with the value of `Keva-Revision`.
+    pub revision_alias: Option<&'static str>,
     /// `Keva-TTL`: the key's remaining time to live, in seconds.
     pub ttl_s: Option<u64>,
     /// `Keva-Next`: the last key of the page, percent-encoded, if another page follows.
@@ -92,6 +94,7 @@ impl Response {
             body: Body::Owned(body.into()),
             etag: None,
             revision: None,
+            revision_alias: None,
             ttl_s: None,
             next: None,
             location: None,
@@ -120,6 +123,9 @@ impl Response {
             write_all(["ETag: ", weak, "\"", digits.format(etag.0), "\"\r\n"], out);
         }
         write_header("Keva-Revision", self.revision.map(|revision| digits.format(revision.0)), out);
+        if let Some(name) = self.revision_alias {
+            write_header(name, self.revision.map(|revision| digits.format(revision.0)), out);
+        }
         write_header("Keva-TTL", self.ttl_s.map(|seconds| digits.format(seconds)), out);
         write_header("Keva-Next", self.next.as_deref(), out);
         // A client that fails authentication must not learn the names of nodes.

@@ -1,6 +1,6 @@
 //! The status codes that Keva sends.
 
-/// A status code (RFC 9110, section 15; 431 is RFC 6585, 507 is RFC 4918).
+/// A status code (RFC 9110, section 15; 431 is RFC 6585, 423 and 507 are RFC 4918).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Status {
     /// The three digits.
@@ -30,6 +30,7 @@ impl Status {
     pub const EXPECTATION_FAILED: Status = Status::new(417, "Expectation Failed");
     pub const MISDIRECTED_REQUEST: Status = Status::new(421, "Misdirected Request");
     pub const UNPROCESSABLE_CONTENT: Status = Status::new(422, "Unprocessable Content");
+    pub const LOCKED: Status = Status::new(423, "Locked");
     pub const REQUEST_HEADER_FIELDS_TOO_LARGE: Status = Status::new(431, "Request Header Fields Too Large");
     pub const NOT_IMPLEMENTED: Status = Status::new(501, "Not Implemented");
     pub const SERVICE_UNAVAILABLE: Status = Status::new(503, "Service Unavailable");

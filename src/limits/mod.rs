@@ -206,6 +206,10 @@ pub const CLIENT_BYTES_PER_SECOND_MIN: u64 = 1 << 10;
 pub const REQUEST_TIMEOUT_MS_DEFAULT: u64 = 5_000;
 /// Longest body of a request that stores a token, in bytes. The longest rights fit even if JSON escapes every byte.
 pub const TOKEN_BODY_BYTES_MAX: usize = 8 * TOKEN_PREFIX_BYTES_MAX;
+/// Longest name of a Terraform state, in bytes. Its keys must fit in [`KEY_BYTES_MAX`].
+pub const TERRAFORM_NAME_BYTES_MAX: usize = 512;
+/// Longest JSON of a Terraform lock, in bytes. The tools send about 200.
+pub const TERRAFORM_LOCK_BYTES_MAX: usize = 16 << 10;
 /// A node trusts its copy of the stored tokens for this many milliseconds after it was known to be up to date.
 pub const TOKENS_TRUSTED_MS: u64 = 900;
 /// Milliseconds between the read barriers that renew this trust, so that requests do not have to wait for one.

@@ -58,6 +58,11 @@ pub trait Socket: Read + Debug {
         true
     }
 
+    /// Whether the other side has begun a TLS session.
+    fn is_tls(&self) -> bool {
+        false
+    }
+
     /// Handles a poll event, which invalidates any cached readiness.
     fn handle_event(&mut self, _readiness: Readiness) {}
 

@@ -150,7 +150,11 @@ impl Socket for TlsSocket {
     }
 
     fn is_private(&self) -> bool {
-        matches!(self.protocol, Protocol::Tls(_)) || self.socket.is_private()
+        self.is_tls() || self.socket.is_private()
+    }
+
+    fn is_tls(&self) -> bool {
+        matches!(self.protocol, Protocol::Tls(_))
     }
 
     fn handle_event(&mut self, readiness: Readiness) {

@@ -113,6 +113,7 @@ impl ClientSocket {
                     total += count;
                     self.read_at = now;
                     self.connection.set_plaintext(!self.socket.is_private());
+                    self.connection.set_tls(self.socket.is_tls());
                     self.connection.receive(now, &scratch[..count]);
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_readable = false,

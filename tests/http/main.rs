@@ -12,5 +12,6 @@ mod rights;
 mod rules;
 mod summary;
 mod tokens;
+mod tools;
 mod transactions;
 mod writes;

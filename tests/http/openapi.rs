@@ -122,8 +122,9 @@ fn paths_and_methods() {
             .collect();
         let refused = Client::new().tell("PATCH", &target, "", "");
         assert_eq!(refused.status, 405, "{path}");
-        let allowed: BTreeSet<String> =
-            refused.header("allow").unwrap().split(", ").map(String::from).collect();
+        // OpenAPI 3.1 cannot describe LOCK and UNLOCK.
+        let allowed = refused.header("allow").unwrap().split(", ").filter(|method| !method.ends_with("LOCK"));
+        let allowed: BTreeSet<String> = allowed.map(String::from).collect();
         assert_eq!(known, allowed, "{path}");
     }
     let listed = Client::new().tell("GET", "/", "", "");

@@ -29,7 +29,7 @@ pub(crate) fn client(tokens: &[(&Token, Rights)], anonymous: Option<Rights>) -> 
     Client::with(Rc::new(context))
 }
 
-fn bearer(token: &Token) -> String {
+pub(crate) fn bearer(token: &Token) -> String {
     format!("Authorization: Bearer {}\r\n", token.as_str())
 }
 
@@ -39,7 +39,7 @@ enum Needs {
     Nothing,
     /// Any token.
     Token,
-    /// To read, or write, `app/`.
+    /// To read, or write, `app/` and `terraform/app/`.
     Read,
     Write,
     /// To read, or write, everything.
@@ -50,6 +50,7 @@ enum Needs {
 }
 
 const TXN: &str = "/v1/storage/txn";
+const STATE: &str = "/v1/terraform/{name}";
 const TOKEN_BODY: &str = r#"{"sha256":"0707070707070707070707070707070707070707070707070707070707070707"}"#;
 
 /// Every path and method of the API's own description, with a request for it.
@@ -102,6 +103,22 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("POST", TXN, TXN, r#"{"then":[{"put":"app/k","value":"1"}]}"#, Needs::Write),
     ("POST", TXN, TXN, r#"{"then":[],"else":[{"add":"app/n","by":1}]}"#, Needs::Write),
     ("POST", TXN, TXN, r#"{"then":[{"get":"app/k"},{"delete":"db"}]}"#, Needs::WriteAll),
+    ("GET", STATE, "/v1/terraform/app", "", Needs::Read),
+    ("GET", STATE, "/v1/terraform/app2", "", Needs::ReadAll),
+    ("POST", STATE, "/v1/terraform/app", "{}", Needs::Write),
+    ("DELETE", STATE, "/v1/terraform/app", "", Needs::Write),
+];
+
+/// The requests that the description leaves out. Some need the key `app/k`.
+const UNDESCRIBED: &[(&str, &str, &str, &str, Needs)] = &[
+    ("LOCK", "", "/v1/terraform/app", r#"{"ID":"a"}"#, Needs::Write),
+    ("UNLOCK", "", "/v1/terraform/app", "", Needs::Write),
+    ("GET", "", "/v2/machines", "", Needs::Token),
+    ("GET", "", "/v2/keys/app/?recursive=true", "", Needs::Read),
+    ("GET", "", "/v2/keys/app/k?wait=true&waitIndex=1", "", Needs::Read),
+    ("PUT", "", "/v2/keys/app/k", "value=1", Needs::Write),
+    ("DELETE", "", "/v2/keys/app/k", "", Needs::Write),
+    ("DELETE", "", "/v2/keys/app?recursive=true", "", Needs::Write),
 ];
 
 #[test]
@@ -111,8 +128,11 @@ fn every_request_needs_its_right() {
     let grants = [
         (rights(&[], &[]), &[Needs::Nothing, Needs::Token][..]),
         (rights(&["db/", "app/k/"], &["x"]), &[Needs::Nothing, Needs::Token]),
-        (rights(&["app/"], &["db/"]), &[Needs::Nothing, Needs::Token, Needs::Read]),
-        (rights(&["db/"], &["app/"]), &[Needs::Nothing, Needs::Token, Needs::Read, Needs::Write]),
+        (rights(&["app/", "terraform/app/"], &["db/"]), &[Needs::Nothing, Needs::Token, Needs::Read]),
+        (
+            rights(&["db/"], &["app/", "terraform/app/"]),
+            &[Needs::Nothing, Needs::Token, Needs::Read, Needs::Write],
+        ),
         (rights(&[""], &[]), &[Needs::Nothing, Needs::Token, Needs::Read, Needs::ReadAll]),
         (
             rights(&[], &[""]),
@@ -120,13 +140,18 @@ fn every_request_needs_its_right() {
         ),
     ];
     let heads = ROWS.iter().filter(|row| row.0 == "GET").map(|row| ("HEAD", row.1, row.2, row.3, row.4));
-    for (method, _, target, body, needs) in &ROWS.iter().copied().chain(heads).collect::<Vec<_>>() {
+    for (method, _, target, body, needs) in
+        &ROWS.iter().chain(UNDESCRIBED).copied().chain(heads).collect::<Vec<_>>()
+    {
         let ask = |rights: Option<&Rights>, is_anonymous: bool, headers: &str| {
             let rights = rights.cloned();
             let mut client = match rights {
                 Some(rights) if !is_anonymous => client(&[(&token, rights)], None),
                 rights => client(&[(&token, Rights::all())], rights),
             };
+            if target.starts_with("/v2/keys/") {
+                client.node.answer(Client::understood("PUT", "/v1/storage/key/app/k", "", "1"));
+            }
             // Some of the answers are streams.
             client.feed(request(method, target, headers, body));
             let text = String::from_utf8_lossy(&client.sent).into_owned();
@@ -226,9 +251,9 @@ fn names_do_not_matter_with_a_token() {
 fn strangers_need_not_send_their_bodies() {
     let mut client = client(&[], None);
     let head = "Host: h\r\nContent-Length: 1000000\r\nExpect: 100-continue\r\n\r\n";
-    for target in ["key/a", "txn"] {
+    for target in ["storage/key/a", "storage/txn", "terraform/a"] {
         client.sent.clear();
-        client.feed(format!("POST /v1/storage/{target} HTTP/1.1\r\n{head}"));
+        client.feed(format!("POST /v1/{target} HTTP/1.1\r\n{head}"));
         assert_eq!(client.statuses(), [401]);
         assert!(client.is_closing());
         client = self::client(&[], None);

@@ -104,6 +104,11 @@ impl ClientConnection {
         self.inbox.is_plaintext = is_plaintext;
     }
 
+    /// Sets whether the client uses TLS.
+    pub fn set_tls(&mut self, is_tls: bool) {
+        self.inbox.is_tls = is_tls;
+    }
+
     /// Takes bytes that were read from the socket.
     pub fn receive(&mut self, now: Millis, bytes: &[u8]) {
         self.last_activity = now;
@@ -159,7 +164,8 @@ impl ClientConnection {
         if let ConnectionStage::Stopping { grace_until } = &mut self.stage {
             *grace_until = None;
         }
-        let options = action.options();
+        let mut options = action.options();
+        options.reword = self.inbox.reword;
         if options.is_streamed || self.is_surplus {
             // No response can follow this one, so no further request is read.
             persistence = Persistence::Close;

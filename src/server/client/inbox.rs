@@ -3,7 +3,8 @@
 use std::mem::MaybeUninit;
 use std::rc::Rc;
 
-use crate::api::route::route;
+use crate::api::action::Reword;
+use crate::api::route::{rewording, route};
 use crate::api::{Action, Grant};
 use crate::http::body::BodyDecoder;
 use crate::http::framing::{BodyLength, Framing, is_continue};
@@ -44,6 +45,10 @@ pub(crate) struct Inbox {
     is_ended: bool,
     /// The client's traffic crosses the network unencrypted.
     pub(crate) is_plaintext: bool,
+    /// The client uses TLS.
+    pub(crate) is_tls: bool,
+    /// For error responses to the request that is being read, or was just returned.
+    pub(crate) reword: Option<Reword>,
     /// At least one request had a valid token.
     pub(crate) has_sent_token: bool,
 }
@@ -138,7 +143,8 @@ impl Inbox {
     /// Stops reading requests, and discards an incomplete one.
     pub(crate) fn end(&mut self) {
         // Free the buffers: a stream may follow that is idle for hours.
-        *self = Inbox { is_ended: true, has_sent_token: self.has_sent_token, ..Inbox::default() };
+        let Inbox { has_sent_token, reword, .. } = *self;
+        *self = Inbox { is_ended: true, has_sent_token, reword, ..Inbox::default() };
     }
 
     /// Whether no more requests are read.
@@ -188,6 +194,7 @@ impl Inbox {
 
     /// Parses a head. Returns the request only if it is refused.
     fn read_head(&mut self, now: Millis, context: &ClientContext) -> Result<Option<Incoming>, Problem> {
+        self.reword = None;
         let Some(end) = self.scanner.scan(&mut self.input)? else {
             if self.has_partial_head() {
                 self.head_began.get_or_insert(now);
@@ -199,6 +206,7 @@ impl Inbox {
         let mut headers = [const { MaybeUninit::uninit() }; REQUEST_HEADERS_MAX];
         let head = RequestHead::parse(&self.input.as_slice()[..end], &mut headers)?;
         let is_head = head.method == "HEAD";
+        self.reword = rewording(&head);
         let framing = match Framing::of(&head) {
             Ok(framing) => framing,
             Err(problem) => return Ok(Some(self.end_with(&problem, is_head))),
@@ -211,7 +219,8 @@ impl Inbox {
         let prepared = grant.and_then(|grant| Ok((prepare_request(&head, framing, context, &grant)?, grant)));
         self.input.consume(end);
         match prepared {
-            Ok(((action, decoder), grant)) => {
+            Ok(((mut action, decoder), grant)) => {
+                action.set_transport(self.is_tls, grant.has_token() && context.access.tokens_need_tls());
                 let request = Incoming {
                     action: Some(action),
                     persistence: framing.persistence,

@@ -99,6 +99,9 @@ impl Outbox {
         if slot.options.is_event_source && response.status == Status::SERVICE_UNAVAILABLE {
             response = reconnect_later();
         }
+        if let Some(reword) = slot.options.reword {
+            response = reword(response);
+        }
         slot.response = Some(response);
     }
 

@@ -1,0 +1,205 @@
+//! The requests of Terraform and Patroni, as tables of requests and responses.
+
+use keva::api::{Action, Render, render};
+use keva::config::Rights;
+use keva::replica::io::{NotApplied, Outcome, Request};
+use keva::secrets::Token;
+use keva::util::time::LogicalTime;
+use serde_json::json;
+
+use crate::rights;
+use support::http::{Answer, Client, VALUE_BYTES_MAX, reply, request};
+
+/// The method and target, the body, the expected status, and a part of the expected response body.
+type Row<'a> = (&'a str, &'a str, u16, &'a str);
+
+fn play(client: &mut Client, base: &str, rows: &[Row<'_>]) {
+    for (position, (line, body, status, part)) in rows.iter().enumerate() {
+        let (method, target) = line.split_once(' ').unwrap();
+        let answer = client.tell(method, &format!("{base}{target}"), "", body);
+        let is_expected = answer.status == *status && answer.text().contains(part);
+        assert!(is_expected, "row {position}, {line} {body}: {} {}", answer.status, answer.text());
+    }
+}
+
+const ANN: &str = r#"{"ID":"a","Who":"ann@pc"}"#;
+const BOB: &str = r#"{"ID":"b","Who":"bob@pc"}"#;
+
+#[test]
+fn terraform_writes_only_under_its_lock() {
+    let rows = [
+        ("GET home", "", 204, ""),
+        ("POST home", "[0]", 200, ""),
+        ("LOCK home", ANN, 200, ""),
+        ("LOCK home", ANN, 200, ""),
+        ("LOCK home", BOB, 423, ANN),
+        ("POST home?ID=a", "[1]", 200, ""),
+        ("POST home?ID=b", "[2]", 409, "ann@pc"),
+        ("POST home", "[2]", 409, "ann@pc"),
+        ("DELETE home", "", 409, "ann@pc"),
+        // Names that resemble the keys of another name.
+        ("LOCK home/lock", BOB, 200, ""),
+        ("POST home/state", "[9]", 200, ""),
+        ("GET home", "", 200, "[1]"),
+        ("UNLOCK home", ANN, 200, ""),
+        ("UNLOCK home", ANN, 200, ""),
+        ("POST home?ID=a", "[3]", 409, "released"),
+        ("LOCK home", BOB, 200, ""),
+        // Late requests of the previous holder.
+        ("UNLOCK home", ANN, 200, ""),
+        ("POST home?ID=a", "[3]", 409, "bob@pc"),
+        // `force-unlock` of OpenTofu, and then of Terraform.
+        ("UNLOCK home", r#"{"ID":"a","Who":""}"#, 409, BOB),
+        ("UNLOCK home", r#"{"ID":"b","Who":""}"#, 200, ""),
+        ("UNLOCK home", r#"{"ID":"b","Who":""}"#, 200, ""),
+        ("LOCK home", ANN, 200, ""),
+        ("UNLOCK home", "", 200, ""),
+        ("GET home", "", 200, "[1]"),
+        ("DELETE home", "", 200, ""),
+        ("GET home", "", 204, ""),
+        ("LOCK home", "", 400, "bad-lock"),
+        ("UNLOCK home", r#"{"ID":""}"#, 400, "bad-lock"),
+        ("POST home", "", 400, "empty"),
+        ("GET home/", "", 400, "bad-key"),
+        ("GET ", "", 400, "bad-key"),
+    ];
+    let mut client = Client::new();
+    play(&mut client, "/v1/terraform/", &rows);
+    assert_eq!(client.tell("GET", "/v1/storage/key/terraform/home/state/state", "", "").text(), "[9]");
+    let foreign = client.tell("UNLOCK", "/v1/terraform/home/lock", "Origin: http://other.example\r\n", "");
+    assert_eq!(foreign.problem(), (403, "cross-site".into()));
+}
+
+#[test]
+fn a_late_attempt_does_not_overwrite_the_holders_newer_state() {
+    let mut client = Client::new();
+    client.tell("LOCK", "/v1/terraform/home", "", ANN);
+    for state in ["1", "2", "1"] {
+        let checksum = format!("Content-MD5: sum{state}\r\n");
+        assert_eq!(client.tell("POST", "/v1/terraform/home?ID=a", &checksum, state).status, 200);
+    }
+    assert_eq!(client.tell("GET", "/v1/terraform/home", "", "").text(), "2");
+}
+
+#[test]
+fn what_is_too_large_names_the_setting() {
+    let most = "x".repeat(VALUE_BYTES_MAX);
+    let (over, form) = (format!("{most}x"), format!("value={most}x"));
+    let rows = [
+        ("POST /v1/terraform/home", &*most, 200, ""),
+        ("PUT /v2/keys/k", &form, 413, "max_value_size"),
+        ("POST /v1/terraform/home", &over, 413, "max_value_size"),
+    ];
+    play(&mut Client::new(), "", &rows);
+}
+
+#[test]
+fn patroni_elects_a_leader() {
+    let rows = [
+        ("GET s/pg/?recursive=true&quorum=false", "", 404, r#""errorCode":100"#),
+        ("PUT s/pg/leader", "value=a&ttl=30&prevValue=a", 404, r#""errorCode":100"#),
+        ("PUT s/pg/leader", "value=a&ttl=30&prevExist=false", 200, r#""modifiedIndex":2"#),
+        ("PUT s/pg/leader", "value=b&ttl=30&prevExist=false", 412, r#""errorCode":105"#),
+        ("PUT s/pg/leader", "value=b&ttl=30&prevValue=b", 412, r#""errorCode":101"#),
+        ("PUT s/pg/leader", "value=a&ttl=30&prevValue=a", 200, r#""modifiedIndex":5"#),
+        ("GET s/pg/leader", "", 200, r#""ttl":30"#),
+        ("GET s/pg/leader?wait=true&waitIndex=5", "", 200, r#""action":"set""#),
+        // This node lets every wait time out at once.
+        ("GET s/pg/leader?wait=true&waitIndex=6", "", 400, r#""errorCode":400"#),
+        ("DELETE s/pg/leader?prevValue=b", "", 412, r#""errorCode":101"#),
+        ("DELETE s/pg/leader?prevValue=a", "", 200, r#""action":"delete""#),
+        ("DELETE s/pg/leader", "", 404, r#""errorCode":100"#),
+        ("GET s/pg/leader?wait=true&waitIndex=6", "", 200, r#""action":"delete""#),
+        ("PUT s/pg/sync", "value=&prevExist=true", 404, r#""errorCode":100"#),
+        ("PUT s/pg/sync", "value=&prevIndex=0", 200, r#""modifiedIndex":10"#),
+        ("PUT s/pg/sync", "value=x&prevIndex=9", 412, r#""errorCode":101"#),
+        ("PUT s/pg/sync", "value=x+%2B%26&prevIndex=10", 200, r#""value":"x +&""#),
+        ("PUT s/pg2/sync", "value=other", 200, ""),
+    ];
+    let mut client = Client::new();
+    play(&mut client, "/v2/keys/", &rows);
+    let listed = client.tell("GET", "/v2/keys/s/pg?recursive=true", "", "");
+    let nodes = json!([{"key": "/s/pg/sync", "value": "x +&", "modifiedIndex": 12}]);
+    assert_eq!(listed.json()["node"], json!({"key": "/s/pg", "dir": true, "nodes": nodes}));
+    assert_eq!(listed.header("x-etcd-index"), Some("13"));
+    let large = format!("value={}", "x".repeat(170_000));
+    let rows = [
+        ("DELETE /v2/keys/s/pg?recursive=true", "", 200, ""),
+        ("DELETE /v2/keys/s/pg/?recursive=true", "", 404, r#""errorCode":100"#),
+        ("GET /v1/storage/key/s/pg2/sync", "", 200, "other"),
+        ("PUT /v2/keys/s/pg2/history", &large, 200, ""),
+        ("GET /v2/keys/s/pg2/?recursive=true", "", 413, "max_timelines_history"),
+    ];
+    play(&mut client, "", &rows);
+}
+
+#[test]
+fn patronis_wait_ends_with_a_change_from_its_index_on() {
+    let mut client = Client::new();
+    client.tell("PUT", "/v2/keys/k", "", "value=a");
+    let item = client.node.store.get("k");
+    for (index, item, ends) in [(1, item, true), (2, item, false), (2, None, true)] {
+        let action = Client::understood("GET", &format!("/v2/keys/k?wait=true&waitIndex={index}"), "", "");
+        let Action::Submit { request, render: Render::Wait(wait), .. } = action else { panic!("{action:?}") };
+        assert!(matches!(request, Request::Read { .. }) && !request.is_stale());
+        assert_eq!(wait.is_answer(item), ends, "{index} {item:?}");
+    }
+}
+
+#[test]
+fn the_rest_of_that_api_is_refused() {
+    let rows = [
+        ("GET members", ""),
+        ("GET keys/?recursive=true", ""),
+        ("GET keys/a/", ""),
+        ("GET keys/a?wait=true", ""),
+        ("GET keys/a?wait=true&waitIndex=1&recursive=true", ""),
+        ("POST keys/a", "value=1"),
+        ("PUT keys/a", "dir=true"),
+        ("PUT keys/a", "ttl=5"),
+        ("PUT keys/a?prevExist=false", "value=1"),
+        ("DELETE keys/?recursive=true", ""),
+        ("DELETE keys/a?recursive=true&prevIndex=1", ""),
+    ];
+    let mut client = Client::new();
+    play(&mut client, "/v2/", &rows.map(|(line, body)| (line, body, 400, "only the requests of Patroni")));
+    let forms =
+        ["value=1&ttl=0", "value=1&ttl=99999999999999999", "value=1&prevExist=no", "value=1&prevIndex=x"];
+    play(&mut client, "/v2/", &forms.map(|form| ("PUT keys/a", form, 400, r#""errorCode":209"#)));
+    assert!(client.calls.is_empty());
+}
+
+/// A failure is never a fact about a key, and a node that cannot serve sends Patroni on.
+#[test]
+fn patroni_tries_again_after_a_failure() {
+    let failures = [
+        (Outcome::NotApplied(NotApplied::NoLeader), 307, Some("#again")),
+        (Outcome::NotApplied(NotApplied::Behind), 307, Some("#again")),
+        (Outcome::NotApplied(NotApplied::DiskFull), 507, None),
+        (Outcome::OutcomeUnknown, 504, None),
+    ];
+    for (outcome, status, location) in failures {
+        let mut client = Client::new();
+        let call = client.receive(request("PUT", "/v2/keys/k", "", "value=a&prevValue=a")).remove(0);
+        let Action::Submit { render: how, .. } = call.action else { panic!("{:?}", call.action) };
+        let response = render(how, reply(1, outcome), None, LogicalTime::default());
+        client.connection.respond(client.now, call.id, response);
+        let answer = client.run().responses().remove(0);
+        assert_eq!((answer.status, answer.header("location")), (status, location));
+        assert_eq!(answer.json()["errorCode"], 300);
+    }
+}
+
+#[test]
+fn patroni_gets_only_addresses_that_take_its_token() {
+    let machines = |client: &mut Client, headers: &str| client.tell("GET", "/v2/machines", headers, "");
+    let text = |answer: Answer| answer.text().to_owned();
+    assert_eq!(text(machines(&mut Client::new(), "")), "http://10.0.0.1:8000, http://10.0.0.1:8000");
+    let token = Token::random();
+    let (mut client, bearer) = (rights::client(&[(&token, Rights::all())], None), rights::bearer(&token));
+    assert_eq!(text(machines(&mut client, &bearer)), "http://h");
+    client.connection.set_tls(true);
+    assert_eq!(text(machines(&mut client, &bearer)), "https://10.0.0.1:8000, https://10.0.0.1:8000");
+    let stranger = machines(&mut client, "");
+    assert_eq!((stranger.status, &stranger.json()["errorCode"]), (401, &json!(110)));
+}
