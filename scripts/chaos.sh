@@ -10,11 +10,13 @@ usage() {
 Usage: scripts/chaos.sh [OPTIONS]
 
 Builds the release program and runs rounds of faults against a cluster of real processes on this machine.
-Clients read, write and compare-and-set on all nodes. Meanwhile nodes are killed, paused and stopped, and
-their links fail, as a seed decides. At the end of each round the faults stop, and these checks run:
+Clients read, write and compare-and-set on all nodes, some of them with Patroni's requests. Others lock and
+write a state as Terraform does. Meanwhile nodes are killed, paused and stopped, and their links fail, as a
+seed decides. At the end of each round the faults stop, and these checks run:
   - every node is ready within 30 seconds
   - every acknowledged write was applied exactly once
   - the history of the clients is linearizable
+  - Terraform's lock never had two holders, only the holder could write, and no state was lost
 Prints a line per round, and the sums at the end.
 
 Exit code: 0 if all checks pass, 1 if one fails (the cluster's files are then kept), 2 for

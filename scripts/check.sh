@@ -16,7 +16,7 @@ Runs all tests, and lists those that fail at the end. A tier, or a list of stage
 Tiers. Each includes the ones above it:
   --quick       while editing
   --commit      before a commit; this is what .ci/run does
-  --night       the long runs, about an hour on two cores
+  --night       the long runs, more than an hour on two cores
   --all         before a release; needs root on Debian
 
 Options:
@@ -34,14 +34,15 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            api            answers to generated requests, against /v1/openapi.json (api.sh)
            browser        the page at / in Chromium
            alerts         the rules for Prometheus, while nodes are killed
+           doors          Terraform, OpenTofu, Prometheus and Caddy, set up as "keva help tools" says (tests/doors)
            upgrade        nodes and commands of the oldest supported release, mixed with these
-  night:   model          every state of the smallest clusters
-           simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
+  night:   simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
            mutants        planted bugs, one for each safety rule: the checks must find each (mutants.sh)
-           states         every state of small clusters (model.sh)
+           states         every state of small clusters (model.sh); the stage "model" checks only the smallest ones
            oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
            chaos          real processes are killed, paused and cut off; the history must be linearizable (chaos.sh)
            hosts          bare hosts in network namespaces become a cluster by one line; needs root (tests/hosts)
+           patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
            powercut       hundreds of power cuts under the storage, on a real file system (powercut.sh)
            fuzz           millions of broken inputs for every decoder (fuzz.sh)
   all:     release        the optimized program
@@ -57,14 +58,16 @@ EOF
 
 # Each stage is a function named check_STAGE.
 readonly LINTS=(format scripts lints)
-readonly COMMIT=("${LINTS[@]}" documentation tests api browser alerts upgrade)
-readonly NIGHT=("${COMMIT[@]}" model simulator mutants states oracle chaos hosts powercut fuzz)
+readonly COMMIT=("${LINTS[@]}" documentation tests api browser alerts doors upgrade)
+readonly NIGHT=("${COMMIT[@]}" simulator mutants states oracle chaos hosts patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release demo package container fresh)
 # Enough for the simulator to meet each of the rare events that it counts.
 readonly NIGHT_SEEDS=10000
 # Cases for each operation and kind of test: see scripts/api.sh.
 readonly API_EXAMPLES=15
 readonly target=$CARGO_TARGET_DIR
+# Programs that the checks download, and do not install in the system.
+readonly FETCHED=$target/programs
 
 check_format() {
     cargo fmt --check --all
@@ -79,7 +82,7 @@ check_scripts() {
         skipped+=("shellcheck is missing: the shell scripts were NOT checked; install it (apt-get install shellcheck)")
         return 0
     fi
-    shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.sh tests/hosts/* .ci/run
+    shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.sh tests/hosts/* tests/doors/*.{sh,bash} .ci/run
 }
 
 # Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.
@@ -136,6 +139,17 @@ check_hosts() {
     KEVA_BIN=$target/debug/keva tests/hosts/founding.sh
 }
 
+# Its packages are not installed here, because that would start a database server.
+check_patroni() {
+    local packages=(patroni python3-etcd python3-idna postgresql-15)
+    if ! { dpkg -s "${packages[@]}" >/dev/null 2>&1 && get ip && get kill && get openssl && has_namespaces; }; then
+        skip "Patroni was NOT tried: that needs root, iproute2, network namespaces, and: $(install_command "${packages[@]}")"
+        return 0
+    fi
+    cargo test --locked --test process --no-run
+    KEVA_BIN=$target/debug/keva tests/doors/patroni.sh
+}
+
 check_release() {
     cargo build --locked --release --bin keva
 }
@@ -167,24 +181,57 @@ check_browser() {
 }
 
 check_alerts() {
-    local tools=$target/promtool
-    local PATH=$PATH:$tools/usr/bin
-    if ! command -v promtool >/dev/null && ! fetch_promtool "$tools"; then
+    local PATH=$PATH:$FETCHED/usr/bin
+    if ! unpack promtool prometheus; then
         skipped+=("promtool is missing: the rules for Prometheus were NOT tried; install it (apt-get install prometheus)")
         return 0
     fi
     cargo test --locked --test process alerts -- --ignored
 }
 
-# Takes it out of its package. Installing that would start a server.
-fetch_promtool() {
-    command -v apt-get >/dev/null || return 1
-    mkdir -p "$1"
+check_doors() {
+    local PATH=$PATH:$FETCHED/usr/bin:$FETCHED/terraform/bin:$FETCHED/opentofu/bin tool
+    local -x KEVA_BIN=$target/debug/keva
+    cargo test --locked --test process --no-run
+    for tool in terraform:terraform tofu:opentofu; do
+        if from_conda "${tool%:*}" "${tool#*:}"; then
+            tests/doors/terraform.sh "${tool%:*}"
+        else
+            skip "${tool%:*} is missing, and was NOT tried with Keva; install it, or micromamba"
+        fi
+    done
+    for tool in prometheus caddy; do
+        if unpack "$tool" "$tool"; then
+            "tests/doors/$tool.sh"
+        else
+            skip "$tool is missing, and was NOT tried with Keva; install it (apt-get install $tool)"
+        fi
+    done
+}
+
+# Reports what was left out at once, and again at the end.
+skip() {
+    printf 'SKIPPED: %s\n' "$1" >&2
+    skipped+=("$1")
+}
+
+# unpack PROGRAM PACKAGE: takes a missing program out of Debian's package. Installing that would start a server.
+unpack() {
+    ! has "$1" || return 0
+    [[ -n $install ]] && has apt-get && mkdir -p -- "$FETCHED" || return 1
     (
-        cd -- "$1"
-        { apt-get download prometheus || { apt-get update && apt-get download prometheus; }; } >/dev/null 2>&1 &&
-            dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool
+        cd -- "$FETCHED"
+        rm -f -- ./*.deb
+        { apt-get download "$2" || { apt-get update && apt-get download "$2"; }; } >/dev/null 2>&1 &&
+            dpkg-deb --fsys-tarfile "$2"_*.deb | tar -x "./usr/bin/$1"
     )
+}
+
+# from_conda PROGRAM PACKAGE: installs a missing program that Debian does not have.
+from_conda() {
+    ! has "$1" || return 0
+    [[ -n $install ]] && has micromamba &&
+        micromamba create --yes --quiet --prefix "$FETCHED/$2" --override-channels -c conda-forge "$2" >/dev/null
 }
 
 # Everything that tests/installed.sh does.
@@ -381,7 +428,7 @@ while (($# > 0)); do
         exit
         ;;
     *)
-        if [[ " ${ALL[*]} units " != *" $1 "* ]]; then
+        if [[ " ${ALL[*]} units model " != *" $1 "* ]]; then
             printf 'check.sh: there is no option or stage %s; see scripts/check.sh --help\n' "$1" >&2
             exit 2
         fi

@@ -33,7 +33,7 @@ macro_rules! topic {
 }
 
 /// All topics, in reading order.
-pub static TOPICS: [Topic; 8] = [
+pub static TOPICS: [Topic; 10] = [
     topic!("install", "packages, containers, starting and stopping nodes, upgrades"),
     topic!("api", "the HTTP API: requests, status codes and limits"),
     topic!("recipes", "locks, counters and watches with curl or BusyBox"),
@@ -41,6 +41,8 @@ pub static TOPICS: [Topic; 8] = [
     topic!("members", "adding, moving and removing nodes; losing a majority"),
     topic!("disks", "slow, full, damaged or lost disks; backups"),
     topic!("security", "secrets, tokens and certificates"),
+    topic!("tools", "using Keva with Terraform, OpenTofu, Prometheus and Caddy"),
+    topic!("patroni", "PostgreSQL that survives the loss of a host"),
     topic!("figures", "measured speed, pauses and memory use"),
 ];
 

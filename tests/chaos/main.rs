@@ -3,6 +3,8 @@
 //! write may be lost or applied twice, and the clients' history must be linearizable. The simulator checks watches,
 //! TTLs and transactions under faults.
 //!
+//! Some clients of the history use Patroni's requests, and others compete for a state as Terraform does.
+//!
 //! The test here is short. `scripts/chaos.sh` runs the same for any length of time.
 
 #![allow(unreachable_pub, reason = "modules of one program")]
@@ -12,6 +14,7 @@ mod options;
 mod read_back;
 mod run;
 mod tally;
+mod terraform;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -35,7 +38,7 @@ fn short_chaos_loses_and_doubles_nothing() {
     report(&format!("chaos: {total}"));
     assert!(total.kills > 0 && total.other_faults > 0, "there were no faults: {total}");
     assert!(total.operations > 500, "a history in which hardly anything happens proves nothing: {total}");
-
+    assert!(total.patroni > 0 && total.terraform_states > 0, "a door was not used: {total}");
     assert_eq!(total.violations, 0);
 }
 

@@ -14,9 +14,10 @@ use super::fault::FaultKind;
 use super::options::Options;
 use super::read_back::Writes;
 use super::tally::Tally;
+use super::terraform::Runs;
 use support::cluster::{Cluster, ClusterOptions, report};
 use support::history::{History, Outcome};
-use support::history_client::HistoryClients;
+use support::history_client::{HistoryClients, is_patroni};
 use support::http_client::HttpClient;
 use support::workload::Writer;
 use support::{linearizability, witness};
@@ -87,6 +88,7 @@ impl Series<'_> {
             (0..self.cluster.len()).map(|node| self.cluster.client_address(node)).collect();
         let shared = format!("r{number}");
         let history_clients = HistoryClients::start(&shared, addresses.clone(), CLIENTS, KEYS, seed);
+        let runs = Runs::start(&shared, &addresses);
         let writers: Vec<Writer> = addresses
             .iter()
             .enumerate()
@@ -100,6 +102,7 @@ impl Series<'_> {
         self.cluster.wait_all_ready();
         tally.ready = healed.elapsed();
         let history = history_clients.stop();
+        runs.stop(&mut tally);
         let mut writes = Writes::default();
         writers.into_iter().for_each(|writer| writes.add(writer.stop()));
         self.check(&history, &writes, &mut tally);
@@ -135,6 +138,7 @@ impl Series<'_> {
         let (operations, unknown) = writes.operations();
         tally.operations = operations + history.operations.len() as u64;
         tally.unknown = unknown + history.count(|operation| operation.outcome == Outcome::Unknown) as u64;
+        tally.patroni = history.count(|operation| is_patroni(operation.client)) as u64;
         writes.check(&mut self.clients(), tally);
         for result in [witness::check(history), linearizability::check(history)] {
             if let Err(text) = result {

@@ -24,6 +24,12 @@ pub struct Tally {
     pub other_faults: u64,
     /// Operations of clients whose outcome was recorded.
     pub operations: u64,
+    /// Operations of the history that were sent as Patroni sends them.
+    pub patroni: u64,
+    /// Answered requests of Terraform. They are not among the operations.
+    pub terraform: u64,
+    /// States that were written under Terraform's lock.
+    pub terraform_states: u64,
     /// Operations whose outcome the client does not know.
     pub unknown: u64,
     /// Acknowledged writes to keys of their own that were read back.
@@ -53,6 +59,9 @@ impl AddAssign for Tally {
         self.kills += other.kills;
         self.other_faults += other.other_faults;
         self.operations += other.operations;
+        self.patroni += other.patroni;
+        self.terraform += other.terraform;
+        self.terraform_states += other.terraform_states;
         self.unknown += other.unknown;
         self.kept += other.kept;
         self.lost += other.lost;
@@ -66,7 +75,8 @@ impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} rounds, {:.2} minutes, ready after {:.2} s at most, {} kills -9, {} other faults, {} operations, \
+            "{} rounds, {:.2} minutes, ready after {:.2} s at most, {} kills -9, {} other faults, {} operations \
+             ({} as Patroni), {} requests as Terraform ({} states), \
              {} unknown outcomes, {} writes read back, {} lost, {} doubled, {} violations",
             self.rounds,
             self.time.as_secs_f64() / 60.0,
@@ -74,6 +84,9 @@ impl fmt::Display for Tally {
             self.kills,
             self.other_faults,
             self.operations,
+            self.patroni,
+            self.terraform,
+            self.terraform_states,
             self.unknown,
             self.kept,
             self.lost,

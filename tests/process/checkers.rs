@@ -77,6 +77,7 @@ fn planted_errors_are_found() {
         (vec![put(10, 2), put_11(Outcome::NotApplied), get(11, 3, 3)], "had no effect"),
         (vec![put(10, 2), swap(Outcome::ConditionFailed(Some(2)), 3)], "the condition held"),
         (vec![put(10, 2), swap(Outcome::ConditionFailed(Some(3)), 4)], "refused because of revision 3"),
+        (vec![put(10, 2), swap(Outcome::Mismatch, 3)], "refused because of another value"),
         (vec![create], "absent, and yet not created"),
         (vec![get(99, 1, 1)], "no client wrote this value"),
         (vec![get(11, 3, 3), put_11(Outcome::Unknown)], "before it was sent"),

@@ -55,12 +55,14 @@ impl Action {
 pub enum Outcome {
     /// A read found this.
     Found(Version),
-    /// A read found nothing.
+    /// A read, or a delete of Patroni, found nothing.
     Missing,
     /// The write took effect.
     Done,
     /// The condition did not hold; the key was at this revision, or absent.
     ConditionFailed(Option<u64>),
+    /// The condition did not hold; the key existed, at a revision that the answer does not name.
+    Mismatch,
     /// The write surely has no effect, ever.
     NotApplied,
     /// The write may take effect at any time from its call on, or never.
@@ -120,7 +122,7 @@ impl History {
             self.by_key().len(),
             of(|outcome| matches!(outcome, Outcome::Found(_) | Outcome::Missing)),
             of(|outcome| matches!(outcome, Outcome::Done)),
-            of(|outcome| matches!(outcome, Outcome::ConditionFailed(_))),
+            of(|outcome| matches!(outcome, Outcome::ConditionFailed(_) | Outcome::Mismatch)),
             of(|outcome| matches!(outcome, Outcome::NotApplied)),
             of(|outcome| matches!(outcome, Outcome::Unknown)),
         )

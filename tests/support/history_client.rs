@@ -19,6 +19,11 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Operations after which a client may move to another node, on average.
 const OPERATIONS_PER_NODE: usize = 60;
 
+/// Whether this client sends its operations to `/v2/keys/`, as Patroni does.
+pub fn is_patroni(client: u32) -> bool {
+    client % 3 == 1
+}
+
 /// What all clients of a history share.
 #[derive(Debug)]
 pub struct HistoryRun {
@@ -155,9 +160,15 @@ impl HistoryClient {
     /// Does and records an operation. Says whether there was a proper answer.
     fn perform(&mut self, key: u32, action: Action) -> bool {
         let call = self.run.clock.now();
-        let answer = request(&mut self.connections[self.node], &self.run.name, key, action);
+        let is_patroni = is_patroni(self.client);
+        let send = if is_patroni { patroni_request } else { request };
+        let answer = send(&mut self.connections[self.node], &self.run.name, key, action);
         let end = self.run.clock.now();
         let (outcome, revision) = match &answer {
+            Ok(answer) if is_patroni => {
+                let index = answer.header("X-Etcd-Index").and_then(|index| index.parse().ok());
+                (patroni_outcome_of(action, answer), index)
+            }
             Ok(answer) => (outcome_of(action, answer), answer.revision()),
             Err(Failure::NotSent(_)) => (Outcome::NotApplied, None),
             Err(Failure::Unknown(_)) => (Outcome::Unknown, None),
@@ -204,6 +215,41 @@ fn outcome_of(action: Action, answer: &Answer) -> Outcome {
         }
         (503, _) => Outcome::NotApplied,
         (504, _) => Outcome::Unknown,
+        _ => panic!("{action:?} must not be answered like this: {answer:?}"),
+    }
+}
+
+fn patroni_request(client: &mut HttpClient, name: &str, key: u32, action: Action) -> Result<Answer, Failure> {
+    let target = format!("/v2/keys/{name}-{key}?{NODE_TIMEOUT}");
+    let form = match action {
+        Action::Get => return client.request("GET", &target, &[], b""),
+        Action::Delete => return client.request("DELETE", &target, &[], b""),
+        Action::Put { value } => format!("value={value}"),
+        Action::Create { value } => format!("value={value}&prevExist=false"),
+        Action::CompareAndSet { expected, value } if value % 2 == 0 => {
+            format!("value={value}&prevValue={}", expected.value)
+        }
+        Action::CompareAndSet { expected, value } => format!("value={value}&prevIndex={}", expected.revision),
+    };
+    client.request("PUT", &target, &[("Content-Type", "application/x-www-form-urlencoded")], form.as_bytes())
+}
+
+fn patroni_outcome_of(action: Action, answer: &Answer) -> Outcome {
+    let json = answer.json();
+    match (answer.status, json["errorCode"].as_u64(), action) {
+        (200, None, Action::Get) => Outcome::Found(Version {
+            value: json["node"]["value"].as_str().and_then(|value| value.parse().ok()).expect("a number"),
+            revision: json["node"]["modifiedIndex"].as_u64().expect("an index"),
+        }),
+        (200, None, _) => Outcome::Done,
+        (404, Some(100), Action::Get | Action::Delete) => Outcome::Missing,
+        (404, Some(100), Action::CompareAndSet { .. }) => Outcome::ConditionFailed(None),
+        (412, Some(101), Action::CompareAndSet { .. }) | (412, Some(105), Action::Create { .. }) => {
+            Outcome::Mismatch
+        }
+        // The redirect stands for 503: it makes Patroni try another node.
+        (307 | 503, Some(300), _) => Outcome::NotApplied,
+        (504, Some(300), _) => Outcome::Unknown,
         _ => panic!("{action:?} must not be answered like this: {answer:?}"),
     }
 }

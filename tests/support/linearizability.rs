@@ -107,7 +107,7 @@ fn step_of(operation: &Operation, seen: &BTreeMap<u64, u64>) -> Option<porcupine
     let done = match operation.outcome {
         Outcome::NotApplied => return None,
         Outcome::Found(_) | Outcome::Missing | Outcome::Done => Some(true),
-        Outcome::ConditionFailed(_) => Some(false),
+        Outcome::ConditionFailed(_) | Outcome::Mismatch => Some(false),
         Outcome::Unknown => None,
     };
     // A write with an unknown outcome may take effect at any time. A client that saw its value proves that it had by

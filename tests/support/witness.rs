@@ -160,8 +160,20 @@ impl Replay {
             (_, Outcome::ConditionFailed(current)) => {
                 self.check_condition_failed(revision, current, operation)
             }
+            (_, Outcome::Mismatch) => self.check_mismatch(revision, operation),
             _ => Ok(()),
         }
+    }
+
+    fn check_mismatch(&self, revision: u64, operation: &Operation) -> Result<(), String> {
+        let differs = match (operation.action, self.state_at(revision).1) {
+            (Action::CompareAndSet { expected, .. }, Some(value)) => value != expected.value,
+            (_, value) => value.is_some(),
+        };
+        if differs || self.unseen_writes.iter().any(|call| *call < operation.end) {
+            return Ok(());
+        }
+        Err("refused because of another value, but the key had none".to_owned())
     }
 
     fn expect_version(&self, index: u64, version: Version) -> Result<(), String> {
@@ -219,7 +231,9 @@ fn check_sighting(version: Version, writer: Option<&Operation>, reader: &Operati
         return Err(format!("no client wrote this value: {reader:?}"));
     };
     let complaint = match writer.outcome {
-        Outcome::NotApplied | Outcome::ConditionFailed(_) => "a write was seen that had no effect",
+        Outcome::NotApplied | Outcome::ConditionFailed(_) | Outcome::Mismatch => {
+            "a write was seen that had no effect"
+        }
         Outcome::Done if writer.revision != Some(version.revision) => "a write was seen at another revision",
         _ if reader.end < writer.call => "a write was seen before it was sent",
         _ => return Ok(()),

@@ -172,7 +172,7 @@ impl Record {
                     }
                     None => operation.outcome = Outcome::NotApplied,
                 },
-                Outcome::Unknown | Outcome::Found(_) | Outcome::Missing => {}
+                Outcome::Unknown | Outcome::Found(_) | Outcome::Missing | Outcome::Mismatch => {}
             }
         }
     }

@@ -1,0 +1,144 @@
+#!/usr/bin/env bash
+# Terraform keeps its state and lock in Keva, as src/help/tools.md says. Usage: tests/doors/terraform.sh terraform|tofu
+readonly TOOL=${1:?name the program: terraform or tofu}
+# shellcheck source=tests/doors/lib.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
+export CHECKPOINT_DISABLE=1 TF_INPUT=0 TF_CLI_ARGS=-no-color
+
+tool() { timeout "$PATIENCE" "$TOOL" "$@"; }
+apply() { tool apply -auto-approve -var "word=$1" "${@:2}"; }
+
+# refused PATTERN COMMAND...: the command fails, and says why.
+refused() {
+    if "${@:2}" >refused.log 2>&1 || ! grep -q -- "$1" refused.log; then
+        echo "expected a failure with '$1' from: ${*:2}" | cat - refused.log | cut -c -200 >&2
+        return 1
+    fi
+}
+
+# Starts an apply, and returns when it holds the lock. It stays in its provisioner until the file `held` is removed.
+begin_apply() {
+    "$TOOL" apply -auto-approve -var "word=$1" -var hold=true &
+    holder=$!
+    wait_until test -e held
+}
+
+finish_apply() {
+    rm held
+    wait "$holder"
+}
+
+# The stored state has this word, and the lock is free.
+settled() {
+    [[ $(tool output -raw word) == "$1" ]]
+    [[ $(keva keys terraform/home/) == terraform/home/state ]]
+}
+
+# The holder's ID in the last refusal. Under "Lock Info", Terraform 1.11 shows the refused run instead of the holder.
+named_id() { sed -n 's/.*ID=//p' refused.log; }
+
+leader() { curl -sSf -K root.access "https://$NETWORK.1:8380/v1/cluster/leader" | grep -o '[123]'; }
+
+case_apply() {
+    tool init
+    apply first
+    settled first
+}
+
+case_second_apply_is_refused() {
+    begin_apply second
+    refused 'Error acquiring the state lock' apply intruder
+    keva get terraform/home/lock | grep "\"ID\":\"$(named_id)\".*\"Who\":\"$(id -un)@"
+    finish_apply
+    settled second
+}
+
+case_force_unlock() {
+    begin_apply killed
+    crash "$holder"
+    rm held
+    refused 'Error acquiring the state lock' apply third
+    tool force-unlock -force "$(named_id)"
+    apply third
+    settled third
+}
+
+# The tool knows only host1, so another node must lead.
+case_leader_is_killed() {
+    local node
+    begin_apply fourth
+    node=$(leader)
+    while ((node == 1)); do
+        crash_node 1
+        wait_until keva put elected yes --endpoint "$NETWORK.2:8380"
+        start_node 1
+        wait_for_nodes
+        node=$(leader)
+    done
+    crash_node "$node"
+    finish_apply
+    settled fourth
+    start_node "$node"
+    wait_for_nodes
+}
+
+case_own_node_restarts() {
+    TF_LOG=debug TF_LOG_PATH=debug.log begin_apply fifth
+    crash_node 1
+    rm held
+    wait_until grep 'POST .* retrying' debug.log
+    start_node 1
+    wait "$holder"
+    settled fifth
+}
+
+case_other_tokens_are_refused() {
+    local token
+    keva access add other --write terraform/other/
+    token=$(sed -n 's/.*Bearer \(.*\)"/\1/p' other.access)
+    TF_HTTP_PASSWORD=$token refused 'invalid auth' apply intruder
+    TF_HTTP_PASSWORD=$token refused 'invalid auth' tool state pull
+    TF_HTTP_PASSWORD='' refused 'requires auth' tool state pull
+    settled fifth
+}
+
+case_state_is_too_large() {
+    local node
+    refused 'HTTP error: 413' apply large -var padding=1100000
+    settled fifth
+    printf '%s\n' '[limits]' "max_value_size = '2MiB'" >>keva.toml
+    for node in 1 2 3; do
+        crash_node "$node"
+        start_node "$node"
+        wait_for_nodes
+    done
+    tool state push errored.tfstate
+    settled large
+}
+
+start_cluster
+follow Terraform
+block Terraform hcl >backend.tf
+# terraform_data is built in, so no provider is downloaded.
+cat >main.tf <<'TEXT'
+variable "word" {}
+variable "hold" { default = false }
+variable "padding" { default = 0 }
+resource "terraform_data" "step" {
+  triggers_replace = var.word
+  provisioner "local-exec" {
+    command = var.hold ? "touch held; timeout 300 sh -c 'while [ -e held ]; do sleep 0.1; done'" : "true"
+  }
+}
+output "word" { value = terraform_data.step.triggers_replace }
+output "padding" {
+  value     = format("%${var.padding + 1}s", "")
+  sensitive = true
+}
+TEXT
+# Each case starts with the state that the one before it has left.
+for name in apply second_apply_is_refused force_unlock leader_is_killed own_node_restarts other_tokens_are_refused \
+    state_is_too_large; do
+    "case_$name" >"$name.log"
+    echo "$TOOL: ${name//_/ }"
+done
