@@ -5,7 +5,7 @@
 # and processes. The kernel removes them when the case ends, even if it is killed.
 
 # Seconds for one condition, and for a whole case.
-readonly PATIENCE=120 CASE_SECONDS_MAX=600
+readonly PATIENCE=120 CASE_SECONDS_MAX=${CASE_SECONDS_MAX:-600}
 # Cases that run side by side. They mostly wait.
 readonly CASES_AT_ONCE=${CASES_AT_ONCE:-6}
 # Host N has the address $NETWORK.N. The name server of all hosts is host 53, if a case makes one.
@@ -17,7 +17,7 @@ declare -A holders=()
 run_cases() {
     if [[ ${1:-} == --inside ]]; then
         cd -- "$2" || exit
-        trap 'echo "failed in ${FUNCNAME[*]}: $BASH_COMMAND"' ERR
+        trap 'echo "failed in ${FUNCNAME[*]}: $BASH_COMMAND" >&2' ERR
         ip link add lan up type bridge
         "case_$3"
         exit
@@ -44,7 +44,7 @@ run_case() {
     local started=$SECONDS result=FAILED
     mkdir -- "$1"
     if setpriv --pdeathsig KILL timeout --foreground --signal KILL "$CASE_SECONDS_MAX" setpriv --pdeathsig KILL \
-        unshare --kill-child --pid --mount-proc --net "$0" --inside "$1" "$2" >"$1/output" 2>&1 & wait "$!"; then
+        unshare --kill-child --pid --mount-proc --net --ipc "$0" --inside "$1" "$2" >"$1/output" 2>&1 & wait "$!"; then
         result=ok
         touch -- "$1/passed"
     fi
