@@ -3,7 +3,8 @@
 //! A name has three ordinary keys below `terraform/NAME/`: `state`, `lock` (the holder's JSON) and `lock-id` (the ID in
 //! that JSON, for conditions). They differ in their last segment, so two names never share a key.
 //!
-//! The tools repeat a request whose answer was lost, so every request must be safe to repeat.
+//! The tools repeat a request whose answer was lost, so every request must be safe to repeat. The exception is
+//! Terraform's `force-unlock`, which names no lock: a repetition may release the next holder's lock.
 
 use serde::Deserialize;
 
