@@ -144,6 +144,7 @@ make_package() {
     install -D -m 0644 scripts/package/keva.service "$root/usr/lib/systemd/system/keva.service"
     install -D -m 0644 LICENSE "$documents/copyright"
     install -D -m 0644 -t "$documents/examples" keva.toml scripts/package/alerts.yml scripts/package/dashboard.json
+    install -m 0755 -t "$documents/examples" scripts/patroni.sh
     install -m 0644 README.md "$documents"
     install -d "$root/etc/keva" "$root/DEBIAN" "$root/usr/share/man/man1" "$root/usr/share/zsh/vendor-completions" \
         "$root/usr/share/bash-completion/completions" "$root/usr/share/fish/vendor_completions.d"

@@ -162,7 +162,7 @@ impl Node {
                 env.trace(|| format!("node{} is greeted: {other:?}", index + 1));
             }
             Some(PeerEvent::FoundSelf(_)) => {
-                env.trace(|| format!("node{} finds itself in its list", index + 1))
+                env.trace(|| format!("node{} finds itself in its list", index + 1));
             }
             Some(PeerEvent::OtherVersion { name }) => panic!("{name} is reported to run another version"),
             Some(PeerEvent::Separated { peer }) => {
