@@ -2,7 +2,7 @@
 # Unmodified Patroni and PostgreSQL on three hosts with Keva, set up as `keva help patroni` says. A client writes while the
 # faults below take turns. No acknowledged row may be lost, and there may never be two primaries.
 # Usage: KEVA_BIN=PROGRAM tests/doors/patroni.sh [--minutes N]
-# The default is 15 minutes. Each fault happens at least once, which takes about 5 minutes.
+# The default is 15 minutes. Each fault happens at least once, which takes about 4 minutes.
 # Needs root, and Debian's patroni, python3-etcd, python3-idna, postgresql, iproute2, procps, openssl and curl.
 set -eEuo pipefail
 if [[ ${1:-} != --inside ]]; then
@@ -103,9 +103,15 @@ happened() {
     wait_until wrote_after "$time"
 }
 
+failed_waits() { cat host?/patroni.log | grep -c 'ERROR: watch' || true; }
+
 kill_primary() {
+    local before
+    before=$(failed_waits)
     kill_database "$primary"
     happened "$primary"
+    # The standbys' waits have timed out meanwhile. Patroni takes that as an error, unless the response's head has arrived.
+    [[ $(failed_waits) == "$before" ]]
     start_patroni "$primary"
 }
 
