@@ -6,14 +6,14 @@ readonly DIRECTORY=/etc/patroni DATA=/var/lib/postgresql/patroni
 
 usage() {
     cat <<EOF
-Usage: patroni.sh HOST,HOST,HOST ACCESS_FILE CA_FILE SEED_FILE [THIS_HOST]
+Usage: scripts/patroni.sh HOST,HOST,HOST ACCESS_FILE CA_FILE SEED_FILE [THIS_HOST]
 
 Writes $DIRECTORY/config.yml for a PostgreSQL that survives the loss of one host. It starts nothing.
 Run it as root on each host, with the same files. It needs Debian's patroni, python3-etcd, python3-idna and postgresql.
 
   HOST,HOST,HOST  the hosts that run Keva and Patroni: at least three, without ports
   ACCESS_FILE     from: keva access add patroni --write service/
-  CA_FILE         from: keva ca
+  CA_FILE         from: keva ca --secret-file keva.secret
   SEED_FILE       from: openssl rand -hex 32; the passwords of Patroni and PostgreSQL are derived from it
   THIS_HOST       this host's name in the list [default: what hostname prints]
 
@@ -57,6 +57,8 @@ bootstrap:
     ttl: 25
     loop_wait: 2
     retry_timeout: 11
+    # Without a limit, the history would outgrow the one response in which Keva sends all of Patroni's keys.
+    max_timelines_history: 100
     # A commit waits for a second host. Without strict, a primary that has lost its standbys would commit alone.
     synchronous_mode: true
     synchronous_mode_strict: true

@@ -88,6 +88,7 @@ impl Action {
                 Render::Ready { .. } => options.is_probe = true,
                 Render::Wait(wait) => {
                     options.waits = true;
+                    options.is_streamed = wait.early_head.is_some();
                     options.reads_many = matches!(wait.target, WaitTarget::List { .. });
                 }
                 Render::Watch(watch) => {
@@ -305,6 +306,8 @@ pub struct Wait {
     pub condition: Condition,
     /// Replaces `condition` for Patroni: the wait ends when the key is missing, or has this revision or a later one.
     pub from: Option<Index>,
+    /// Sent when the waiting begins, for a client that takes silence before the head as a failure. The body follows.
+    pub early_head: Option<Stream>,
 }
 
 /// What a long poll returns.

@@ -77,7 +77,14 @@ pub fn follow_key(
             let subscription =
                 Subscription::new(KeyRange::key(&key), WatchKind::Wait(wait_for), None, consistency);
             let target = WaitTarget::Key { key: key.clone(), missing_is_error };
-            Render::Wait(Box::new(Wait { subscription, wait_ms, target, condition, from: None }))
+            Render::Wait(Box::new(Wait {
+                subscription,
+                wait_ms,
+                target,
+                condition,
+                from: None,
+                early_head: None,
+            }))
         }
     };
     Ok(Action::Submit { request: Request::Read { key, consistency }, timeout_ms, render })
@@ -116,7 +123,14 @@ pub fn follow_listing(
             let target = WaitTarget::List { listing, form };
             (
                 Request::Barrier,
-                Render::Wait(Box::new(Wait { subscription, wait_ms, target, condition, from: None })),
+                Render::Wait(Box::new(Wait {
+                    subscription,
+                    wait_ms,
+                    target,
+                    condition,
+                    from: None,
+                    early_head: None,
+                })),
             )
         }
         // The client has no revision to compare with, so it gets the current listing at once.

@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use crate::api::action::{
-    Action, PatroniRead, PatroniWrite, Precondition, Render, StatusPage, Wait, WaitTarget,
+    Action, PatroniRead, PatroniWrite, Precondition, Render, StatusPage, Stream, Wait, WaitTarget,
 };
 use crate::api::condition::refuse_conditions;
 use crate::api::headers::check_body;
@@ -64,7 +64,7 @@ pub(super) fn route(
     }
     refuse_conditions(head, "use prevIndex")?;
     let (request, render) = match head.method {
-        "GET" => read(key, &query, is_recursive)?,
+        "GET" => read(head, key, &query, is_recursive)?,
         "PUT" => {
             check_body(head, length, "send the value as a form")?;
             // The command has its key already, so a client without the right is refused before it sends the body.
@@ -102,7 +102,12 @@ fn parsed<T: std::str::FromStr>(query: &Query<'_>, name: &str, form: &str) -> Re
     query.get(name).map(|text| text.parse().map_err(|_| bad(text))).transpose()
 }
 
-fn read(key: String, query: &Query<'_>, is_recursive: bool) -> Result<(Request, Render), Problem> {
+fn read(
+    head: &RequestHead<'_, '_>,
+    key: String,
+    query: &Query<'_>,
+    is_recursive: bool,
+) -> Result<(Request, Render), Problem> {
     let consistency = Consistency::Linearizable;
     let from = parsed(query, "waitIndex", "a number")?.map(Index);
     let render = match (boolean(query, "wait")? == Some(true), from, is_recursive) {
@@ -119,6 +124,7 @@ fn read(key: String, query: &Query<'_>, is_recursive: bool) -> Result<(Request, 
             target: WaitTarget::Key { key: key.clone(), missing_is_error: false },
             condition: Condition::default(),
             from,
+            early_head: Some(Stream::new(head, JSON, true)),
         })),
         _ => return Err(unsupported("a wait other than wait=true&waitIndex=N for one key")),
     };

@@ -5,10 +5,12 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use crate::api::Action;
+use crate::http::response::Response;
+use crate::http::status::Status;
 use crate::limits::{CLIENT_WRITE_BYTES_PER_TURN_MAX, WATCH_BUFFER_BYTES_MAX};
 use crate::net::socket::{Readiness, Socket};
 use crate::replica::io::{Request, Ticket};
-use crate::server::client::{Call, ClientConnection};
+use crate::server::client::{Call, CallId, ClientConnection};
 use crate::util::time::Millis;
 
 /// Moves bytes between a socket and its [`ClientConnection`], and orders the connection's requests.
@@ -192,6 +194,20 @@ impl ClientSocket {
         self.tickets.shrink_to_fit();
     }
 
+    /// Queues a response. If a successful head was sent early, only the body can follow, and an error aborts the stream.
+    pub(super) fn respond(&mut self, now: Millis, ticket: Ticket, call: CallId, response: Response) {
+        if self.stream.take_if(|stream| stream.ticket == ticket).is_none() {
+            return self.connection.respond(now, call, response);
+        }
+        let body = response.body.as_slice();
+        if response.status != Status::OK || body.is_empty() || self.connection.stream_unsent_bytes().is_none()
+        {
+            return self.connection.abort_stream();
+        }
+        self.connection.send_piece(now, &body.into());
+        self.connection.end_stream(now);
+    }
+
     /// Adds a piece to the stream.
     pub(super) fn send_piece(&mut self, now: Millis, piece: &Arc<[u8]>) {
         self.connection.send_piece(now, piece);
@@ -224,8 +240,7 @@ mod tests {
 
     use super::*;
     use crate::api::Render;
-    use crate::http::response::{Response, TEXT};
-    use crate::http::status::Status;
+    use crate::http::response::TEXT;
     use crate::net::socket::Tcp;
     use crate::raft::types::Index;
     use crate::replica::io::{Change, ChangeKind, Consistency, History, Item, KeyRange, Store};

@@ -265,7 +265,7 @@ impl Clients {
         let Some(PendingRequest { client: key, call, .. }) = self.waiting.remove(&ticket) else { return };
         let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
         client.tickets.retain(|open| *open != ticket);
-        client.connection.respond(now, call, response);
+        client.respond(now, ticket, call, response);
         self.collect_calls(now, key);
     }
 

@@ -189,7 +189,7 @@ impl<S: NodeStorage> Node<S> {
         self.clients.begin_stream(self.now, ticket, response);
     }
 
-    fn begin_wait(&mut self, wait: Box<Wait>, reply: Reply) {
+    fn begin_wait(&mut self, mut wait: Box<Wait>, reply: Reply) {
         let ticket = reply.ticket;
         let mut subscription = wait.subscription.clone();
         if let Outcome::Value(item) = &reply.outcome {
@@ -209,6 +209,9 @@ impl<S: NodeStorage> Node<S> {
             return self.end_wait(ticket, wait, WaitOutcome::Unknown);
         }
         self.hub.follow(self.now, ticket, subscription, history, store);
+        if let Some(head) = wait.early_head.take() {
+            self.clients.begin_stream(self.now, ticket, head.response(reply.revision));
+        }
         self.clients.expect_reply(ticket, Render::Wait(wait));
     }
 

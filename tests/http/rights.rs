@@ -429,7 +429,7 @@ fn plaintext_is_never_asked_for_a_token() {
             (answer.problem(), answer.header("www-authenticate")),
             ((403, "https-needed".into()), None)
         );
-        assert!(answer.member("detail").contains("create a new one"), "a redirect would not tell that");
+        assert!(answer.member("detail").contains("replace it"), "a redirect would not tell that");
     }
 }
 

@@ -19,6 +19,8 @@ fn play(client: &mut Client, base: &str, rows: &[Row<'_>]) {
         let answer = client.tell(method, &format!("{base}{target}"), "", body);
         let is_expected = answer.status == *status && answer.text().contains(part);
         assert!(is_expected, "row {position}, {line} {body}: {} {}", answer.status, answer.text());
+        // A wait of Patroni is the last request on its connection.
+        client.connection = Client::with(client.context.clone()).connection;
     }
 }
 

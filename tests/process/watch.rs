@@ -82,6 +82,19 @@ fn an_unknown_revision_resets_streams_and_ends_waits() {
     assert_eq!((answer.status, answer.text().as_str()), (200, "b\n"));
 }
 
+/// Patroni logs an error and changes the node if its own timeout ends a wait before the head has arrived.
+#[test]
+fn a_wait_of_patroni_gets_its_head_at_once() {
+    let cluster = Cluster::start(1);
+    let mut writer = cluster.client(0);
+    let target = format!("/v2/keys/leader?wait=true&waitIndex={}", put(&mut writer, "leader", b"a") + 1);
+    let mut watcher = Watcher::open(cluster.client_address(0), &target, "");
+    let revision = put(&mut writer, "leader", b"b");
+    let node = format!(r#"{{"key":"/leader","modifiedIndex":{revision},"value":"b"}}"#);
+    assert_eq!(watcher.event(), format!(r#"{{"action":"set","node":{node}}}"#));
+    assert_eq!(watcher.rest(), "0\r\n\r\n");
+}
+
 /// A clean stop ends streams properly. Waiting requests get 503, because this node will not see their change.
 #[test]
 fn a_clean_stop_ends_streams() {
