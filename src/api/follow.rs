@@ -37,6 +37,11 @@ pub fn reconnect_later() -> Response {
 }
 
 impl Wait {
+    /// A wait of `?wait=`: `condition` decides when it ends, and the whole response is sent then.
+    fn new(subscription: Subscription, wait_ms: u64, target: WaitTarget, condition: Condition) -> Wait {
+        Wait { subscription, wait_ms, target, condition, from: None, early_head: None }
+    }
+
     /// Whether this state of the key ends the wait.
     #[must_use]
     pub fn is_answer(&self, item: Option<&Item>) -> bool {
@@ -77,14 +82,7 @@ pub fn follow_key(
             let subscription =
                 Subscription::new(KeyRange::key(&key), WatchKind::Wait(wait_for), None, consistency);
             let target = WaitTarget::Key { key: key.clone(), missing_is_error };
-            Render::Wait(Box::new(Wait {
-                subscription,
-                wait_ms,
-                target,
-                condition,
-                from: None,
-                early_head: None,
-            }))
+            Render::Wait(Box::new(Wait::new(subscription, wait_ms, target, condition)))
         }
     };
     Ok(Action::Submit { request: Request::Read { key, consistency }, timeout_ms, render })
@@ -121,17 +119,7 @@ pub fn follow_listing(
         Some(wait_ms) if since.is_some() => {
             let subscription = Subscription::new(range, WatchKind::Wait(WaitFor::Change), since, consistency);
             let target = WaitTarget::List { listing, form };
-            (
-                Request::Barrier,
-                Render::Wait(Box::new(Wait {
-                    subscription,
-                    wait_ms,
-                    target,
-                    condition,
-                    from: None,
-                    early_head: None,
-                })),
-            )
+            (Request::Barrier, Render::Wait(Box::new(Wait::new(subscription, wait_ms, target, condition))))
         }
         // The client has no revision to compare with, so it gets the current listing at once.
         _ => (Request::List { range, listing, consistency }, Render::Listing { form, condition }),

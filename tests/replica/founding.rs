@@ -11,7 +11,7 @@ use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::Millis;
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, config, node, not_applied, put, read_of, write_of};
-use support::members::{bootstrap, member, membership, voters};
+use support::members::{bootstrap, member, membership, peer_info, voters};
 use support::memory_storage::MemoryStorage;
 
 /// The settings of node 1 before it belongs to a cluster.
@@ -43,7 +43,7 @@ fn a_member_is_not_started_alone() {
 /// What node 2 announces. It is new, too.
 fn second(has_lost_data: bool) -> PeerInfo {
     let member = member(node(2), ELECTION_TIMEOUT_MS);
-    PeerInfo { member, seen_at: "here".into(), membership: None, digest: 11, claim: None, has_lost_data }
+    PeerInfo { digest: 11, has_lost_data, ..peer_info(member) }
 }
 
 /// New nodes do not bootstrap an empty cluster if one of them has lost data that the operator may still want.
@@ -168,14 +168,7 @@ fn an_unanswered_join_is_reported() {
 fn introduce(cluster: &mut Cluster, id: NodeId, starts: u64, to: &[NodeId]) -> ProcessId {
     let process_id = ProcessId { incarnation: Incarnation(starts), process: starts };
     let member = Member { process_id, level_max: LEVEL + 1, ..member(id, ELECTION_TIMEOUT_MS) };
-    let other = PeerInfo {
-        member,
-        seen_at: "here".into(),
-        membership: None,
-        digest: 0,
-        claim: None,
-        has_lost_data: false,
-    };
+    let other = peer_info(member);
     for id in to {
         let now = cluster.clock(*id);
         cluster.replica_mut(*id).handle_peer_info(now, other.clone()).expect("memory works");

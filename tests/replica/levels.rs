@@ -7,12 +7,11 @@ use keva::raft::members::Member;
 use keva::raft::message::JoinError;
 use keva::raft::plan::{PeerHealth, check_applicant};
 use keva::raft::types::{NodeId, ProcessId};
-use keva::replica::bootstrap::PeerInfo;
 use keva::replica::io::{Applied, Outcome, Refusal, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_forward, put, write_of};
 use support::commands::{put_token, remove_token};
-use support::members::member;
+use support::members::{member, peer_info};
 
 fn add_token() -> Request {
     write_of(put_token("web", "token", &["app/"], false))
@@ -23,14 +22,7 @@ fn greet(cluster: &mut Cluster, to: NodeId, id: NodeId, level_max: u16) {
     let incarnation = cluster.incarnation(id);
     let process_id = ProcessId { incarnation, process: incarnation.0 };
     let member = Member { level_max, process_id, ..member(id, ELECTION_TIMEOUT_MS) };
-    let other = PeerInfo {
-        member,
-        seen_at: "here".into(),
-        membership: None,
-        digest: 0,
-        claim: None,
-        has_lost_data: false,
-    };
+    let other = peer_info(member);
     let now = cluster.clock(to);
     cluster.replica_mut(to).handle_peer_info(now, other).expect("memory works");
 }

@@ -2,7 +2,7 @@
 
 use keva::raft::members::{Configuration, LEVEL, LEVEL_FIRST, Member, Membership, first_entry};
 use keva::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
-use keva::replica::bootstrap::BootstrapConfig;
+use keva::replica::bootstrap::{BootstrapConfig, PeerInfo};
 
 /// A node with a vote.
 pub fn member(id: NodeId, wait_time_ms: u64) -> Member {
@@ -30,6 +30,18 @@ pub fn voters(count: u64, wait_time_ms: u64) -> Configuration {
 /// What a member of this cluster announces.
 pub fn membership(cluster: u64) -> Option<Membership> {
     Some(Membership { cluster: ClusterId(cluster), before: None, level: 1, listed: Index(1), list_crc: 0 })
+}
+
+/// The greeting of a node that names no cluster, and founds none.
+pub fn peer_info(member: Member) -> PeerInfo {
+    PeerInfo {
+        member,
+        seen_at: "here".into(),
+        membership: None,
+        digest: 0,
+        claim: None,
+        has_lost_data: false,
+    }
 }
 
 /// The bootstrap settings of a node of this cluster. It waits for the other nodes without a time limit.
