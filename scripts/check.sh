@@ -2,6 +2,8 @@
 # Checks everything that can be checked on one machine: see --help.
 # Needs Rust, and installs the rest.
 set -euo pipefail
+# The loop at the end of a pipeline sets variables of this shell.
+shopt -s lastpipe
 # With CDPATH, cd may go elsewhere, and prints where.
 unset CDPATH
 # shellcheck source=scripts/tools.bash
@@ -12,30 +14,32 @@ usage() {
 Usage: scripts/check.sh [OPTIONS] [STAGE...]
 
 Runs all tests, and lists those that fail at the end. A tier, or a list of stages, runs those checks instead.
+If this machine cannot run a check, a tier or the default run skips it with a warning. A stage that you name fails instead.
 
 Tiers. Each includes the ones above it:
   --quick       while editing
-  --commit      before a commit; this is what .ci/run does
+  --commit      before a commit; .ci/run does this, with --strict
   --night       the long runs, more than an hour on two cores
   --all         before a release; needs root on Debian
 
 Options:
+  --strict      fail if a check cannot run, unless MAY_LACK in this script lists what the machine lacks
   --no-install  if programs are missing, print the command that installs them instead of running it
   -h, --help    print this
 
 Stages, in the order in which they run. Where a script is named, it has --help and options for longer runs.
   quick:   format         rustfmt
-           scripts        shellcheck
+           scripts        shellcheck, and the options of the scripts (tests/scripts.sh)
            lints          clippy
            units          the tests that need neither a cluster nor a disk; "tests" includes them
   commit:  documentation  links in the documentation of the code
            tests          all tests: units, Raft stories, real processes, the examples of README and help, short runs of
                           the simulator and of chaos
-           api            answers to generated requests, against /v1/openapi.json (api.sh)
+           api            /v1/openapi.json: generated requests, and a generated client (api.sh)
            browser        the page at / in Chromium
            alerts         the rules for Prometheus, while nodes are killed
            doors          Terraform, OpenTofu, Prometheus and Caddy, set up as "keva help tools" says (tests/doors)
-           upgrade        nodes and commands of the oldest supported release, mixed with these
+           upgrade        nodes and commands of each earlier release, mixed with these
   night:   simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
            mutants        planted bugs, one for each safety rule: the checks must find each (mutants.sh)
            states         every state of small clusters (model.sh); the stage "model" checks only the smallest ones
@@ -68,6 +72,49 @@ readonly API_EXAMPLES=15
 readonly target=$CARGO_TARGET_DIR
 # Programs that the checks download, and do not install in the system.
 readonly FETCHED=$target/programs
+# The commits of the releases that today's nodes must work with.
+readonly RELEASES=(c0db91e0cc6d429ddb086ea3bedb8297f6b6785b ecee644d9e34357c98efcdadf56e1d131d3b28e7)
+# What a machine may lack even with --strict, and why.
+declare -rA MAY_LACK=(
+    [micromamba]='Debian has neither Terraform nor OpenTofu, nor the micromamba that installs them'
+)
+
+# skip MESSAGE [LACK]: reports a check that cannot run, at once and again at the end. LACK names what the machine lacks.
+skip() {
+    local reason=${MAY_LACK[${2:-other}]:-}
+    local message=$1${reason:+ ($reason)}
+    printf 'SKIPPED: %s\n' "$message" >&2
+    skipped+=("$message")
+    if [[ -z $reason ]]; then unexcused+=("$message"); fi
+}
+
+# follow COMMAND...: runs tests, and passes each line on at once, which mawk would not. Notes the tests that say SKIPPED,
+# and lists those that fail at the end.
+follow() {
+    # The names of programs and tests are read from what cargo prints.
+    local -x CARGO_TERM_COLOR=never CARGO_TERM_QUIET=false
+    local line program test started=0 code=0 failed_tests=() reruns=()
+    "$@" 2>&1 | while IFS= read -r line || [[ -n $line ]]; do
+        if [[ $line =~ ^\ *Running\  && -n ${test_programs:-} ]]; then
+            printf -- '-- test program %d of %d\n' $((++started)) "$test_programs"
+        fi
+        printf '%s\n' "$line"
+
+        if [[ $line =~ SKIPPED:?\ ([^!]*[^!\ ]) ]]; then
+            skip "${BASH_REMATCH[1]}" 2>/dev/null
+        elif [[ $line =~ ^test\ ([^\ ]+)\ .*\ FAILED$ ]]; then
+            failed_tests+=(" -- --exact ${BASH_REMATCH[1]}")
+        elif [[ $line =~ ^error:\ test\ failed,\ to\ rerun\ pass\ \`(.*)\` ]]; then
+            program=${BASH_REMATCH[1]}
+            # A program that crashed has named no test.
+            for test in "${failed_tests[@]:-}"; do reruns+=("cargo test --locked $program$test"); done
+            failed_tests=()
+        fi
+    done || code=$?
+
+    if ((${#reruns[@]} > 0)); then printf '%s\n' '' '== These tests failed. To run one of them again:' "${reruns[@]}"; fi
+    return "$code"
+}
 
 check_format() {
     cargo fmt --check --all
@@ -78,8 +125,9 @@ check_format() {
 }
 
 check_scripts() {
+    tests/scripts.sh
     if ! get shellcheck; then
-        skipped+=("shellcheck is missing: the shell scripts were NOT checked; install it (apt-get install shellcheck)")
+        skip "shellcheck is missing: the shell scripts were NOT checked; install it (apt-get install shellcheck)"
         return 0
     fi
     shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.sh tests/hosts/* tests/doors/*.{sh,bash} .ci/run
@@ -102,23 +150,11 @@ check_units() {
 
 # Prints its progress, because some test programs take minutes.
 check_tests() {
-    # The names of programs and tests are read from what cargo prints.
-    local -x CARGO_TERM_COLOR=never CARGO_TERM_QUIET=false
+    local test_programs
     cargo test --locked --no-run
-    local programs
-    programs=$(cargo test --locked --no-run 2>&1 | grep -c '^ *Executable ')
+    test_programs=$(CARGO_TERM_COLOR=never CARGO_TERM_QUIET=false cargo test --locked --no-run 2>&1 | grep -c '^ *Executable ')
     # One more than there are processors: tests of whole clusters wait most of the time.
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) + 1))} cargo test --locked --no-fail-fast 2>&1 | awk -v all="$programs" '
-        /^ *Running / { printf "-- test program %d of %d\n", ++number, all; tests = 0 }
-        { print; fflush() }
-        /^test .* FAILED$/ { test[++tests] = " -- --exact " $2 }
-        # It names the program, between backquotes. One that crashed has named no test.
-        /^error: test failed, to rerun pass/ {
-            split($0, part, "`")
-            for (i = 1; i <= (tests ? tests : 1); i++) failed = failed "cargo test --locked " part[2] test[i] "\n"
-            delete test
-        }
-        END { if (failed) printf "\n== These tests failed. To run one of them again:\n%s", failed }'
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) + 1))} follow cargo test --locked --no-fail-fast
 }
 
 check_model() { scripts/model.sh --short; }
@@ -127,12 +163,12 @@ check_mutants() { scripts/mutants.sh; }
 check_states() { scripts/model.sh; }
 check_oracle() { scripts/oracle.sh; }
 check_chaos() { scripts/chaos.sh --minutes 5; }
-check_powercut() { scripts/powercut.sh; }
+check_powercut() { follow scripts/powercut.sh; }
 check_fuzz() { scripts/fuzz.sh; }
 
 check_hosts() {
     if ! { get ip && has_namespaces && get dnsmasq; }; then
-        skipped+=("no cluster was created on bare hosts: that needs root, iproute2, dnsmasq and network namespaces")
+        skip "no cluster was created on bare hosts: that needs root, iproute2, dnsmasq and network namespaces"
         return 0
     fi
     cargo test --locked --test process --no-run
@@ -166,24 +202,24 @@ check_api() {
     cargo test --locked --test process --no-run
     KEVA_BIN=$target/debug/keva scripts/api.sh --examples "$API_EXAMPLES" || code=$?
     if ((code == 3)); then
-        skipped+=("Schemathesis cannot be had: answers were NOT compared with the OpenAPI document; see above")
+        skip "Schemathesis or the client generator cannot be installed: answers were NOT compared with the OpenAPI document; see above"
         return 0
     fi
     return "$code"
 }
 
 check_browser() {
-    if ! { get chromium && get certutil; }; then
-        skipped+=("chromium or certutil is missing: the page at / was NOT tried in a browser")
+    if ! { get chromium && get certutil && get ip; }; then
+        skip "chromium, certutil or ip is missing: the page at / was NOT tried in a browser"
         return 0
     fi
-    cargo test --locked --test process browser -- --ignored
+    follow cargo test --locked --test process browser -- --ignored
 }
 
 check_alerts() {
     local PATH=$PATH:$FETCHED/usr/bin
     if ! unpack promtool prometheus; then
-        skipped+=("promtool is missing: the rules for Prometheus were NOT tried; install it (apt-get install prometheus)")
+        skip "promtool is missing: the rules for Prometheus were NOT tried; install it (apt-get install prometheus)"
         return 0
     fi
     cargo test --locked --test process alerts -- --ignored
@@ -196,8 +232,10 @@ check_doors() {
     for tool in terraform:terraform tofu:opentofu; do
         if from_conda "${tool%:*}" "${tool#*:}"; then
             tests/doors/terraform.sh "${tool%:*}"
+        elif has micromamba; then
+            skip "${tool%:*} is missing, and was NOT tried with Keva; install it"
         else
-            skip "${tool%:*} is missing, and was NOT tried with Keva; install it, or micromamba"
+            skip "${tool%:*} is missing, and was NOT tried with Keva; install it, or micromamba" micromamba
         fi
     done
     for tool in prometheus caddy; do
@@ -207,12 +245,6 @@ check_doors() {
             skip "$tool is missing, and was NOT tried with Keva; install it (apt-get install $tool)"
         fi
     done
-}
-
-# Reports what was left out at once, and again at the end.
-skip() {
-    printf 'SKIPPED: %s\n' "$1" >&2
-    skipped+=("$1")
 }
 
 # unpack PROGRAM PACKAGE: takes a missing program out of Debian's package. Installing that would start a server.
@@ -242,7 +274,7 @@ check_package() {
         systemd-analyze security --offline=true --threshold=15 scripts/package/keva.service | tail -n 1
     fi
     if ! has_namespaces || ! make_debian "$target/package/debian"; then
-        skipped+=("the package was NOT installed in a clean Debian: that needs root, debootstrap, iproute2, Debian's packages and network namespaces")
+        skip "the package was NOT installed in a clean Debian: that needs root, debootstrap, iproute2, Debian's packages and network namespaces"
         return 0
     fi
     root=$target/package/root
@@ -261,7 +293,7 @@ check_package() {
         nsenter -t "$init" -m -u -i -n -p -r -w env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin /root/installed.sh || result=$?
     else
         cat "$root.log" >&2
-        skipped+=("the package was NOT installed: a Debian does not boot in namespaces here; see above")
+        skip "the package was NOT installed: a Debian does not boot in namespaces here; see above"
     fi
     kill -KILL "$!" || true
     wait "$!" || true
@@ -310,7 +342,7 @@ boot() {
 check_container() {
     local directory=$target/package/container lines
     if ! { get podman && get runc && get podman-compose && get aardvark-dns && has_namespaces; }; then
-        skipped+=("the image for containers was NOT tried: that needs root, podman, podman-compose, aardvark-dns, runc, iproute2 and network namespaces")
+        skip "the image for containers was NOT tried: that needs root, podman, podman-compose, aardvark-dns, runc, iproute2 and network namespaces"
         return 0
     fi
     rm -rf -- "$directory"
@@ -342,26 +374,44 @@ TEXT
     rm -rf -- "$directory"
 }
 
-# The older program is built from the history once, and kept.
+# The older programs are built from the history once, and kept.
 check_upgrade() {
-    local commit=c0db91e0cc6d429ddb086ea3bedb8297f6b6785b
-    local program=$target/upgrade/keva-$commit source=$target/upgrade/source
-    if [[ ! -x $program ]]; then
-        if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
-            skipped+=("this copy has no history: today's nodes were NOT tried with older ones; use a full clone (git fetch --unshallow)")
-            return 0
+    local commit program
+    for commit in "${RELEASES[@]}"; do
+        program=$target/upgrade/programs/keva-$commit
+        if [[ ! -x $program ]]; then
+            if ! get_commit "$commit"; then
+                skip "this copy lacks the release ${commit:0:7}: today's nodes were NOT tried with it; use a full clone"
+                continue
+            fi
+            build_release "$commit" "$program"
         fi
-        rm -rf -- "$source"
-        mkdir -p -- "$source"
-        git archive "$commit" | tar -x -C "$source"
-        # Otherwise cargo takes it for a part of this workspace.
-        printf '\n[workspace]\n' >>"$source/Cargo.toml"
-        # Most of what it needs was compiled for today's.
-        cargo build --locked --bin keva --manifest-path "$source/Cargo.toml"
-        cp -- "$target/debug/keva" "$program"
-        rm -rf -- "$source"
-    fi
-    KEVA_OLDER_BIN=$program cargo test --locked --test process upgrade -- --ignored
+        KEVA_OLDER_BIN=$program KEVA_OLDER_RELEASE=${commit:0:7} follow cargo test --locked --test process upgrade -- --ignored
+    done
+    rm -rf -- "$target/upgrade/build"
+}
+
+# Whether this copy has a commit. A shallow clone fetches it.
+get_commit() {
+    ! git cat-file -e "$1^{commit}" 2>/dev/null || return 0
+    [[ -n $install && $(git rev-parse --is-shallow-repository 2>/dev/null) == true ]] &&
+        GIT_TERMINAL_PROMPT=0 git fetch --quiet --depth 1 origin "$1"
+}
+
+# build_release COMMIT PROGRAM
+build_release() {
+    local source=$target/upgrade/source build=$target/upgrade/build
+    rm -rf -- "$source"
+    mkdir -p -- "$source" "${2%/*}"
+    # With the times of the commit, cargo could take the files for those that it has compiled for another release.
+    git archive "$1" | tar -x --touch -C "$source"
+    # Otherwise cargo takes it for a part of this workspace.
+    grep -qxF '[workspace]' "$source/Cargo.toml" || printf '\n[workspace]\n' >>"$source/Cargo.toml"
+
+    # In one target directory, two sources with the same version number would replace each other's program.
+    CARGO_INCREMENTAL=0 cargo build --locked --bin keva --manifest-path "$source/Cargo.toml" --target-dir "$build"
+    mv -- "$build/debug/keva" "$2"
+    rm -rf -- "$source"
 }
 
 # Everything that tests/fresh.sh does, in a new Debian for each user.
@@ -369,7 +419,7 @@ check_fresh() {
     local root=$target/package/fresh user rust settings
     rust=$(rustc --print sysroot)
     if [[ $rust == /usr ]] || ! has_namespaces || ! make_debian "$target/package/debian"; then
-        skipped+=("README.md's first commands were NOT tried in a clean Debian: that needs root, debootstrap, iproute2, Debian's packages and Rust from rustup")
+        skip "README.md's first commands were NOT tried in a clean Debian: that needs root, debootstrap, iproute2, Debian's packages and Rust from rustup"
         return 0
     fi
     mapfile -d '' -t settings < <(env -0 | grep -z -i -E '^(CARGO_(HTTP|NET|REGISTR|SOURCE)[^=]*|[a-z]+_proxy)=')
@@ -414,6 +464,9 @@ lend_settings() {
 
 stages=()
 skipped=()
+# The skipped checks that MAY_LACK does not excuse.
+unexcused=()
+strict=
 all=
 timings=()
 while (($# > 0)); do
@@ -422,6 +475,7 @@ while (($# > 0)); do
     --commit) stages=("${COMMIT[@]}") ;;
     --night) stages=("${NIGHT[@]}") ;;
     --all) stages=("${ALL[@]}") all=1 ;;
+    --strict) strict=1 ;;
     --no-install) install= ;;
     -h | --help)
         usage
@@ -433,6 +487,7 @@ while (($# > 0)); do
             exit 2
         fi
         stages+=("$1")
+        strict=1
         ;;
     esac
     shift
@@ -442,7 +497,11 @@ done
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 needed=(curl cc certificates rust)
 # What the tests and the commands in the help run, too.
-if [[ " ${stages[*]} " == *' tests '* ]]; then needed+=(wget python3 kill busybox strace); fi
+if [[ " ${stages[*]} " == *' tests '* ]]; then
+    needed+=(wget python3 kill busybox strace)
+    # A few tests skip themselves without these.
+    if [[ -n $strict ]]; then needed+=(ip nft openssl); fi
+fi
 need "${needed[@]}"
 stage=
 trap '[[ -z $stage ]] || printf "check.sh: FAILED: %s\n" "$stage" >&2' EXIT
@@ -451,10 +510,14 @@ for stage in "${stages[@]}"; do
     started=$SECONDS
     # Not part of a condition: there, bash would go on after a command that fails inside.
     "check_$stage"
+    if [[ -n $strict ]] && ((${#unexcused[@]} > 0)); then
+        printf 'check.sh: a check could not run: %s\n' "${unexcused[@]}" >&2
+        exit 1
+    fi
     timings+=("$(printf '%-14s %4d s' "$stage" "$((SECONDS - started))")")
 done
 stage=
-printf '== passed in %d s\n' "$SECONDS"
+printf '== passed in %d s%s\n' "$SECONDS" "${skipped[0]:+, but some checks were skipped}"
 printf '%s\n' "${timings[@]}"
 if ((${#skipped[@]} > 0)); then
     printf 'WARNING: %s\n' "${skipped[@]}" >&2

@@ -70,6 +70,7 @@ packages_of() {
     # The package dnsmasq would start a server.
     apt-get:dnsmasq) echo dnsmasq-base ;;
     *:ip) echo iproute2 ;;
+    *:nft) echo nftables ;;
     apt-get:etcd) echo etcd-server ;;
     apt-get:redis-server) echo redis-server ;;
     *:redis-server) echo redis ;;
