@@ -18,7 +18,7 @@ nothing else meanwhile.
 
 Options:
   --only PARTS         some of: throughput,latency,idle,failover,size [default: these],
-                       growth,keys,rejoin,amplification,watchers
+                       growth,keys,rejoin,amplification,listing,watchers
   --beside STORES      instead of the report: compare Keva with etcd, redis or both, in alternating runs.
                        Takes 14 times --seconds for each store, Keva included. On Debian and Ubuntu,
                        missing stores are installed. Their packages also start services, which are
@@ -30,8 +30,8 @@ Options:
   --value-bytes N      length of the values in bytes [default: 256]
   --overwrites N       for growth: how many overwrites [default: 1000000]
   --overwritten-keys N for growth: how many keys [default: 1000]
-  --keys N             for keys, rejoin and amplification: how many keys [default: 1000000]
-  --key-value-bytes N  for keys and rejoin: length of their values in bytes [default: 100]
+  --keys N             for keys, rejoin, amplification and listing: how many keys [default: 1000000]
+  --key-value-bytes N  for keys, rejoin and listing: length of their values in bytes [default: 100]
   --watchers N         for watchers: clients that watch keys that never change [default: 5000]. Each
                        needs an open file here and in the node: see ulimit -Hn
   --followers N        for watchers: clients that each receive every write [default: 1000]

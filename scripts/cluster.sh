@@ -30,8 +30,8 @@ Commands:
   resume NODE     let a paused node continue (SIGCONT)
   restart NODE    stop a node cleanly (SIGTERM) if it runs, and start it again
   logs NODE       print what a node has logged
-  demo            show what Keva does: start three nodes, write on one, read on another, kill the leader,
-                  read again, and clean up
+  demo [N]        show what Keva does: start N nodes (default 3), write on one, read on another, kill the
+                  leader, read again, and clean up
 
 NODE is 1 or host1, 2 or host2, ..., or leader.
 
@@ -320,7 +320,7 @@ command_up() {
     for node in $(all_nodes); do start_node "$node"; done
     for node in $(all_nodes); do wait_for_200 "$node" readyz; done
     trap - EXIT INT TERM
-    if [[ $command == demo ]]; then printf 'Three nodes run on this host, and each has a copy of all data:\n\n'; fi
+    if [[ $command == demo ]]; then printf '%s nodes run on this host, and each has a copy of all data:\n\n' "$nodes"; fi
     for node in $(all_nodes); do printf 'host%s  %s\n' "$node" "$(url "$node")"; done
 }
 
@@ -417,8 +417,9 @@ show_curl() {
 
 command_demo() {
     local path=v1/storage/key/greeting leader writer=1 reader=2
+    [[ $1 =~ ^[3-$NODES_MAX]$ ]] || usage_error "demo takes 3 to $NODES_MAX nodes, not '$1'"
     directory=${directory:-$(mktemp -d -t keva-demo.XXXXXX)}
-    command_up
+    command_up "$1"
     if [[ -z $keep ]]; then
         trap command_down EXIT
         trap 'exit 130' INT TERM
@@ -429,7 +430,7 @@ command_demo() {
     printf '\nKill the leader, %s, as a crash would:\n\n$ kill -9 %s\n' "$leader" "$(pid_of "${leader#host}")"
     kill_node "${leader#host}"
     if [[ $leader == "host$reader" ]]; then reader=3; fi
-    show_curl "The other two nodes keep working. Read the value on host$reader:" hello "$(url $reader)/$path"
+    show_curl "The other nodes keep working. Read the value on host$reader:" hello "$(url $reader)/$path"
     if [[ -n $keep ]]; then
         printf '\nThe cluster is still running. Stop it with: scripts/cluster.sh --dir %q down\n' "$directory"
     else
@@ -488,7 +489,8 @@ marker=
 keva=
 case $command in
 up) command_up "$argument" ;;
-demo | down | status | leader)
+demo) command_demo "${argument:-3}" ;;
+down | status | leader)
     [[ -z $argument ]] || usage_error "$command takes no argument"
     "command_$command"
     ;;

@@ -66,7 +66,8 @@ while (($# > 0)); do
         ;;
     -*) usage_error "there is no option $1" ;;
     *)
-        scenarios+=("$1")
+        # The scenario had the first name in an earlier release.
+        scenarios+=("${1/#three-four-three/three-two-three}")
         mutants=false
         ;;
     esac

@@ -18,7 +18,8 @@ Options:
   --seeds N    seeds per bug at most [default: 5000]
   --start N    the first of them [default: 1]
   --jobs N     how many bugs at a time [default: 2]
-  --list       print the names of the bugs
+  --quick      leave out the bugs that other tests than the simulator look for
+  --list       print the names of the bugs; with BUG, today's name of a bug from an earlier release
   --copy       only write the copy of the source that has all of them, and print where it is
   --seed N     run this seed only, with one bug
   --trace      with --seed: print all that happens
@@ -50,8 +51,15 @@ all_bugs() {
     sed -nE 's/^\[\[(.*)\]\]$/\1/p' tests/mutants/rules.toml | sort -u
 }
 
+# Prints today's name of a bug.
+name_of() {
+    local renamed
+    renamed=$(awk -v bug="$1" '$1 == bug { print $2 }' scripts/renamed-bugs.txt)
+    all_bugs | grep -xF -- "${renamed:-$1}" || usage_error "there is no bug $1, and --list names those that exist"
+}
+
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
-seeds=5000 start=1 jobs=2 only_copy=0
+seeds=5000 start=1 jobs=2 quick=0 only_list=0 only_copy=0
 bugs=() seed=() showing=() plan=()
 while (($# > 0)); do
     case $1 in
@@ -59,10 +67,8 @@ while (($# > 0)); do
         usage
         exit
         ;;
-    --list)
-        all_bugs
-        exit
-        ;;
+    --list) only_list=1 ;;
+    --quick) quick=1 ;;
     --copy) only_copy=1 ;;
     --trace | --shrink) showing+=("$1") ;;
     --with | --without)
@@ -83,13 +89,14 @@ while (($# > 0)); do
         shift
         ;;
     -*) usage_error "there is no option $1" ;;
-    *)
-        all_bugs | grep -qxF -- "$1" || usage_error "there is no bug $1"
-        bugs+=("$1")
-        ;;
+    *) bugs+=("$(name_of "$1")") ;;
     esac
     shift
 done
+if ((only_list)); then
+    if ((${#bugs[@]} > 0)); then printf '%s\n' "${bugs[@]}"; else all_bugs; fi
+    exit
+fi
 ((jobs > 0)) || usage_error "--jobs takes at least 1"
 ((${#seed[@]} == 0 || ${#bugs[@]} == 1)) || usage_error "--seed takes one bug"
 ((${#showing[@]} == 0 || ${#seed[@]} > 0)) || usage_error "${showing[0]} goes with --seed"
@@ -105,7 +112,12 @@ if ((only_copy)); then
     exit
 fi
 
-((${#bugs[@]} > 0)) || mapfile -t bugs < <(all_bugs)
+if ((${#bugs[@]} == 0)); then
+    for bug in $(all_bugs); do
+        if ((quick)) && [[ -n $(tests_for "$bug") ]]; then continue; fi
+        bugs+=("$bug")
+    done
+fi
 
 tests=(simulation)
 if ((${#seed[@]} == 0)); then

@@ -240,7 +240,10 @@ need dpkg-deb objdump
 # If the program runs on this machine, ask it for its version.
 version=$("${program:-false}" --version 2>/dev/null | sed 's/^keva //') || version=$(src/version.sh)
 release=${version%%+*}
-SOURCE_DATE_EPOCH=$(date -u -d "$(sed -E 's/.*\+(.{4})(..)(..)\.(..)(..)(..).*/\1-\2-\3 \4:\5:\6/' <<<"$version")" +%s)
+# Debug builds and programs of release 0.1.0 have no time in their version.
+dated_version=$version
+[[ $version == *+????????.??????* ]] || dated_version=$(src/version.sh)
+SOURCE_DATE_EPOCH=$(date -u -d "$(sed -E 's/.*\+(.{4})(..)(..)\.(..)(..)(..).*/\1-\2-\3 \4:\5:\6/' <<<"$dated_version")" +%s)
 export SOURCE_DATE_EPOCH
 root=$(mktemp -d)
 trap 'rm -rf -- "$root"' EXIT

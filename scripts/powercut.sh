@@ -62,6 +62,10 @@ done
 : "${images:=$((${#mutants[@]} > 0 ? 6000 : 600))}"
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
+if ((${#mutants[@]} > 0)); then
+    names=$(scripts/mutants.sh --list "${mutants[@]}")
+    mapfile -t mutants <<<"$names"
+fi
 target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")/powercut
 
 skip() {
@@ -142,9 +146,6 @@ rehearse 2>/dev/null || skip "ext4 over a loop device cannot be mounted"
 
 source=.
 if ((${#mutants[@]} > 0)); then
-    for mutant in "${mutants[@]}"; do
-        grep -qxF -- "$mutant" <(scripts/mutants.sh --list) || usage_error "there is no bug $mutant"
-    done
     source=$(scripts/mutants.sh --copy)
     target+=/mutants
 fi

@@ -133,7 +133,7 @@ pub fn keys(options: &Options) {
 }
 
 /// One write of every key. The run ends when all keys are written.
-fn fill_plan(options: &Options, cluster: &Cluster) -> Plan {
+pub fn fill_plan(options: &Options, cluster: &Cluster) -> Plan {
     let plan = options.plan(addresses(cluster), Kind::Write, Keys::Each(options.keys));
     Plan { value_bytes: options.key_value_bytes, duration: Duration::MAX, ..plan }
 }

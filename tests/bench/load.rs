@@ -9,6 +9,7 @@ mod beside;
 mod disk;
 mod generator;
 mod growth;
+mod listing;
 mod protocol;
 mod report;
 mod scenarios;
@@ -43,6 +44,8 @@ enum Part {
     Rejoin,
     /// Bytes written to the disk: by single writes, one per second; under full load; when idle.
     Amplification,
+    /// Listing, counting and deleting many keys, and what other clients notice of it.
+    Listing,
     /// Very many watchers: memory, processor time, and the latency of events.
     Watchers,
 }
@@ -81,7 +84,7 @@ struct Options {
     /// Keys that the growth part overwrites
     #[arg(long, default_value_t = 1_000)]
     overwritten_keys: usize,
-    /// Keys of the keys, rejoin and amplification parts
+    /// Keys of the keys, rejoin, amplification and listing parts
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
     /// Length of their values in bytes
@@ -122,7 +125,7 @@ fn main() {
             Part::Keys => growth::keys(&options),
             Part::Rejoin => growth::rejoin(&options),
             Part::Amplification => amplification::amplification(&options),
-
+            Part::Listing => listing::listing(&options),
             Part::Watchers => watchers::watchers(&options),
         }
     }

@@ -1,4 +1,4 @@
-//! The scripts, as far as they work without a cluster. `scripts/check.sh` runs `cluster.sh demo` with one.
+//! The scripts, with the real program. `tests/scripts.sh` tests those that call cargo.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -58,6 +58,7 @@ fn cluster_refuses_wrong_usage() {
     assert_fails(&mut cluster(&directory), 2, "a command is missing");
     assert_fails(cluster(&directory).arg("frobnicate"), 2, "there is no command 'frobnicate'");
     assert_fails(cluster(&directory).args(["up", "10"]), 2, "up takes 1 to 9 nodes");
+    assert_fails(cluster(&directory).args(["demo", "2"]), 2, "demo takes 3 to 9 nodes");
     assert_fails(cluster(&directory).args(["up", "3", "4"]), 2, "too many words");
     assert_fails(cluster(&directory).args(["--base-port", "80", "up"]), 2, "takes 1024 to 65500");
     assert_fails(cluster(&directory).args(["--address", "10.0.0.1", "up"]), 2, "takes a loopback address");
@@ -66,6 +67,18 @@ fn cluster_refuses_wrong_usage() {
         assert_fails(cluster(&directory).arg(command), 1, "no cluster in");
     }
     assert!(!directory.exists(), "nothing was made");
+}
+
+#[test]
+fn the_demo_takes_a_number_of_nodes() {
+    let scratch = tempfile::tempdir().expect("a scratch directory");
+    let address = LoopbackAddress::take();
+    let mut demo = cluster(&scratch.path().join("cluster"));
+    demo.args(["--address", &address.ip().to_string(), "demo", "5"]);
+
+    let output = demo.output().expect("bash starts");
+    assert!(output.status.success(), "{}", stderr(&output));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("\nhost5  http://"));
 }
 
 /// A program that is built for this machine cannot go into a package for another architecture.

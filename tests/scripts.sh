@@ -1,0 +1,188 @@
+#!/usr/bin/env bash
+# Tests the logic of the scripts: in a copy of them, with a `cargo` that only records how it is called.
+# The stage "scripts" of scripts/check.sh runs this. tests/process/scripts.rs has the tests that need the program.
+set -Eeuo pipefail
+unset CDPATH CARGO_TARGET_DIR KEVA_BIN
+# Git hooks set variables that point to their own repository.
+# shellcheck disable=SC2046 # names of variables
+unset $(compgen -e | grep '^GIT_')
+
+ROOT=$(realpath -- "$(dirname -- "${BASH_SOURCE[0]}")/..")
+SCRATCH=$(mktemp -d)
+readonly ROOT SCRATCH PATIENCE=60
+export GIT_CEILING_DIRECTORIES=$SCRATCH
+trap 'rm -rf -- "$SCRATCH"' EXIT
+trap 'echo "${0##*/}: failed in line $LINENO (${FUNCNAME[*]:-main}): $BASH_COMMAND" | cat - output >&2' ERR
+
+# stub PROGRAM CODE
+stub() {
+    printf '#!/usr/bin/env bash\n%s\n' "$2" >"bin/$1"
+    chmod +x "bin/$1"
+}
+
+# stub_cargo [CODE]: each call is a line in the file `calls`. CODE runs after that.
+stub_cargo() {
+    stub cargo "
+        if [[ \$1 == --version ]]; then echo cargo 9.0.0; exit; fi
+        echo \"\${KEVA_OLDER_RELEASE:+\$KEVA_OLDER_RELEASE: }\$*\" >>'$PWD/calls'
+        ${1:-}"
+}
+
+enter_new_copy() {
+    mkdir -p "$SCRATCH/$1"/{bin,tests/mutants}
+    cd -- "$SCRATCH/$1"
+    cp -a "$ROOT"/{.ci,Cargo.toml,scripts} .
+    cp "$ROOT/tests/mutants/rules.toml" tests/mutants
+    touch calls output
+    PATH=$PWD/bin:$PATH
+    stub_cargo
+    # The scripts must find what they need, and install nothing.
+    for program in busybox curl ip kill nft openssl python3 strace wget; do stub "$program" ''; done
+    stub apt-get 'exit 1'
+}
+
+# ends_with CODE COMMAND...: what the command prints is in the file `output`.
+ends_with() {
+    local code=0
+    "${@:2}" >output 2>&1 </dev/null || code=$?
+    ((code == $1))
+}
+
+said() { grep -qF -- "$1" output; }
+
+# Makes the tier --commit consist of these stages.
+commit_tier_is() { sed -i "s/^readonly COMMIT=.*/readonly COMMIT=($*)/" scripts/check.sh; }
+
+case_a_stage_that_cannot_run_fails_on_the_build_machine() {
+    commit_tier_is upgrade
+    ends_with 1 .ci/run
+    said 'a check could not run: this copy lacks the release c0db91e'
+    ends_with 1 scripts/check.sh upgrade
+    ends_with 0 scripts/check.sh --commit
+    said 'but some checks were skipped'
+}
+
+case_a_test_that_skips_itself_fails_on_the_build_machine() {
+    commit_tier_is tests
+    stub_cargo "echo '  Executable a'; echo '!!!! SKIPPED some_test: it may not mount a tmpfs !!!!' >&2"
+    ends_with 1 .ci/run
+    said 'a check could not run: some_test: it may not mount a tmpfs'
+    ends_with 0 scripts/check.sh
+    said 'WARNING: some_test: it may not mount a tmpfs'
+}
+
+case_the_build_machine_may_lack_what_is_listed() {
+    commit_tier_is doors
+    mkdir tests/doors
+    ln -s /bin/true tests/doors/prometheus.sh
+    ln -s /bin/true tests/doors/caddy.sh
+    # shellcheck disable=SC2016
+    echo 'has() { [[ " $MISSING " != *" $1 "* ]]; }' >>scripts/tools.bash
+    MISSING='terraform tofu micromamba' ends_with 0 .ci/run
+    said 'Debian has neither Terraform nor OpenTofu'
+
+    stub micromamba 'exit 1'
+    MISSING='terraform tofu' ends_with 1 .ci/run
+    said 'a check could not run: terraform is missing'
+}
+
+case_upgrade_tries_each_release_and_leaves_the_program_alone() {
+    # shellcheck disable=SC2016
+    stub git 'if [[ $1 == archive ]]; then mkdir -p archive; echo "# $2" >archive/Cargo.toml; tar -c -C archive .; fi'
+    # shellcheck disable=SC2016
+    stub_cargo '
+        if [[ $1 == build ]]; then
+            [[ $* =~ --target-dir\ ([^ ]+) ]] && directory=${BASH_REMATCH[1]} || directory=$CARGO_TARGET_DIR
+            install -D target/upgrade/source/Cargo.toml "$directory/debug/keva"
+        else
+            grep -q "^# $KEVA_OLDER_RELEASE" "$KEVA_OLDER_BIN"
+        fi'
+    ends_with 0 scripts/check.sh upgrade
+    grep -qx 'c0db91e: test --locked --test process upgrade -- --ignored' calls
+    grep -qx 'ecee644: test --locked --test process upgrade -- --ignored' calls
+    [[ ! -e target/debug/keva ]]
+}
+
+# The tests end only after their first line has arrived. Debian's own awk would hold it back.
+case_tests_show_their_progress_and_name_the_failures() {
+    if type -P mawk >/dev/null; then ln -s "$(type -P mawk)" bin/awk; fi
+    stub_cargo "$(
+        cat <<TEXT
+if [[ \$* == *--no-run* ]]; then echo '  Executable a'; exit; fi
+printf '%s\n' '     Running tests/kv/main.rs' 'test first ... ok'
+timeout $PATIENCE sh -c 'until grep -q "^test first" output; do sleep 0.1; done' || exit 9
+printf '%s\n' 'test keys::second ... FAILED' 'error: test failed, to rerun pass \`--test kv\`'
+printf '%s\n' '     Running tests/raft/main.rs' 'error: test failed, to rerun pass \`--test raft\`'
+exit 101
+TEXT
+    )"
+    ends_with 101 scripts/check.sh
+    said '-- test program 1 of 1'
+    grep -qx 'cargo test --locked --test kv -- --exact keys::second' output
+    grep -qx 'cargo test --locked --test raft' output
+}
+
+# What the scripts of earlier releases took. This list only grows.
+case_options_of_earlier_releases_are_accepted() {
+    local words
+    while read -r -a words; do
+        # Each script reads its arguments in order, so the help appears only if it has accepted those before.
+        ends_with 0 "scripts/${words[0]}.sh" "${words[@]:1}" --help
+        said "Usage: scripts/${words[0]}.sh"
+    done <<'TEXT'
+api --nodes 3 --seed 1 --seeds 1 --examples 1 --minutes 1
+bench --only size --seconds 1 --idle-seconds 1 --connections 1 --value-bytes 1 --rounds 1 --overwrites 1 --directory .
+bench --overwritten-keys 1 --keys 1 --key-value-bytes 1 --watchers 1 --followers 1 --beside etcd,redis --no-install
+chaos --minutes 1 --nodes 3 --seed 1 --faults kill --wait-time 500 --directory .
+check --quick --commit --night --all --no-install format scripts lints units documentation tests api browser alerts doors
+check upgrade simulator mutants model states oracle chaos hosts patroni powercut fuzz release demo package container fresh
+cluster --dir . --address 127.0.0.1 --base-port 9000 --wait-time 1 --keep --no-install
+fuzz --executions 1 --seed 1
+model --short --mutants --seconds 1
+mutants --seeds 1 --start 1 --jobs 1 --quick --copy --seed 1 --trace --shrink --with Kill --without Loss --nodes 3
+mutants --users 1 --keys 1 --operations 1 vote-before-sync a-leader-has-every-committed-entry
+oracle --schedules 1 --seed 1
+package --all --static --program bin/cargo --architecture arm64 --out .
+powercut --images 1 --seed 1 --mutants --mutant names-not-synced
+sim --seeds 1 --start 1 --jobs 1 --marks --seed 1 --trace --shrink --with Kill --without Loss --nodes 3 --users 1 --keys 1
+sim --operations 1
+TEXT
+}
+
+# The scripts pass these names on to the programs that they build.
+case_names_of_earlier_releases_exist() {
+    local name names
+    for name in Throughput Latency Idle Failover Size Growth Keys Rejoin Amplification Listing Watchers; do
+        grep -q "Part::$name =>" "$ROOT/tests/bench/load.rs"
+    done
+
+    mapfile -t names < <(sed '/^#/d; s/ .*//' scripts/renamed-bugs.txt)
+    ends_with 0 scripts/mutants.sh --list "${names[@]}"
+    said a-vote-is-durable-before-it-is-sent
+
+    install -D /bin/echo target/model/debug/examples/model
+    ends_with 0 scripts/model.sh elections-{1,2,2a,2b,3} pre-votes longer-log figure-8 snapshot{,-2} one-to-three \
+        three-{four-three,two-three,to-five} a-spare-for-the-dead four-to-three successor reads{,-again,-new,-follower} \
+        founding{,-crash,-election,-five}
+    read -r -a names <output
+    for name in "${names[@]:2}"; do grep -qF "name: \"$name\"" "$ROOT/tests/model/scenarios.rs"; done
+}
+
+case_quick_mutants_are_those_for_the_simulator() {
+    printf '[[%s]]\n' for-the-simulator for-a-test >tests/mutants/rules.toml
+    install -D <(printf '%s\n' 'for-the-simulator||' 'for-a-test|kv|') target/tmp/planted.list
+    stub simulation 'printf "%s\n" "caught after 1 seeds" "per core: 1"'
+    stub_cargo "echo '\"kind\":[\"test\"],\"name\":\"simulation\",\"executable\":\"$PWD/bin/simulation\"'"
+    ends_with 0 scripts/mutants.sh --quick
+    said for-the-simulator
+    said 'all 1 bugs were found'
+}
+
+for name in $(compgen -A function case_); do
+    (
+        enter_new_copy "$name"
+        "$name"
+    )
+    name=${name#case_}
+    echo "scripts: ${name//_/ }"
+done
