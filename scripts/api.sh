@@ -15,13 +15,16 @@ media type, headers and body. Malformed requests must be refused, and no request
 The first half of a run uses all parameters. The second half uses only parameters that can be combined, and also
 checks that no well-formed request is refused as malformed.
 
+Before that, openapi-python-client generates a client from the description. It must have every operation, and values
+must pass through it byte for byte.
+
 Not tested: watches with GET (they never end; HEAD is tested), waits of more than 20 ms, timeouts of less
 than 4 s.
 
-Schemathesis is installed from PyPI the first time, into target/api, in the version that tests/api/requirements.txt
+Both tools are installed from PyPI the first time, into target/api, in the versions that tests/api/requirements.txt
 names.
 
-Exit code: 0 if all checks pass, 1 if one fails, 2 for wrong usage, 3 if Schemathesis cannot be installed.
+Exit code: 0 if all checks pass, 1 if one fails, 2 for wrong usage, 3 if the tools cannot be installed.
 
 Options:
   --nodes N       how many nodes, 1 to 9 [default: 3]
@@ -71,22 +74,21 @@ done
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 root=$PWD
 target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
-readonly root target
+readonly root target venv=$target/api/venv
 
-# Installs the required version if necessary, and sets `schemathesis` to its path.
-install_schemathesis() {
-    local home=$target/api/venv wanted=$root/tests/api/requirements.txt
-    schemathesis=$home/bin/schemathesis
-    if [[ -x $schemathesis ]] && cmp --silent -- "$wanted" "$home/installed.txt"; then
+# Installs the required versions if necessary.
+install_tools() {
+    local wanted=$root/tests/api/requirements.txt
+    if [[ -x $venv/bin/schemathesis ]] && cmp --silent -- "$wanted" "$venv/installed.txt"; then
         return
     fi
     command -v python3 >/dev/null || die "python3 is missing; install it (apt-get install python3 python3-venv)" 3
-    rm -rf -- "$home"
+    rm -rf -- "$venv"
     mkdir -p -- "$target/api"
-    python3 -m venv -- "$home" || die "python3 cannot make a virtual environment (apt-get install python3-venv)" 3
-    "$home/bin/pip" install --quiet --disable-pip-version-check --retries 1 --timeout 10 --requirement "$wanted" ||
-        die "cannot install Schemathesis; check that PyPI is reachable" 3
-    cp -- "$wanted" "$home/installed.txt"
+    python3 -m venv -- "$venv" || die "python3 cannot make a virtual environment (apt-get install python3-venv)" 3
+    "$venv/bin/pip" install --quiet --disable-pip-version-check --retries 1 --timeout 10 --requirement "$wanted" ||
+        die "cannot install Schemathesis and openapi-python-client; check that PyPI is reachable" 3
+    cp -- "$wanted" "$venv/installed.txt"
 }
 
 # Stops the nodes through cluster.sh, and deletes their data.
@@ -109,7 +111,7 @@ run() {
     (
         cd -- "$scratch"
         export KEVA_SEED=$1 KEVA_PARAMETERS=$2 SCHEMATHESIS_HOOKS=$root/tests/api/hooks.py
-        timeout --signal INT --kill-after 30 "${minutes}m" "$schemathesis" \
+        timeout --signal INT --kill-after 30 "${minutes}m" "$venv/bin/schemathesis" \
             --config-file "$root/tests/api/schemathesis.toml" --no-color run "$url/v1/openapi.json" \
             --seed "$1" --max-examples "$examples" --continue-on-failure ${unchecked[@]+"${unchecked[@]}"}
     ) >"$log" 2>&1 || code=$?
@@ -126,7 +128,17 @@ run() {
     printf 'seed %s, parameters %s: %s cases, no failure\n' "$1" "$2" "$(grep -oE --max-count 1 '[0-9]+' <<<"$line" | head -n 1)"
 }
 
-install_schemathesis
+try_generated_client() {
+    local log=$scratch/generator.log
+    # The generator formats its code with a program that it looks for in PATH.
+    PATH=$venv/bin:$PATH NO_PROXY='*' openapi-python-client generate --url "$url/v1/openapi.json" --meta none \
+        --output-path "$scratch/keva_client" >"$log" 2>&1 || die "no client can be generated; see $log"
+    PYTHONPATH=$scratch NO_PROXY='*' "$venv/bin/python" tests/api/generated_client.py "$url" ||
+        die "the generated client does not work; see $log"
+    echo 'the generated client works'
+}
+
+install_tools
 scratch=$(mktemp -d -- "$target/api/run-XXXXXX")
 trap clean_up EXIT
 trap 'exit 130' INT TERM
@@ -137,6 +149,7 @@ scripts/cluster.sh --dir "$scratch/cluster" --address "$address" up "$nodes" >"$
     die "the cluster does not start"
 }
 url=http://$address:8380
+try_generated_client
 for ((one = seed; one < seed + seeds; one++)); do
     run "$one" all
     run "$one" apart

@@ -1,8 +1,7 @@
 """Adapts the OpenAPI document before Schemathesis generates requests from it, for scripts/api.sh.
 
 A watch never ends, so it is tested with HEAD and not with GET. Parameters that only work with wait are left out. Waits
-are short, and timeouts are long enough never to expire. A value may have any media type, but Schemathesis needs one
-that it can write.
+are short, and timeouts are long enough never to expire.
 
 Some parameters exclude one another, which makes almost every random request invalid. With KEVA_PARAMETERS=apart, only
 a compatible set stays in the document, chosen with the seed KEVA_SEED.
@@ -51,9 +50,6 @@ def before_load_schema(context, raw_schema):
         if method == "get":
             parameters = [one for one in parameters if name_of(one) not in STREAM_PARAMETERS]
         operation["parameters"] = parameters
-        content = operation.get("requestBody", {}).get("content", {})
-        if "*/*" in content:
-            content["application/octet-stream"] = content.pop("*/*")
     parameters = raw_schema["components"]["parameters"]
     for name in ("Wait", "WaitForAny"):
         parameters[name]["schema"] = {"type": "string", "enum": ["1ms", "20ms"]}
