@@ -191,7 +191,7 @@ fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
     } else {
         let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
         let (storage, _) = LogStorage::open_without_repair(dry_run, rng()).map_err(Failure::usage)?;
-        let RemainingData { last, commit_index, members } = look(&storage).map_err(Failure::usage)?;
+        let RemainingData { last, commit_index, members, .. } = look(&storage).map_err(Failure::usage)?;
         check_majority_is_lost(storage.node_id(), !storage.is_removed(), &members)?;
         let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
         names.sort_unstable();

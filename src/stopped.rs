@@ -16,7 +16,7 @@ use crate::raft::entry::EntryKind;
 use crate::raft::members::Configuration;
 use crate::raft::storage::{NodeStorage, Storage, StorageError};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId};
-use crate::replica::recover::{found, leap_from, read_state};
+use crate::replica::recover::{found, leap_from, look, read_state};
 use crate::secrets::TokenHash;
 use crate::storage::{DataDir, LogStorage, Salvage, StorageOptions, salvage};
 use crate::util::entropy::entropy;
@@ -45,7 +45,9 @@ impl StoppedNodes for Files {
         let effect = if is_whole { "nothing is lost with this" } else { "newer writes are lost" };
         notes.extend(damage.into_iter().map(|damage| format!("{effect}: {damage}")));
         let store = read_state(&storage).map_err(Failure::failed)?;
-        Ok(StoredKeys { snapshot: Box::new(Snapshot::begin(store)), notes })
+        // Files of the first format name no cluster.
+        let cluster = look(&storage).ok().map(|remaining| remaining.cluster);
+        Ok(StoredKeys { snapshot: Box::new(Snapshot::begin(store, cluster)), notes })
     }
 
     fn found(
@@ -167,11 +169,12 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    fn begin(mut store: Store) -> Snapshot {
+    fn begin(mut store: Store, cluster: Option<ClusterId>) -> Snapshot {
         let mut piece = Vec::new();
         store.begin_backup();
         let (revision, time) = (store.applied_index(), store.logical_time());
-        let writer = BackupWriter::begin(revision, store.key_count(), store.tokens(), time, &mut piece);
+        let writer =
+            BackupWriter::begin(revision, store.key_count(), cluster, store.tokens(), time, &mut piece);
         let mut snapshot = Snapshot { store, writer, piece, read: 0, is_whole: false };
         snapshot.advance();
         snapshot

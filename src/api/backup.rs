@@ -1,7 +1,7 @@
 //! `GET /v1/snapshot`: all keys and values as JSON lines, which people and `keva restore` can read.
 //!
 //! ```text
-//! {"keva_snapshot":1,"revision":8421,"keys":2}
+//! {"keva_snapshot":1,"revision":8421,"keys":2,"cluster":"5f0c6e2a91b7d344"}
 //! {"put":"app/x","value":"text"}
 //! {"put":"logo","value_base64":"/9g=","content_type":"image/jpeg","ttl":"29500ms"}
 //! {"crc32c":"1c291ca3"}
@@ -10,7 +10,8 @@
 //! Each key's line is the transaction operation that restores it (`POST /v1/storage/txn`). `ttl` is the remaining time
 //! to live. The last line holds the checksum of all bytes before it; a file without that line is incomplete.
 //!
-//! If the cluster stores tokens, the first line also has `tokens`: their names, hashes and rights.
+//! `cluster` is the ID that `GET /v1/cluster` shows. If the cluster stores tokens, the first line also has `tokens`:
+//! their names, hashes and rights. Readers ignore fields that they do not know.
 //!
 //! Not included: the revisions of single keys, and idempotency keys. A restored key gets a new revision, higher than
 //! the one in the first line.
@@ -23,7 +24,7 @@ use crate::api::query::Query;
 use crate::http::head::RequestHead;
 use crate::http::json::{write_string, write_value};
 use crate::http::problem::Problem;
-use crate::raft::types::Index;
+use crate::raft::types::{ClusterId, Index};
 use crate::replica::io::{Consistency, Item, Request, StoredToken, Tokens};
 use crate::secrets::TokenHash;
 use crate::util::time::LogicalTime;
@@ -54,17 +55,22 @@ pub struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// Writes the first line: the last applied revision, the number of keys, and the stored tokens.
+    /// Writes the first line: the last applied revision, the number of keys, the cluster, and the stored tokens.
     #[must_use]
     pub fn begin(
         revision: Index,
         keys: u64,
+        cluster: Option<ClusterId>,
         tokens: &Tokens,
         time: LogicalTime,
         out: &mut Vec<u8>,
     ) -> BackupWriter {
         write!(out, "{{\"keva_snapshot\":{FORMAT_VERSION},\"revision\":{revision},\"keys\":{keys}")
             .expect(WRITE_TO_MEMORY);
+        if let Some(cluster) = cluster {
+            write!(out, ",\"cluster\":\"{cluster}\"").expect(WRITE_TO_MEMORY);
+        }
+
         let json = |(_, StoredToken { name, sha256, read, write }): &(Index, StoredToken)| serde_json::json!({"name": name, "sha256": TokenHash(*sha256).to_string(), "read": read, "write": write});
         let tokens: Vec<serde_json::Value> = tokens.iter().map(json).collect();
         if !tokens.is_empty() {
@@ -109,8 +115,14 @@ mod tests {
     #[test]
     fn a_backup_has_a_header_a_line_per_key_and_a_checksum() {
         let mut out = Vec::new();
-        let mut writer =
-            BackupWriter::begin(Index(8421), 3, &Tokens::default(), LogicalTime(1_000), &mut out);
+        let mut writer = BackupWriter::begin(
+            Index(8421),
+            3,
+            Some(ClusterId(0xabc)),
+            &Tokens::default(),
+            LogicalTime(1_000),
+            &mut out,
+        );
         let item = |value: &[u8], content_type: Option<&str>, end: Option<u64>| Item {
             value: value.into(),
             content_type: content_type.map(Into::into),
@@ -123,7 +135,7 @@ mod tests {
         let checksum = crc32c::crc32c(&out);
         writer.end_piece(&mut out, true);
         let expected = format!(
-            "{{\"keva_snapshot\":1,\"revision\":8421,\"keys\":3}}\n\
+            "{{\"keva_snapshot\":1,\"revision\":8421,\"keys\":3,\"cluster\":\"0000000000000abc\"}}\n\
              {{\"put\":\"app/x\",\"value\":\"a \\\"b\\\"\\n\"}}\n\
              {{\"put\":\"logo\",\"value_base64\":\"/9g=\",\"content_type\":\"image/jpeg\",\"ttl\":\"29500ms\"}}\n\
              {{\"put\":\"over\",\"value\":\"\",\"ttl\":\"1ms\"}}\n\

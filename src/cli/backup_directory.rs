@@ -25,11 +25,76 @@ const MONTHS: [&str; 12] =
 /// The last second of the year 9999.
 const SECONDS_MAX: u64 = 253_402_300_799;
 
-/// What the first line of a backup says.
-#[derive(Clone, Copy, Debug)]
+/// A backup counts as much smaller if it has less than half of the keys or bytes, and has lost at least this much. In a
+/// tiny cluster, a lock that comes and goes would otherwise cause warnings.
+const LOST_KEYS_MIN: u64 = 4;
+const LOST_BYTES_MIN: u64 = 64 << 10;
+
+/// What the first line of a backup says, and the size of the file.
+#[derive(Clone, Debug)]
 struct Summary {
     revision: u64,
     keys: u64,
+    bytes: u64,
+    cluster: Option<String>,
+}
+
+/// Why a newer backup may not be a replacement for an older one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Difference {
+    OtherCluster,
+    NoKeys,
+    LowerRevision,
+    MuchSmaller,
+}
+
+impl Summary {
+    /// A backup of an earlier release names no cluster, and counts for every cluster.
+    fn has_same_cluster(&self, other: &Summary) -> bool {
+        self.cluster.is_none() || other.cluster.is_none() || self.cluster == other.cluster
+    }
+
+    /// `None` if this backup can replace `older`.
+    fn difference(&self, older: &Summary) -> Option<Difference> {
+        let has_shrunk =
+            |now: u64, before: u64, lost_min: u64| now < before.div_ceil(2) && before - now >= lost_min;
+        if older.keys == 0 {
+            None
+        } else if self.keys == 0 {
+            Some(Difference::NoKeys)
+        } else if !self.has_same_cluster(older) {
+            Some(Difference::OtherCluster)
+        } else if self.revision < older.revision {
+            Some(Difference::LowerRevision)
+        } else if has_shrunk(self.keys, older.keys, LOST_KEYS_MIN)
+            || has_shrunk(self.bytes, older.bytes, LOST_BYTES_MIN)
+        {
+            Some(Difference::MuchSmaller)
+        } else {
+            None
+        }
+    }
+}
+
+impl Difference {
+    /// The middle of a sentence about the newer and the older backup.
+    fn comparison(self) -> &'static str {
+        match self {
+            Difference::OtherCluster => "is from another cluster than",
+            Difference::NoKeys => "has no keys, unlike",
+            Difference::LowerRevision => "has a lower revision than",
+            Difference::MuchSmaller => "is much smaller than",
+        }
+    }
+
+    /// The likely cause, as a question.
+    fn question(self) -> &'static str {
+        match self {
+            Difference::OtherCluster => "Was the cluster replaced, or do two clusters share this directory?",
+            Difference::NoKeys | Difference::LowerRevision => "Was the cluster emptied or replaced?",
+            Difference::MuchSmaller => "Were keys deleted by mistake?",
+        }
+    }
 }
 
 /// The path for a new backup. The caller holds the lock of [`TEMP_NAME`].
@@ -54,19 +119,21 @@ pub(super) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<
         let problem = "cannot be read back, so no older backup was removed; check the disk";
         return Err(Failure::failed(format!("{} {problem}", new.display())));
     };
-    let (surplus, spared) = choose(&summaries, keep);
-    // Warn on the first run after the change, and again when the user has a file to remove.
-    let previous = (1..paths.len()).find(|&index| summaries[index].is_some());
-    for index in
-        spared.into_iter().filter(|&index| Some(index) == previous || !is_kept(&summaries, index, keep))
-    {
-        let difference = summaries[index].and_then(|older| difference(*newest, older)).unwrap_or_default();
-        warn(&format!(
-            "the new backup {difference} {}. Was the cluster emptied or replaced? That file stays, whatever --keep says; \
-             remove it if you do not need it",
-            paths[index].display()
-        ));
+
+    for (index, difference) in irreplaceable(&summaries) {
+        // Warn on the first run after the change, and again when the user has a file to remove.
+        let newer = count_newer(&summaries, index, newest);
+        if newer == 1 || newer >= keep.get() {
+            warn(&format!(
+                "the new backup {} {}. {} That file stays, whatever --keep says; remove it if you do not need it",
+                difference.comparison(),
+                paths[index].display(),
+                difference.question()
+            ));
+        }
     }
+
+    let surplus = surplus(&summaries, keep);
     let surplus: Vec<PathBuf> = surplus.into_iter().map(|index| paths[index].clone()).collect();
     // One file that cannot be removed must not make the others pile up.
     let results: Vec<_> = surplus.iter().rev().map(|path| remove(path)).collect();
@@ -91,11 +158,7 @@ pub(super) fn newest_intact(directory: &Path) -> Result<PathBuf, Failure> {
             }
         };
         warn(&format!("restoring {}", path.display()));
-        let compare = |older: PathBuf| Some((difference(newest, open(&older).ok()?.1)?, older));
-        if let Some((difference, older)) = paths.find_map(compare) {
-            let advice = "If the cluster was emptied or replaced by mistake, restore that file instead";
-            warn(&format!("this backup {difference} {}. {advice}", older.display()));
-        }
+        warn_of_alternatives(newest, &paths.collect::<Vec<PathBuf>>());
         return Ok(path);
     }
     let reason =
@@ -103,34 +166,48 @@ pub(super) fn newest_intact(directory: &Path) -> Result<PathBuf, Failure> {
     Err(refusal(directory, reason.to_owned()))
 }
 
-/// Chooses among backups, given newest first, with `None` for a damaged one. Returns the positions of those to remove, and
-/// of those that stay regardless of their age: the last one with keys, and the last one before each fall of the revision.
-fn choose(summaries: &[Option<Summary>], keep: NonZeroUsize) -> (Vec<usize>, Vec<usize>) {
-    let Some(Some(_)) = summaries.first() else { return Default::default() };
-    let (mut spared, mut highest) = (Vec::new(), None);
-    for (index, summary) in summaries.iter().enumerate() {
-        let revision = summary.filter(|it| it.keys > 0).map(|it| it.revision);
-        if revision > highest {
-            highest = revision;
-            spared.extend((index > 0).then_some(index));
+/// Names the `older` backups that the user may have meant instead of `newest`.
+fn warn_of_alternatives(newest: Summary, older: &[PathBuf]) {
+    let mut summaries = vec![Some(newest)];
+    summaries.extend(older.iter().map(|path| open(path).ok().map(|(_, summary)| summary)));
+
+    for (index, difference) in irreplaceable(&summaries) {
+        warn(&format!(
+            "this backup {} {}. {} If you want the keys of that file, restore it instead",
+            difference.comparison(),
+            older[index - 1].display(),
+            difference.question()
+        ));
+    }
+}
+
+/// The backups that no newer one can replace, each with its position and its difference from the newest. `summaries` has
+/// the newest backup first, and `None` for a damaged one.
+fn irreplaceable(summaries: &[Option<Summary>]) -> Vec<(usize, Difference)> {
+    let Some(Some(newest)) = summaries.first() else { return Vec::new() };
+    let mut found = Vec::new();
+    for (index, older) in summaries.iter().enumerate() {
+        if let Some(older) = older
+            && let Some(difference) = newest.difference(older)
+            && summaries[..index].iter().flatten().all(|newer| newer.difference(older).is_some())
+        {
+            found.push((index, difference));
         }
     }
-    let is_surplus = |index: &usize| !is_kept(summaries, *index, keep) && !spared.contains(index);
-    ((0..summaries.len()).filter(is_surplus).collect(), spared)
+    found
 }
 
-/// Whether fewer than `keep` intact backups are newer than the one at `index`.
-fn is_kept(summaries: &[Option<Summary>], index: usize, keep: NonZeroUsize) -> bool {
-    summaries[..index].iter().flatten().nth(keep.get() - 1).is_none()
+/// The positions of the backups to remove: those that are old, unless they are [`irreplaceable`].
+fn surplus(summaries: &[Option<Summary>], keep: NonZeroUsize) -> Vec<usize> {
+    let Some(Some(newest)) = summaries.first() else { return Vec::new() };
+    let spared: Vec<usize> = irreplaceable(summaries).into_iter().map(|(index, _)| index).collect();
+    let is_old = |index: usize| count_newer(summaries, index, newest) >= keep.get();
+    (0..summaries.len()).filter(|index| is_old(*index) && !spared.contains(index)).collect()
 }
 
-/// Why `newer` may not be a replacement for `older`, as the middle of a sentence.
-fn difference(newer: Summary, older: Summary) -> Option<&'static str> {
-    match (newer.keys, older.keys) {
-        (_, 0) => None,
-        (0, _) => Some("has no keys, unlike"),
-        _ => (newer.revision < older.revision).then_some("has a lower revision than"),
-    }
+/// How many intact backups of the cluster of `own` are newer than the one at `index`.
+fn count_newer(summaries: &[Option<Summary>], index: usize, own: &Summary) -> usize {
+    summaries[..index].iter().flatten().filter(|newer| newer.has_same_cluster(own)).count()
 }
 
 fn remove(path: &Path) -> Result<(), Failure> {
@@ -168,9 +245,13 @@ fn verify(path: &Path, progress: Progress) -> io::Result<Summary> {
 
 /// Opens a backup, and reads its first line.
 fn open(path: &Path) -> io::Result<(SnapshotFile<BufReader<File>>, Summary)> {
-    let mut snapshot = SnapshotFile::new(BufReader::new(File::open(path)?));
+    let file = File::open(path)?;
+    let bytes = file.metadata()?.len();
+    let mut snapshot = SnapshotFile::new(BufReader::new(file));
     snapshot.read_line(&mut Vec::new()).map_err(io::Error::other)?;
-    let summary = Summary { revision: snapshot.revision, keys: snapshot.keys.unwrap_or_default() };
+
+    let keys = snapshot.keys.unwrap_or_default();
+    let summary = Summary { revision: snapshot.revision, keys, bytes, cluster: snapshot.cluster.clone() };
     Ok((snapshot, summary))
 }
 
@@ -216,18 +297,26 @@ mod tests {
 
     const DAMAGED: Option<Summary> = None;
 
+    fn sized(keys: u64, bytes: u64) -> Option<Summary> {
+        Some(Summary { revision: 7, keys, bytes, cluster: None })
+    }
+
     fn full(revision: u64) -> Option<Summary> {
-        Some(Summary { revision, keys: 5 })
+        Some(Summary { revision, ..sized(5, 100)? })
     }
 
     fn empty(revision: u64) -> Option<Summary> {
-        Some(Summary { revision, keys: 0 })
+        Some(Summary { revision, ..sized(0, 100)? })
+    }
+
+    fn of(cluster: &str, keys: u64) -> Option<Summary> {
+        Some(Summary { cluster: Some(cluster.into()), ..sized(keys, 100)? })
     }
 
     #[test]
     fn old_backups_go_unless_the_newer_ones_cannot_replace_them() {
         type Case<'a> = (&'a str, usize, &'a [Option<Summary>], &'a [usize]);
-        let cases: [Case<'_>; 12] = [
+        let cases: [Case<'_>; 21] = [
             ("too few", 3, &[full(9), full(8)], &[]),
             ("the oldest go", 2, &[full(9), full(8), full(7), full(6)], &[2, 3]),
             ("no writes in between", 1, &[full(9), full(9)], &[1]),
@@ -240,9 +329,18 @@ mod tests {
             ("replaced, then emptied", 1, &[empty(3), full(2), full(90), full(80)], &[3]),
             ("replaced, then stale", 1, &[full(2), full(3), full(90), full(80)], &[3]),
             ("restored or recovered", 1, &[full(1 << 40), full(90)], &[1]),
+            ("most keys were deleted", 1, &[sized(3, 0), sized(3, 0), sized(90, 0), sized(90, 0)], &[1, 3]),
+            ("most bytes were deleted", 1, &[sized(9, 900), sized(9, 1 << 20)], &[]),
+            ("half is left", 1, &[sized(45, 1 << 19), sized(90, 1 << 20)], &[1]),
+            ("a lock was released", 1, &[sized(1, 100), sized(3, 900)], &[1]),
+            ("the keys are back", 1, &[sized(90, 0), sized(3, 0), sized(90, 0)], &[1, 2]),
+            ("two clusters", 2, &[of("a", 5), of("b", 5), of("a", 5), of("b", 5), of("a", 5)], &[3, 4]),
+            ("the last of a cluster", 1, &[of("a", 5), of("a", 5), of("b", 5), of("b", 5)], &[1, 3]),
+            ("the last large one of another", 1, &[of("a", 90), of("b", 1), of("b", 90)], &[]),
+            ("an earlier release", 1, &[of("a", 5), sized(5, 100)], &[1]),
         ];
-        for (case, keep, summaries, surplus) in cases {
-            assert_eq!(choose(summaries, NonZeroUsize::new(keep).expect("not 0")).0, surplus, "{case}");
+        for (case, keep, summaries, expected) in cases {
+            assert_eq!(surplus(summaries, NonZeroUsize::new(keep).expect("not 0")), expected, "{case}");
         }
     }
 

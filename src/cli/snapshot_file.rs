@@ -32,6 +32,7 @@ struct FirstJson {
     keva_snapshot: u32,
     revision: u64,
     keys: u64,
+    cluster: Option<String>,
 }
 
 /// A reader for a snapshot.
@@ -44,6 +45,8 @@ pub(super) struct SnapshotFile<R> {
     pub(super) keys: Option<u64>,
     /// The cluster's revision when the snapshot was taken. 0 until the first line is read.
     pub(super) revision: u64,
+    /// The ID of the cluster. Backups of earlier releases have none.
+    pub(super) cluster: Option<String>,
     /// Keys read so far.
     read: u64,
     /// Checksum of the lines read so far.
@@ -59,6 +62,7 @@ impl<R: BufRead> SnapshotFile<R> {
             progress: Progress::default(),
             keys: None,
             revision: 0,
+            cluster: None,
             read: 0,
             checksum: 0,
             lines: 0,
@@ -109,7 +113,9 @@ impl<R: BufRead> SnapshotFile<R> {
             if first.keva_snapshot != VERSION {
                 return Err(String::from("a newer version of Keva created it; use that version"));
             }
-            (self.keys, self.revision) = (Some(first.keys), first.revision);
+            self.keys = Some(first.keys);
+            self.revision = first.revision;
+            self.cluster = first.cluster;
             self.checksum = crc32c::crc32c(line);
             return Ok(Line::First);
         };

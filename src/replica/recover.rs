@@ -25,6 +25,8 @@ pub struct RemainingData {
     pub last: EntryId,
     /// The log is known to be committed at least up to this index.
     pub commit_index: Index,
+    /// The ID of the old cluster.
+    pub cluster: ClusterId,
     /// The members of the old cluster.
     pub members: Vec<Member>,
 }
@@ -35,13 +37,14 @@ pub struct RemainingData {
 /// When the storage cannot be read, or the node never belonged to a cluster.
 pub fn look(storage: &impl Storage) -> Result<RemainingData, StorageError> {
     let index = storage.last_index();
-    let members = members_of(storage)?.members().to_vec();
+    let configuration = members_of(storage)?;
     let snapshot = storage.snapshot().unwrap_or_default();
     let commit_index = storage.hard_state().commit_index.max(snapshot.last.index);
     Ok(RemainingData {
         last: EntryId::new(storage.term(index).unwrap_or_default(), index),
         commit_index,
-        members,
+        cluster: configuration.cluster,
+        members: configuration.members().to_vec(),
     })
 }
 

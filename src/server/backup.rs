@@ -57,8 +57,15 @@ impl Backups {
         let mut piece = Vec::new();
         replica.begin_backup();
         let store = replica.store();
-        let writer =
-            BackupWriter::begin(store.applied_index(), store.key_count(), store.tokens(), time, &mut piece);
+        let cluster = replica.membership().map(|membership| membership.cluster);
+        let writer = BackupWriter::begin(
+            store.applied_index(),
+            store.key_count(),
+            cluster,
+            store.tokens(),
+            time,
+            &mut piece,
+        );
         self.current = Some(Backup { id, writer, piece, is_ready: false });
     }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 use crate::disks::SmallDisk;
 use crate::program::{keva, outcome, read, write};
 use support::cluster::{Cluster, wait_for, wait_until};
+use support::disks::put;
 use support::node_process::NodeProcess;
 
 const TEMP: &str = "keva-backup.part";
@@ -198,6 +199,41 @@ fn the_last_backup_with_keys_stays() {
         assert!(code == 0 && stderr.contains("has no keys, unlike backups/keva-000001"), "{line}: {stderr}");
     }
     assert_eq!(host.listing(), "1 3");
+}
+
+#[test]
+fn the_last_large_backup_stays() {
+    let host = Host::start();
+    for number in 0..10 {
+        assert_eq!(put(&mut host.cluster.client(0), &format!("many/{number}"), "1").status, 200);
+    }
+    host.save("precious", 1);
+    assert_eq!(host.run("delete --prefix many/").0, 0);
+
+    for line in ["backup --keep 1 backups", "backup --keep 1 backups", "restore --merge backups"] {
+        let (code, _, stderr) = host.run(line);
+        assert!(code == 0 && stderr.contains("much smaller than backups/keva-000001"), "{line}: {stderr}");
+    }
+    assert_eq!(host.listing(), "1 3");
+}
+
+#[test]
+fn two_clusters_in_one_directory_are_told_apart() {
+    let host = Host::start();
+    let other = Host::start();
+    host.save("own", 1);
+    let status = host.cluster.client(0).ask("GET", "/v1/cluster", &[], b"").json();
+    assert!(read(host.path(0)).contains(&format!("\"cluster\":{}", status["cluster"])));
+
+    assert_eq!(other.run("put k foreign").0, 0);
+    let endpoint = other.cluster.client_address(0);
+    let (code, _, stderr) = host.run(&format!("backup --keep 1 backups --endpoint {endpoint}"));
+    assert!(code == 0 && stderr.contains("another cluster than backups/keva-000001"), "{stderr}");
+    assert_eq!(host.listing(), "1 2");
+
+    let (code, _, stderr) = host.run("restore --merge backups");
+    assert!(code == 0 && stderr.contains("another cluster than backups/keva-000001"), "{stderr}");
+    assert!(stderr.contains("and this cluster is"), "{stderr}");
 }
 
 #[test]

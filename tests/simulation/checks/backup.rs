@@ -24,7 +24,10 @@ pub(crate) fn check(record: &Record, file: &[u8], revision: u64, begun_at: u64) 
     let mut lines = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("a line is JSON"));
     let state: Vec<(&Rc<str>, &Content)> = record.model.range("", revision).collect();
     let first = json!({"keva_snapshot": 1, "revision": revision, "keys": state.len()});
-    assert_eq!(lines.next(), Some(first), "the first line of a backup");
+    let mut saved = lines.next().expect("a backup has a first line");
+    // The model does not know the ID of the cluster.
+    saved.as_object_mut().expect("it is an object").remove("cluster");
+    assert_eq!(saved, first, "the first line of a backup");
     for (key, content) in state {
         let line = lines.next().unwrap_or_default();
         let is_same = line["put"] == **key
