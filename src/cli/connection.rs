@@ -96,20 +96,7 @@ impl Connection {
         self.set_silence(silence)?;
         let stream = self.stream.get_mut();
         stream.tcp().set_write_timeout(Some(silence))?;
-        let mut bytes = Vec::with_capacity(512 + request.body.len());
-        let target = request.target(time);
-        write!(bytes, "{} {target} HTTP/1.1\r\nHost: {endpoint}\r\n", request.method)?;
-        if let Some(AccessFile { token, .. }) = &endpoint.access {
-            write!(bytes, "Authorization: Bearer {}\r\n", token.as_str())?;
-        }
-        for (name, value) in &request.headers {
-            write!(bytes, "{name}: {value}\r\n")?;
-        }
-        if request.method != "GET" {
-            write!(bytes, "Content-Length: {}\r\n", request.body.len())?;
-        }
-        bytes.extend_from_slice(b"\r\n");
-        bytes.extend_from_slice(&request.body);
+        let bytes = encode(endpoint, request, time)?;
         let head = match stream.write_all(&bytes).and_then(|()| stream.flush()) {
             Ok(()) => self.read_head()?,
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(error),
@@ -118,6 +105,29 @@ impl Connection {
         };
         (self.rest, self.is_last) = framing(&head)?;
         Ok(head)
+    }
+
+    /// Sends a small request `count` times before it reads the replies. Returns their bodies, whatever their status.
+    pub(super) fn pipeline(
+        &mut self,
+        endpoint: &Endpoint,
+        request: &Request,
+        count: usize,
+        time: Duration,
+    ) -> io::Result<Vec<Vec<u8>>> {
+        self.set_silence(time)?;
+        let stream = self.stream.get_mut();
+        stream.tcp().set_write_timeout(Some(time))?;
+        stream.write_all(&encode(endpoint, request, time)?.repeat(count))?;
+        stream.flush()?;
+
+        let mut bodies = vec![Vec::new(); count];
+        for body in &mut bodies {
+            let head = self.read_head()?;
+            (self.rest, self.is_last) = framing(&head)?;
+            self.take(REQUEST_HEAD_BYTES_MAX as u64).read_to_end(body)?;
+        }
+        Ok(bodies)
     }
 
     /// Reads the head of the final response. A proxy may send interim responses first (RFC 9110, section 15.2).
@@ -189,6 +199,25 @@ impl Read for Connection {
         }
         Ok(count)
     }
+}
+
+/// The bytes of a request. `time` is the timeout that the node is given.
+fn encode(endpoint: &Endpoint, request: &Request, time: Duration) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(512 + request.body.len());
+    let target = request.target(time);
+    write!(bytes, "{} {target} HTTP/1.1\r\nHost: {endpoint}\r\n", request.method)?;
+    if let Some(AccessFile { token, .. }) = &endpoint.access {
+        write!(bytes, "Authorization: Bearer {}\r\n", token.as_str())?;
+    }
+    for (name, value) in &request.headers {
+        write!(bytes, "{name}: {value}\r\n")?;
+    }
+    if request.method != "GET" {
+        write!(bytes, "Content-Length: {}\r\n", request.body.len())?;
+    }
+    bytes.extend_from_slice(b"\r\n");
+    bytes.extend_from_slice(&request.body);
+    Ok(bytes)
 }
 
 /// The length of the body, and whether the connection closes after it (RFC 9112, section 6.3).

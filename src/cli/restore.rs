@@ -3,55 +3,45 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, IsTerminal as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
-use std::time::Duration;
 
 use clap::Args;
 use serde::Deserialize;
 
 use crate::cli::backup_directory::newest_intact;
-use crate::cli::boot_time::BootTime;
 use crate::cli::client::Client;
-use crate::cli::duration::ttl;
 use crate::cli::failure::Failure;
 use crate::cli::output::{print_line, warn};
 use crate::cli::progress::Progress;
-use crate::cli::request::{KEYS_PATH, Request, TXN_PATH, key_path};
+use crate::cli::request::Request;
+use crate::cli::restore_in_use::{InUse, has_keys};
+use crate::cli::restore_revisions::{GAP_MAX, advance_revision};
 use crate::cli::restore_tokens::SavedTokens;
-use crate::cli::snapshot_file::{Line, SnapshotFile, decode_value};
-use crate::cli::stopped_node::{Founded, SavedKey, StoppedNodes};
-use crate::limits::{TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX};
+use crate::cli::restore_writer::{KeyLine, KeyWriter, unfinished};
+use crate::cli::snapshot_file::{Line, SnapshotFile};
+use crate::cli::stopped_node::{Founded, StoppedNodes};
+use crate::config::pattern_hint;
 
-/// Size at which a batch is sent, in bytes. It is small so that other clients' writes are not delayed.
-const BATCH_BYTES: usize = 256 << 10;
-const BEGINNING: &[u8] = b"{\"then\":[";
-const END: &[u8] = b"]}";
-
-/// Largest gap between the cluster's revision and the backup's that is closed with empty transactions. That many take
-/// seconds.
-const GAP_MAX: u64 = 100_000;
-/// Empty transactions sent in parallel, because each one waits for a disk sync.
-const WRITERS: usize = 16;
-/// Interval between progress messages.
-const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-
-fn revisions_help() -> String {
+fn help() -> String {
     format!(
         "\
+Get some keys back, after a look at what would change:
+  keva restore --merge --prefix app/ --dry-run FILE
+  keva restore --merge --prefix app/ FILE
+
+A cluster without keys gets all keys of the backup. In any other cluster, these are skipped and named: the locks of Terraform, the \
+directory of a running Patroni, and keys with a time to live that exist now.
+
 New revisions continue after the revision of the backup, so that clients that compare revisions, such as lock holders, keep working. \
-A running cluster can catch up by at most {GAP_MAX} revisions. If the gap is larger, nothing is written, and you have two options:
+A running cluster can catch up by at most {GAP_MAX} revisions. If the gap is larger, the keys are written with a warning, and clients \
+that remember a revision must read the keys again. To avoid that, create a new cluster:
   keva restore --working-directory DIRECTORY FILE
-      creates the first node of a new cluster in an empty directory. Start this node as usual. Then start the other nodes with \
-empty directories, and they join it.
-  keva restore --merge FILE
-      writes the keys anyway. Clients that remember a revision must read the keys again."
+Start this node as usual. Then start the other nodes with empty directories, and they join it."
     )
 }
 
 /// The arguments of `keva restore`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
-#[command(after_help = revisions_help())]
+#[command(after_help = help())]
 pub struct Restore {
     /// A backup file, created by keva backup; or a directory of keva backup --keep, for its newest intact backup
     file: PathBuf,
@@ -59,6 +49,14 @@ pub struct Restore {
     /// Restore even if the cluster has keys; keys that are also in the backup are overwritten
     #[arg(long)]
     merge: bool,
+
+    /// Restore only the keys that begin with this prefix; --merge is needed only if the cluster has such keys
+    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    prefix: String,
+
+    /// Write nothing; print create, overwrite or skip for each key
+    #[arg(long, conflicts_with = "working_directory")]
+    dry_run: bool,
 
     /// Also restore the tokens of keva access, even those that were removed since (--working-directory always does)
     #[arg(long)]
@@ -73,51 +71,58 @@ pub struct Restore {
     node_identity: Option<String>,
 }
 
-/// One key of the backup.
-#[derive(Deserialize)]
-struct KeyJson {
-    put: String,
-    value: Option<String>,
-    value_base64: Option<String>,
-    content_type: Option<String>,
-    ttl: Option<String>,
+/// What a verified backup contains.
+struct Contents {
+    revision: u64,
+    cluster: Option<String>,
+    /// The number of keys with the prefix.
+    selected: u64,
 }
 
-/// The reply to a transaction.
+/// The part of a node's status that names its cluster.
 #[derive(Deserialize)]
-struct DoneJson {
-    revision: u64,
+struct StatusJson {
+    cluster: Option<String>,
 }
 
 impl Restore {
-    /// Writes all keys of a backup to the cluster. The whole file is verified before the first write.
+    /// Writes the keys of a backup to the cluster. The whole file is verified before the first write.
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
         if self.file.is_dir() {
             return Restore { file: newest_intact(&self.file)?, ..self.clone() }.run(client);
         }
-        let (revision, count) = self.verify()?;
-        self.continue_revisions_after(revision, &mut client)?;
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        for line in self.key_lines()? {
-            let line = line?;
-            if line.len() + BEGINNING.len() + END.len() > TRANSACTION_BODY_BYTES_MIN {
-                send(&mut client, &write_alone(&line).map_err(|reason| self.refusal(reason))?)?;
-                continue;
-            }
-            if batch.len() == TRANSACTION_OPERATIONS_MAX || bytes + line.len() > BATCH_BYTES {
-                send_batch(&mut client, &mut batch)?;
-                bytes = 0;
-            }
-            bytes += line.len();
-            batch.push(line.trim_ascii_end().to_vec());
-        }
-        send_batch(&mut client, &mut batch)?;
+        let contents = self.verify()?;
         let saved = self.saved_tokens()?;
+
+        let reached = self.check_cluster(&mut client)?;
+        self.continue_revisions(&client, reached, contents.revision)?;
+
+        // The revisions may have taken seconds, in which programs may have begun to use a new cluster.
+        let in_use = InUse::find(&mut client, &self.prefix).map_err(|reason| unfinished(&reason))?;
+        if in_use.is_some() {
+            warn_of_other_cluster(&mut client, contents.cluster.as_deref());
+        }
+        let mut writer = KeyWriter::new(&mut client, in_use, self.dry_run);
+        for line in self.key_lines()? {
+            writer.add(line?)?;
+        }
+        let written = writer.finish()?;
+
+        if self.dry_run {
+            warn(&format!(
+                "dry run: would restore {written} of {} keys; nothing was written",
+                contents.selected
+            ));
+            if self.tokens {
+                saved.report_dry_run();
+            }
+            return Ok(());
+        }
         if self.tokens {
             saved.store(&mut client)?;
         }
         saved.report(self.tokens);
-        print_count(count)
+        print_count(written)
     }
 
     /// Creates the first node of a new cluster in `directory`.
@@ -126,44 +131,72 @@ impl Restore {
             return Restore { file: newest_intact(&self.file)?, ..self.clone() }
                 .bootstrap(directory, stopped);
         }
-        let (revision, count) = self.verify()?;
-        let mut keys = self.key_lines()?.map(|line| saved_key(&line?).map_err(|it| self.refusal(it)));
-        let identity = self.node_identity.as_deref();
+        let contents = self.verify()?;
         let saved = self.saved_tokens()?;
+
+        let mut keys = self.key_lines()?.map(|line| line?.decode().map_err(|reason| self.refusal(reason)));
+        let identity = self.node_identity.as_deref();
         let Founded { identity, revision } =
-            stopped.found(directory, identity, revision, &saved.tokens, &mut keys)?;
+            stopped.found(directory, identity, contents.revision, &saved.tokens, &mut keys)?;
+
         saved.report(true);
         warn(&format!(
             "{} is now the node \"{identity}\", and revisions continue after {revision}. Start this node as usual. Then start \
              the other nodes with empty directories, and they join it",
             directory.display()
         ));
-        print_count(count)
+        print_count(contents.selected)
     }
 
-    /// Verifies the whole file. Returns its revision and its number of keys.
-    fn verify(&self) -> Result<(u64, u64), Failure> {
-        let (mut snapshot, mut line) = (self.open()?, Vec::new());
+    /// Verifies the whole file.
+    fn verify(&self) -> Result<Contents, Failure> {
+        let mut snapshot = self.open()?;
         snapshot.progress = Progress::start("checking keys");
-        while snapshot.read_line(&mut line).map_err(|reason| self.refusal(reason))? != Line::Last {}
-        let summary = (snapshot.revision, snapshot.keys.unwrap_or_default());
-        snapshot.check_end().map(|()| summary).map_err(|reason| self.refusal(reason))
+        let mut line = Vec::new();
+        let mut selected = 0;
+        loop {
+            match snapshot.read_line(&mut line).map_err(|reason| self.refusal(reason))? {
+                Line::First => {}
+                Line::Key => selected += u64::from(self.is_selected(&line)),
+                Line::Last => break,
+            }
+        }
+        let contents = Contents { revision: snapshot.revision, cluster: snapshot.cluster.clone(), selected };
+        snapshot.check_end().map_err(|reason| self.refusal(reason))?;
+
+        if selected == 0 && !self.prefix.is_empty() {
+            let plain = || format!("the backup has no key that begins with {}", self.prefix);
+            warn(&pattern_hint(&self.prefix).unwrap_or_else(plain));
+        }
+        Ok(contents)
     }
 
-    /// The lines of the file that hold a key.
-    fn key_lines(&self) -> Result<impl Iterator<Item = Result<Vec<u8>, Failure>>, Failure> {
-        let (mut snapshot, mut line) = (self.open()?, Vec::new());
-        snapshot.read_line(&mut line).map_err(|reason| self.refusal(reason))?;
+    /// Whether the key of this line has the prefix. A line that cannot be parsed is reported later, by the checksum.
+    fn is_selected(&self, line: &[u8]) -> bool {
+        self.prefix.is_empty()
+            || KeyLine::parse(line.to_vec()).is_ok_and(|line| line.key.starts_with(&self.prefix))
+    }
+
+    /// The keys of the file that have the prefix.
+    fn key_lines(&self) -> Result<impl Iterator<Item = Result<KeyLine, Failure>>, Failure> {
+        let mut snapshot = self.open()?;
         snapshot.progress = Progress::start("restoring keys");
-        Ok(std::iter::from_fn(move || {
-            let kind = snapshot.read_line(&mut line).map_err(|reason| self.refusal(reason));
-            kind.map(|kind| (kind == Line::Key).then(|| std::mem::take(&mut line))).transpose()
-        }))
+        let mut next = move || loop {
+            let mut line = Vec::new();
+            match snapshot.read_line(&mut line)? {
+                Line::Key if self.is_selected(&line) => return KeyLine::parse(line).map(Some),
+                Line::First | Line::Key => {}
+                Line::Last => return Ok(None),
+            }
+        };
+        Ok(std::iter::from_fn(move || next().map_err(|reason| self.refusal(reason)).transpose()))
     }
 
     fn open(&self) -> Result<SnapshotFile<BufReader<File>>, Failure> {
         let file = match fs::metadata(&self.file) {
-            Ok(it) if !it.is_file() => Err(io::Error::other("a pipe cannot be read twice: use a file")),
+            Ok(metadata) if !metadata.is_file() => {
+                Err(io::Error::other("a pipe cannot be read twice: use a file"))
+            }
             found => found.and_then(|_| File::open(&self.file)),
         };
         file.map(|file| SnapshotFile::new(BufReader::new(file))).map_err(|error| self.refusal(error))
@@ -177,132 +210,49 @@ impl Restore {
         Failure::usage(format!("cannot restore {}: {reason}", self.file.display()))
     }
 
-    /// Checks that the cluster may take the keys, and advances its revision to at least `revision`.
-    fn continue_revisions_after(&self, revision: u64, client: &mut Client) -> Result<(), Failure> {
-        let reply = client.execute(&Request::get(KEYS_PATH).parameter("limit", 1));
-        let reply = reply.map_err(|reason| if self.merge { unfinished(&reason) } else { reason })?;
-        if !self.merge && !reply.body.is_empty() {
+    /// Checks that the cluster may take the keys. Returns its revision.
+    fn check_cluster(&self, client: &mut Client) -> Result<u64, Failure> {
+        let found = has_keys(client, &self.prefix);
+        let (has_keys, revision) =
+            found.map_err(|reason| if self.merge { unfinished(&reason) } else { reason })?;
+        if has_keys && !self.merge {
             let advice = "add --merge to keep them and overwrite those that are also in the backup";
             return Err(Failure::failed(format!("the cluster has keys already; {advice}")));
         }
-        let reached = reply.head.number("keva-revision").unwrap_or(0);
-        match revision.saturating_sub(reached) {
-            0 => Ok(()),
-            1..=GAP_MAX => advance_revision(client, reached, revision),
-            _ if self.merge => {
-                warn(&format!(
-                    "revisions continue after {reached}, not after {revision} as in the backup: clients that remember a revision \
-                     must read the keys again"
-                ));
-                Ok(())
-            }
-            _ => Err(Failure::failed(format!(
-                "nothing was written: the cluster is at revision {reached} and the backup at {revision}, so lock holders that \
-                 compare revisions would be refused. Stop the nodes and create a new cluster: keva restore \
-                 --working-directory DIRECTORY {} (see keva restore --help). Or add --merge if revisions do not matter",
-                self.file.display()
-            ))),
+        Ok(revision)
+    }
+
+    /// Raises the cluster's revision from `reached` to that of the backup, or warns that the gap is too large.
+    fn continue_revisions(&self, client: &Client, reached: u64, saved: u64) -> Result<(), Failure> {
+        if saved.saturating_sub(reached) > GAP_MAX {
+            warn(&format!(
+                "revisions continue after {reached}, lower than the {saved} of the backup: clients that remember a revision \
+                 must read the keys again. keva restore --working-directory avoids that (see keva restore --help)"
+            ));
+            return Ok(());
         }
+        if self.dry_run {
+            return Ok(());
+        }
+        advance_revision(client, reached, saved)
+    }
+}
+
+/// Warns if the backup is not from this cluster. That may be intended, so it never stops a restore.
+fn warn_of_other_cluster(client: &mut Client, saved: Option<&str>) {
+    let Some(saved) = saved else { return };
+    let status = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());
+    if let Ok(StatusJson { cluster: Some(own) }) = status
+        && own != saved
+    {
+        warn(&format!("this backup is from another cluster: it names {saved}, and this cluster is {own}"));
     }
 }
 
 /// Prints the number of restored keys. Scripts get only the number.
 fn print_count(count: u64) -> Result<(), Failure> {
-    let keys = if count == 1 { "key" } else { "keys" };
-    print_line(if io::stdout().is_terminal() {
-        format!("restored {count} {keys}")
-    } else {
-        count.to_string()
-    })
-}
-
-/// Sends empty transactions until the cluster has reached `revision`.
-fn advance_revision(client: &Client, first: u64, revision: u64) -> Result<(), Failure> {
-    let reached = AtomicU64::new(first);
-    let write = |mut client: Client| {
-        let mut report_at = BootTime::now() + REPORT_INTERVAL;
-        while reached.load(Ordering::Relaxed) < revision {
-            // A duplicate is harmless, so there is no idempotency key.
-            let request = Request::new("POST", TXN_PATH, [BEGINNING, END].concat());
-            let DoneJson { revision: given } = client.execute(&request)?.parse()?;
-            let now = reached.fetch_max(given, Ordering::Relaxed).max(given);
-            if !client.notice.is_off && report_at.time_left().is_zero() {
-                let percent = 100 * (now - first) / (revision - first);
-                warn(&format!("bringing the revisions up to {revision}: {percent} %"));
-                report_at = BootTime::now() + REPORT_INTERVAL;
-            }
-        }
-        Ok(())
-    };
-    thread::scope(|scope| {
-        let start = |number| {
-            let mut client = client.another();
-            // Only the first thread prints messages.
-            client.notice.is_off = number > 0;
-            scope.spawn(|| write(client))
-        };
-        let writers: Vec<_> = (0..WRITERS).map(start).collect();
-        let ends: Vec<_> =
-            writers.into_iter().map(|writer| writer.join().expect("a panic aborts the process")).collect();
-        // Errors do not matter if the revision was reached: a node may accept fewer connections.
-        if reached.load(Ordering::Relaxed) < revision { ends.into_iter().collect() } else { Ok(()) }
-    })
-}
-
-/// Writes the batch in one transaction, and empties it.
-fn send_batch(client: &mut Client, batch: &mut Vec<Vec<u8>>) -> Result<(), Failure> {
-    if batch.is_empty() {
-        return Ok(());
+    if !io::stdout().is_terminal() {
+        return print_line(count);
     }
-    send(client, &write_together(&std::mem::take(batch)))
-}
-
-fn write_together(lines: &[Vec<u8>]) -> Request {
-    Request::write("POST", TXN_PATH, [BEGINNING, &lines.join(&b","[..]), END].concat())
-}
-
-/// Parses a line into its fields and its decoded value.
-fn parse_key(line: &[u8]) -> Result<(KeyJson, Vec<u8>), String> {
-    let mut json: KeyJson = serde_json::from_slice(line).map_err(|error| error.to_string())?;
-    let value = decode_value(json.value.take(), json.value_base64.take())?;
-    let value = value.ok_or_else(|| format!("the key \"{}\" has no value", json.put))?;
-    Ok((json, value))
-}
-
-fn saved_key(line: &[u8]) -> Result<SavedKey, String> {
-    let (json, value) = parse_key(line)?;
-    let ttl = json.ttl.as_deref().map(ttl).transpose()?;
-    let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).expect("ten years at most"));
-    Ok(SavedKey { key: json.put, value, content_type: json.content_type, ttl_ms })
-}
-
-/// A PUT for a value that is too large for a transaction. Raw bytes are much shorter than JSON.
-fn write_alone(line: &[u8]) -> Result<Request, String> {
-    let (json, value) = parse_key(line)?;
-    // Older versions stored forms unparsed. Dropping the content type keeps their bytes unchanged.
-    let is_raw = |it: &String| !it.to_ascii_lowercase().starts_with("multipart/form-data");
-    let request = Request::write("PUT", &key_path(&json.put), value).maybe_parameter("ttl", json.ttl);
-    Ok(request.maybe_header("Content-Type", json.content_type.filter(is_raw)))
-}
-
-fn send(client: &mut Client, request: &Request) -> Result<(), Failure> {
-    client.execute(request).map(|_| ()).map_err(|reason| unfinished(&reason))
-}
-
-fn unfinished(reason: &Failure) -> Failure {
-    Failure::failed(format!("not everything was restored: {reason}; fix that, then restore with --merge"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Without an idempotency key, a delayed duplicate would overwrite newer writes.
-    #[test]
-    fn every_write_is_done_once() {
-        let line = br#"{"put":"a","value":"1"}"#;
-        for request in [write_alone(line).expect("a key"), write_together(&[line.to_vec()])] {
-            assert!(request.headers.iter().any(|(name, _)| *name == "Idempotency-Key"), "{request:?}");
-        }
-    }
+    print_line(format!("restored {count} {}", if count == 1 { "key" } else { "keys" }))
 }

@@ -45,9 +45,20 @@ impl SavedTokens {
         Ok(())
     }
 
+    fn names(&self) -> String {
+        self.tokens.iter().map(|token| token.name.as_str()).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Tells the user which tokens a real run would restore.
+    pub(super) fn report_dry_run(&self) {
+        if !self.tokens.is_empty() {
+            warn(&format!("dry run: would make these tokens valid again as in the backup: {}", self.names()));
+        }
+    }
+
     /// Tells the user which tokens the backup has, and what became of them.
     pub(super) fn report(&self, are_restored: bool) {
-        let names = self.tokens.iter().map(|token| token.name.as_str()).collect::<Vec<_>>().join(", ");
+        let names = self.names();
         match are_restored {
             _ if names.is_empty() => {}
             true => warn(&format!(

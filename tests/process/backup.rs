@@ -1,6 +1,7 @@
 //! Backups of real nodes: `/v1/snapshot`, `keva backup` and `keva restore`.
 
 mod keep;
+mod restore;
 
 use std::fs::File;
 use std::io::Read;

@@ -146,18 +146,6 @@ fn check_damage(directory: &Path, backup: &str) {
     assert!(said.contains("newer writes are lost") && saved.contains("{\"put\":\"gone\""), "{said}");
 }
 
-/// A running cluster whose revisions are far behind those of a file.
-fn check_gap(saved: &Path) {
-    let cluster = Cluster::start(1);
-    let endpoint = cluster.client_address(0).to_string();
-    let restore = ["restore", "--endpoint", &endpoint, text(saved)];
-    let (code, _, said) = keva(&restore);
-    assert!(code == 1 && said.contains("keva restore --working-directory"), "{said}");
-    assert_eq!(keva(&["keys", "--endpoint", &endpoint]).1, "", "nothing was written");
-    let (code, _, said) = keva(&[&restore[..], &["--merge"]].concat());
-    assert!(code == 0 && said.contains("must read the keys again"), "{said}");
-}
-
 /// The way of an operator from an old directory to a new cluster of three nodes.
 #[test]
 fn what_earlier_versions_stored_goes_on() {
@@ -189,8 +177,6 @@ fn what_earlier_versions_stored_goes_on() {
         assert_same(&restored, &backup, TIME_UNKNOWN_MS);
         let written = cluster.client(2).request("PUT", "/v1/storage/key/new", &[], b"1").expect("an answer");
         assert!(written.revision() > Some(sample.revision()), "{name}");
-        fs::write(&saved, restored).expect("there is space");
-        check_gap(&saved);
     }
 }
 

@@ -1,0 +1,198 @@
+//! `keva restore` into a new cluster whose revisions are behind, and into a cluster that is in use.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpListener;
+use std::process::Stdio;
+
+use crate::program::{keva, outcome, write};
+use support::cluster::Cluster;
+use support::disks::put;
+use support::http_client::Connection;
+
+/// Writes the backup `saved`, as an earlier release would have.
+fn write_backup(cluster: &Cluster, revision: u64, lines: &[&str]) {
+    let mut text = format!("{{\"keva_snapshot\":1,\"revision\":{revision},\"keys\":{}}}\n", lines.len());
+    text.extend(lines.iter().flat_map(|line| [line, "\n"]));
+    let checksum = crc32c::crc32c(text.as_bytes());
+    write(cluster.directory().join("saved"), format!("{text}{{\"crc32c\":\"{checksum:08x}\"}}\n"));
+}
+
+/// Runs a command that must succeed. Returns its standard output and standard error.
+#[track_caller]
+fn run(cluster: &Cluster, line: &str) -> (String, String) {
+    let mut command = keva(cluster.directory());
+    command.args(line.split(' ')).env("KEVA_ENDPOINT", cluster.client_address(0).to_string());
+    let (code, output, errors) = outcome(&mut command);
+    assert_eq!(code, 0, "{line}: {errors}");
+    (output, errors)
+}
+
+/// The value of a key. It is empty if the key does not exist.
+fn value(cluster: &Cluster, key: &str) -> String {
+    cluster.client(0).ask("GET", &format!("/v1/storage/key/{key}"), &[], b"").text()
+}
+
+fn revision(cluster: &Cluster) -> u64 {
+    cluster.client(0).ask("GET", "/v1/storage/keys", &[], b"").revision().expect("a revision")
+}
+
+fn syncs(cluster: &Cluster) -> u64 {
+    let metrics = cluster.client(0).ask("GET", "/metrics", &[], b"").text();
+    let count = metrics.lines().find_map(|line| line.strip_prefix("keva_sync_duration_seconds_count "));
+    count.expect("the metric exists").parse().expect("a number")
+}
+
+#[test]
+fn a_large_gap_of_revisions_only_warns() {
+    for saved in [150_000, 1_000_000_000_000] {
+        let cluster = Cluster::start(1);
+        write_backup(&cluster, saved, &[r#"{"put":"a","value":"1"}"#]);
+        let (count, errors) = run(&cluster, "restore saved");
+        assert_eq!((count.as_str(), value(&cluster, "a").as_str()), ("1\n", "1"));
+        assert!(errors.contains("must read the keys again"), "{errors}");
+    }
+}
+
+#[test]
+fn a_small_gap_of_revisions_is_closed_with_few_syncs() {
+    const GAP: u64 = 8_000;
+    let cluster = Cluster::start(1);
+    write_backup(&cluster, GAP, &[r#"{"put":"a","value":"1"}"#]);
+    let before = syncs(&cluster);
+
+    run(&cluster, "restore saved");
+    assert!(revision(&cluster) > GAP);
+    let used = syncs(&cluster) - before;
+    assert!(used < GAP / 20, "{used} syncs");
+}
+
+/// Keys as a backup has them, keys as they are now, and whether a restore into the cluster in use writes them.
+const KEYS: [(&str, Option<&str>, bool); 17] = [
+    ("app/config", Some(""), true),
+    ("app/deleted", None, true),
+    ("app/expired?ttl=1h", None, true),
+    ("app/lock?ttl=1h", Some("?ttl=1h"), false),
+    ("app/members/a?ttl=1h", Some("?ttl=1h"), false),
+    ("app/now-a-lock", Some("?ttl=1h"), false),
+    ("db/main/sync", Some(""), false),
+    ("service/pg/leader?ttl=1h", None, false),
+    ("service/pg/members/gone?ttl=1h", None, false),
+    ("service/pg/sync", Some(""), false),
+    ("service/pg2/config", Some(""), true),
+    ("service/pg2/members/static", Some(""), true),
+    ("terraform/a/lock", None, false),
+    ("terraform/a/lock-id", None, false),
+    ("terraform/a/state", Some(""), true),
+    ("terraform/b/lock/state", None, true),
+    ("terraform/lock", None, true),
+];
+
+fn without_query(target: &str) -> &str {
+    target.split('?').next().expect("a key")
+}
+
+/// A cluster whose keys have changed since the backup `saved`, and in which two Patroni clusters run.
+fn cluster_in_use() -> Cluster {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    for (target, ..) in KEYS {
+        assert_eq!(put(&mut client, target, "old").status, 200);
+    }
+    run(&cluster, "backup saved");
+    assert_eq!(client.ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
+
+    for (target, query, _) in KEYS {
+        if let Some(query) = query {
+            assert_eq!(put(&mut client, &format!("{}{query}", without_query(target)), "new").status, 200);
+        }
+    }
+    assert_eq!(put(&mut client, "service/pg/members/host2?ttl=1h", "new").status, 200);
+    assert_eq!(
+        put(&mut client, "db/main/members/host2?ttl=1h", r#"{"conn_url":"postgres://h"}"#).status,
+        200
+    );
+    cluster
+}
+
+#[test]
+fn locks_and_a_running_patroni_are_skipped_unless_the_cluster_is_empty() {
+    let cluster = cluster_in_use();
+    let (count, errors) = run(&cluster, "restore --merge saved");
+    for (target, now, is_written) in KEYS {
+        let key = without_query(target);
+        let expected = if is_written { "old" } else { now.map_or("", |_| "new") };
+        assert_eq!(value(&cluster, key), expected, "{key}");
+    }
+    assert_eq!(count, "8\n");
+    for name in ["in service/pg/:", "in db/main/:", "terraform/a/lock:", "app/lock:", "app/now-a-lock:"] {
+        assert_eq!(errors.matches(name).count(), 1, "{name} {errors}");
+    }
+
+    assert_eq!(cluster.client(0).ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
+    assert_eq!(run(&cluster, "restore --merge saved"), (format!("{}\n", KEYS.len()), String::new()));
+}
+
+#[test]
+fn a_dry_run_tells_what_a_restore_with_a_prefix_does() {
+    let cluster = cluster_in_use();
+    let before = revision(&cluster);
+    let (plan, _) = run(&cluster, "restore --merge --dry-run --prefix terraform/a/ saved");
+    assert_eq!(plan, "skip terraform/a/lock\nskip terraform/a/lock-id\noverwrite terraform/a/state\n");
+    assert_eq!(run(&cluster, "restore --dry-run --prefix app/del saved").0, "create app/deleted\n");
+    assert_eq!(revision(&cluster), before);
+
+    assert_eq!(run(&cluster, "restore --merge --prefix terraform/a/ saved").0, "1\n");
+    assert_eq!(run(&cluster, "restore --prefix app/del saved").0, "1\n");
+    // The members are outside of this prefix, and the cluster has no key inside of it.
+    assert_eq!(run(&cluster, "restore --prefix service/pg/leader saved").0, "0\n");
+    let values = ["terraform/a/state", "app/deleted", "app/config"].map(|key| value(&cluster, key));
+    assert_eq!(values, ["old", "old", "new"]);
+
+    assert!(run(&cluster, "restore --prefix none/ saved").1.contains("no key that begins with none/"));
+    assert_eq!(
+        run(&cluster, "restore --prefix app/ --working-directory new --node-identity a saved").0,
+        "6\n"
+    );
+}
+
+#[test]
+fn a_lock_that_is_taken_during_the_restore_stays() {
+    let cluster = Cluster::start(1);
+    assert_eq!(put(&mut cluster.client(0), "other", "1").status, 200);
+    let lines = ["a", "lock", "z"].map(|key| format!(r#"{{"put":"{key}","value":"old","ttl":"1h"}}"#));
+    write_backup(&cluster, 1, &lines.each_ref().map(String::as_str));
+
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let endpoint = proxy.local_addr().expect("it listens").to_string();
+    let mut restore = keva(cluster.directory());
+    restore.args(["restore", "--merge", "saved", "--timeout", "4m", "--endpoint", &endpoint]);
+    let restore = restore.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+
+    let mut stream = BufReader::new(proxy.accept().expect("it connects").0);
+    while let Some(request) = read_request(&mut stream) {
+        if request.starts_with("POST") {
+            assert_eq!(put(&mut cluster.client(0), "lock?ttl=1h", "new").status, 200);
+        }
+        let answer = Connection::raw(cluster.client_address(0), request).answer();
+        let (status, body) = (answer.status, answer.text());
+        let head = format!("HTTP/1.1 {status} x\r\nKeva-Revision: 1\r\nContent-Length: {}", body.len());
+        write!(stream.get_mut(), "{head}\r\n\r\n{body}").expect("it waits");
+    }
+
+    let output = restore.wait_with_output().expect("it ends");
+    assert_eq!(output.stdout, b"2\n", "{output:?}");
+    assert_eq!(["a", "lock", "z"].map(|key| value(&cluster, key)), ["old", "new", "old"]);
+}
+
+/// `None` when the client has closed the connection.
+fn read_request(stream: &mut BufReader<std::net::TcpStream>) -> Option<String> {
+    let mut request = String::new();
+    while !request.ends_with("\r\n\r\n") {
+        if stream.read_line(&mut request).expect("a request") == 0 {
+            return None;
+        }
+    }
+    let length = request.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
+    stream.take(length.unwrap_or(0)).read_to_string(&mut request).expect("a body");
+    Some(request)
+}
