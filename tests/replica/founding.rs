@@ -149,6 +149,23 @@ fn a_complete_list_of_new_hosts_founds_a_cluster_after_a_pause() {
     }
 }
 
+/// An existing cluster must get the whole pause to call, counted from when the list was last complete.
+#[test]
+fn the_pause_starts_again_when_the_list_was_incomplete() {
+    let (mut replica, claim) = listed_node(0b0111);
+    let host = PeerInfo { digest: 0, claim: Some(ListClaim { positions: 0b1000, ..claim }), ..second(false) };
+    let with_other_list =
+        PeerInfo { claim: Some(ListClaim { digest: 1, positions: 0b1000 }), ..host.clone() };
+    replica.handle_peer_info(Millis(5_000), host.clone()).expect("a good disk");
+    replica.handle_peer_info(Millis(5_500), with_other_list).expect("a good disk");
+    replica.handle_peer_info(Millis(9_000), host).expect("a good disk");
+
+    for (now, is_founder) in [(9_999, false), (10_000, true)] {
+        replica.handle_deadline(Millis(now)).expect("a good disk");
+        assert_eq!(replica.raft().is_member(), is_founder, "{now}");
+    }
+}
+
 /// A node has found its cluster, but the leader does not connect to it.
 #[test]
 fn an_unanswered_join_is_reported() {

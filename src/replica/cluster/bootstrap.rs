@@ -196,7 +196,11 @@ impl Bootstrap {
         let others =
             others.map(|it| NewNode { member: &it.member, claim: it.claim, has_lost_data: it.has_lost_data });
         let founders = join_list::founders(join_list, own, &others.collect::<Vec<NewNode<'_>>>());
-        self.ready_since = founders.is_ok().then(|| self.ready_since.unwrap_or(now));
+        if founders.is_err() {
+            self.ready_since = None;
+        } else if self.ready_since.is_none() {
+            self.ready_since = Some(now);
+        }
         let obstacle = founders.as_ref().err().cloned().unwrap_or_else(|| {
             let seconds = pause_ms.div_ceil(1_000);
             format!("all hosts of --join are new; they create a cluster after {seconds} s, unless an existing one calls")
