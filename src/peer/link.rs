@@ -106,6 +106,8 @@ pub(super) struct Link {
     up_since: Option<Millis>,
     /// Received plaintext: greetings, then frames.
     pub(super) input: Buffer,
+    /// When the incomplete frame in `input` began to arrive, or was last reported.
+    pub(super) unreported_since: Option<Millis>,
     /// The state of the link's encryption. An encrypted link is called *sealed*.
     seal: Seal,
     /// Plaintext that waits to be sent.
@@ -137,6 +139,7 @@ impl Link {
             greeting_deadline,
             up_since: None,
             input: Buffer::new(),
+            unreported_since: None,
             seal: Seal::None,
             output: Buffer::new(),
             wire: Buffer::new(),

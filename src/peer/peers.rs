@@ -6,9 +6,10 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use crate::limits::{
-    GREETING_BYTES_MAX, GREETING_TIMEOUT_MS, PEER_GREETINGS_MAX, PEER_READ_BYTES_PER_TURN_MAX,
-    PEER_REDIAL_MS_MAX, PEER_REDIAL_MS_MIN, PEER_SEND_BYTES_MAX, PEER_SILENCE_HEARTBEATS,
-    PEER_SILENCE_MS_MAX, PEER_SILENCE_MS_MIN, READ_BYTES_MAX, REFUSALS_REMEMBERED_MAX,
+    ELECTION_TIMEOUT_MS_MIN, GREETING_BYTES_MAX, GREETING_TIMEOUT_MS, PEER_GREETINGS_MAX,
+    PEER_READ_BYTES_PER_TURN_MAX, PEER_REDIAL_MS_MAX, PEER_REDIAL_MS_MIN, PEER_SEND_BYTES_MAX,
+    PEER_SILENCE_HEARTBEATS, PEER_SILENCE_MS_MAX, PEER_SILENCE_MS_MIN, READ_BYTES_MAX,
+    REFUSALS_REMEMBERED_MAX,
 };
 use crate::metrics::Traffic;
 
@@ -28,6 +29,9 @@ use crate::replica::bootstrap::PeerInfo;
 use crate::replica::join_list::ListClaim;
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
+
+/// Milliseconds between two [`PeerEvent::Sending`] for one message. Even the shortest election timeout must not pass.
+const SENDING_REPORT_PAUSE_MS: u64 = ELECTION_TIMEOUT_MS_MIN / 2;
 
 /// What the links report to the replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,6 +62,11 @@ pub enum PeerEvent {
     },
     /// The peer's process has ended.
     Lost {
+        /// The peer.
+        peer: NodeId,
+    },
+    /// More bytes of a long message from the peer have arrived. Repeated until the message is complete.
+    Sending {
         /// The peer.
         peer: NodeId,
     },
@@ -229,14 +238,35 @@ impl Peers {
         };
         // The small limit keeps an unknown sender from filling the memory.
         let budget = if link.is_up() { PEER_READ_BYTES_PER_TURN_MAX } else { GREETING_BYTES_MAX };
+        let buffered = link.input.len();
         let end = link.read(&mut self.scratch[..budget.min(READ_BYTES_MAX)], budget);
+        let has_grown = link.input.len() > buffered;
         if let Err(error) = self.process(now, key) {
             self.fail(now, key, error);
+        }
+        if has_grown {
+            self.report_long_message(now, key);
         }
         match end {
             Ok(false) => {}
             Ok(true) => self.readable.push(key),
             Err(error) => self.fail(now, key, error),
+        }
+    }
+
+    /// Bytes have arrived on a link. Reports them if they belong to a frame that takes long to arrive.
+    fn report_long_message(&mut self, now: Millis, key: Key) {
+        let Some(link) = self.links.get_mut(key) else { return };
+        let LinkStage::Up(peer, _) = link.stage else { return };
+        if link.input.is_empty() {
+            return;
+        }
+
+        let since = *link.unreported_since.get_or_insert(now);
+        if now - since >= SENDING_REPORT_PAUSE_MS {
+            link.unreported_since = Some(now);
+            self.peer_mut(peer).last_contact = Some(now);
+            self.events.push_back(PeerEvent::Sending { peer });
         }
     }
 
@@ -253,6 +283,7 @@ impl Peers {
                 LinkStage::Up(peer, _) if link.direction == Direction::Incoming => {
                     let Some((envelope, len)) = decode_frame(link.input.as_slice())? else { break };
                     link.input.consume(len);
+                    link.unreported_since = None;
                     self.handle_envelope(now, peer, envelope)?;
                 }
                 LinkStage::Up(..) if link.input.is_empty() => break,

@@ -166,7 +166,7 @@ pub enum Message {
     },
     /// Tells the target of a leadership transfer to start an election at once (thesis, section 3.10).
     TimeoutNow,
-    /// Forwards proposals from the sender's clients to the leader, in order.
+    /// Forwards proposals from the sender's clients to the leader, in order. Without any, it is only a sign of life.
     Forward {
         /// The payloads. On a link, their bytes follow the serialized message.
         #[serde(skip)]

@@ -1,4 +1,4 @@
-//! Notifications from the network layer about peers: new connections, ended processes and rolled-back disks.
+//! Notifications from the network layer about peers: new connections, long messages, ended processes and rolled-back disks.
 //!
 //! # Rolled-back disks
 //!
@@ -54,6 +54,22 @@ impl<S: Storage> Raft<S> {
         if let Some(progress) = self.role.progress_mut(peer) {
             progress.last_contact = now;
             progress.has_waiting_client = true;
+        }
+    }
+
+    /// Reports that a long message from the peer is still arriving. Heartbeats and their responses are queued after it, so
+    /// its bytes count as contact in their place. This affects only timers, never safety.
+    pub fn handle_peer_sending(&mut self, now: Millis, peer: NodeId) {
+        if self.rolled_back.contains(&peer) {
+            return;
+        }
+        if let Some(progress) = self.role.progress_mut(peer) {
+            progress.last_contact = now;
+        } else if self.leader() == Some(peer) {
+            self.timer.on_leader_contact(now, self.is_voter());
+            // The leader gets no responses meanwhile, and would step down. Leaders of every version count this message as
+            // contact. A heartbeat response would make them send a long probe again.
+            self.send(peer, Message::Forward { payloads: Vec::new() });
         }
     }
 

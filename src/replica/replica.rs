@@ -220,6 +220,14 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.separated().next().is_some()
     }
 
+    /// A long message from the peer is still arriving. See [`Raft::handle_peer_sending`].
+    pub fn handle_peer_sending(&mut self, now: Millis, peer: NodeId) {
+        self.raft.handle_peer_sending(now, peer);
+        if self.raft.leader() == Some(peer) {
+            self.leader_heard_at = Some(now);
+        }
+    }
+
     /// The peer's process is known to have ended: its link broke and a new connection was refused.
     pub fn handle_peer_lost(&mut self, now: Millis, peer: NodeId) {
         self.raft.handle_peer_lost(now, peer);

@@ -253,6 +253,7 @@ impl<S: NodeStorage> Node<S> {
             Some(PeerEvent::FoundSelf(claim)) => self.replica.handle_own_claim(self.now, claim)?,
             Some(PeerEvent::OtherVersion { name }) => self.replica.handle_other_version(&name),
             Some(PeerEvent::Separated { peer }) => self.replica.handle_separation(self.now, peer)?,
+            Some(PeerEvent::Sending { peer }) => self.replica.handle_peer_sending(self.now, peer),
             Some(PeerEvent::Lost { peer }) => self.replica.handle_peer_lost(self.now, peer),
             None => {
                 let Some((ticket, action)) = self.clients.take_call() else { return Ok(false) };

@@ -205,6 +205,27 @@ fn a_frame_larger_than_the_socket_gets_through() {
     run_until(&mut nodes, "the frame", |nodes| nodes[1].seen.contains(&PeerEvent::Message(envelope.clone())));
 }
 
+/// Heartbeats are queued after a long frame, so its bytes must show that the sender is alive.
+#[test]
+fn a_frame_that_arrives_slowly_is_reported() {
+    let mut nodes = cluster(2);
+    let sender = nodes.remove(1).id();
+    let mut puppet = Puppet::greet(&nodes[0], &identity(sender, 1));
+    let message = Message::Forward { payloads: vec![vec![9; 1 << 20]] };
+    let envelope = Envelope { from: NodeId(sender), to: NodeId(nodes[0].id()), term: Term(1), message };
+    let mut frame = Vec::new();
+    encode_frame(&envelope, &mut frame);
+
+    let sending = PeerEvent::Sending { peer: NodeId(sender) };
+    let mut pieces = frame.chunks(1024);
+    while !nodes[0].seen.contains(&sending) {
+        let piece = pieces.next().expect("the frame is reported before it is complete");
+        puppet.stream.write_all(piece).unwrap();
+        run_for(&mut nodes, 1);
+    }
+    assert!(!nodes[0].seen.contains(&PeerEvent::Message(envelope)));
+}
+
 /// All other nodes notice a process that exits: without a timeout, and only once.
 #[test]
 fn the_end_of_a_process_is_noticed_at_once() {

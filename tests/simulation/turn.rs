@@ -168,6 +168,9 @@ impl Node {
             Some(PeerEvent::Separated { peer }) => {
                 panic!("{peer} is reported to belong to a recovered cluster")
             }
+            Some(PeerEvent::Sending { peer }) => {
+                env.trace(|| format!("node{} still receives from node{}", index + 1, host_index(*peer) + 1));
+            }
             Some(PeerEvent::Lost { peer }) => {
                 env.trace(|| format!("node{} has lost node{}", index + 1, host_index(*peer) + 1));
                 env.mark(Mark::PeerLost);

@@ -167,6 +167,8 @@ pub enum StoryCommand {
     Heal,
     /// The first node learns that it has a new connection to the second. Example: connected 1 2
     Connected(u64, u64),
+    /// The first node learns that a long message from the second is still arriving. Example: sending 2 1
+    Sending(u64, u64),
     /// The first node learns that the second's process has ended. Example: lost 2 1
     Lost(u64, u64),
     /// The first node learns that the second has an older copy of its disk. Example: rolled_back 1 2
@@ -271,6 +273,7 @@ fn run_command(
         }
         StoryCommand::Step(text) => cluster.step(parse_envelope(text)?)?,
         StoryCommand::Connected(id, peer) => cluster.connected(NodeId(*id), NodeId(*peer)),
+        StoryCommand::Sending(id, peer) => cluster.sending(NodeId(*id), NodeId(*peer)),
         StoryCommand::Lost(id, peer) => cluster.lost(NodeId(*id), NodeId(*peer)),
         StoryCommand::RolledBack(id, peer) => cluster.rolled_back(NodeId(*id), NodeId(*peer)),
         StoryCommand::Status(ids) => {

@@ -271,6 +271,7 @@ fn parse_message(name: &str, fields: &Fields<'_>) -> Result<Message, String> {
             Message::ReadIndexResponse { context, index: Index(fields.number("index")?) }
         }
         "TimeoutNow" => Message::TimeoutNow,
+        "Forward" => Message::Forward { payloads: Vec::new() },
         unknown => return Err(format!("no message is called {unknown}")),
     })
 }

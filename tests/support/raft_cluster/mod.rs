@@ -8,7 +8,7 @@ mod network;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use keva::raft::members::Member;
-use keva::raft::message::{Envelope, JoinError, ReadContext, RemoveError};
+use keva::raft::message::{Envelope, JoinError, Message, ReadContext, RemoveError};
 use keva::raft::raft::{Config, ProposeError, Raft, Synced};
 use keva::raft::storage::{Purpose, Storage, StorageError};
 use keva::raft::types::{EntryId, Index, NodeId, RoleName, Term};
@@ -145,6 +145,10 @@ impl Cluster {
     /// Delivers one message to its receiver.
     pub fn step(&mut self, envelope: Envelope) -> Result<(), StorageError> {
         let (now, to) = (self.now, envelope.to);
+        // In a node, `Replica` does this.
+        if matches!(envelope.message, Message::Forward { .. }) {
+            self.raft_mut(to).handle_forwarded_request(now, envelope.from);
+        }
         match self.raft_mut(to).step(now, envelope) {
             Err(StorageError::StartOver(_)) => {
                 // Its ID is never used again.
@@ -320,6 +324,13 @@ impl Cluster {
     pub fn lost(&mut self, id: NodeId, peer: NodeId) {
         let now = self.now;
         self.raft_mut(id).handle_peer_lost(now, peer);
+        self.after_step();
+    }
+
+    /// Tells the node that a long message from the peer is still arriving.
+    pub fn sending(&mut self, id: NodeId, peer: NodeId) {
+        let now = self.now;
+        self.raft_mut(id).handle_peer_sending(now, peer);
         self.after_step();
     }
 
