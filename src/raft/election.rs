@@ -17,7 +17,8 @@ impl<S: Storage> Raft<S> {
     // ---- candidate ------------------------------------------------------------------------------
 
     /// Whether this node is a member and has disk space for a leader's first entry. A learner may campaign too: after a
-    /// crash, the newest log may be on a learner that was about to be promoted.
+    /// crash, the newest log may be on a learner that was about to be promoted. It leads only until a voter has
+    /// caught up.
     pub(super) fn may_campaign(&mut self) -> Result<bool> {
         let is_eligible = self.is_member() && self.may_lead(self.config.id, self.last_id());
         Ok(is_eligible && self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Essential)?)
@@ -121,7 +122,7 @@ impl<S: Storage> Raft<S> {
             heartbeat_deadline: now.after(interval),
             noop_index: next_index,
             // By then, heartbeat responses have shown which peers have space.
-            full_transfer_at: now.after(2 * interval),
+            next_transfer_at: now.after(2 * interval),
             ..Leader::default()
         });
         self.timer.set_fast(false);
@@ -257,6 +258,8 @@ impl<S: Storage> Raft<S> {
         peers.for_each(|progress| progress.on_heartbeat_sent(now, last_index, timeout));
         self.broadcast_heartbeat();
         self.maybe_transfer_for_space(now);
-        self.advance_plan(now)
+        self.advance_plan(now)?;
+        self.maybe_transfer_to_voter(now);
+        Ok(())
     }
 }

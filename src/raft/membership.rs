@@ -16,6 +16,11 @@
 //! of its own term. Before that, an uncommitted configuration of another leader may exist that it does not know of
 //! (erratum to the thesis, section 4.1).
 //!
+//! # Changing votes
+//!
+//! A node that answered a moment ago may have ended since, and a vote for it can stop the cluster. So when the plan calls
+//! for a change of votes, the leader first starts a heartbeat round, the *roll call*. Only nodes that answer it count.
+//!
 //! # Member updates
 //!
 //! A member reports its own address and process ID. Such an update changes no majority, so even a new leader writes it
@@ -253,8 +258,11 @@ impl<S: Storage> Raft<S> {
         let heard = |member: &Member| leader.progress.get(&member.id).filter(|it| it.last_contact > since);
         let is_silent = own.iter().all(|member| self.peer_health(now, member.id).is_silent);
         let is_available = |member: &&&Member| {
-            member.id == self.config.id && (!self.is_disk_stalled(now) || is_silent)
-                || heard(member).is_some_and(|it| it.is_full == Some(false) && (it.keeps_up() || is_silent))
+            if member.id == self.config.id {
+                return !self.is_disk_stalled(now) || is_silent;
+            }
+            let Some(progress) = heard(member) else { return false };
+            progress.is_full == Some(false) && (progress.keeps_up() || is_silent)
         };
         rest.iter().filter(is_available).count() >= majority(rest.len())
     }
@@ -292,7 +300,6 @@ impl<S: Storage> Raft<S> {
         if !is_committed || self.is_transferring() {
             return Ok(());
         }
-        let peer_health = |id| self.peer_health(now, id);
         let is_removable = |member: &&Member| {
             let request = removals.get(&member.name).filter(|(_, is_refused)| !is_refused);
             request.is_some_and(|(since, _)| self.can_remove(now, &member.name, *since))
@@ -300,7 +307,7 @@ impl<S: Storage> Raft<S> {
         let mut others = self.members.latest.members().iter().filter(|member| member.id != self.config.id);
         let next = match others.find(is_removable).map(|member| member.name.clone()) {
             Some(name) => Some(self.without_named(&name)),
-            None => next_configuration(&self.members.latest, peer_health, applicants.into_values()),
+            None => self.planned_configuration(now, &applicants),
         };
         match next {
             // This leader is a learner that had the newest log, and the voter that it was to replace is back.
@@ -309,6 +316,44 @@ impl<S: Storage> Raft<S> {
             None => {}
         }
         Ok(())
+    }
+
+    /// The next step of the plan. A change of votes waits for the answers to a roll call, which this starts.
+    fn planned_configuration(
+        &mut self,
+        now: Millis,
+        applicants: &BTreeMap<NodeId, Member>,
+    ) -> Option<Configuration> {
+        let peer_health = |id| self.peer_health(now, id);
+        let wanted = next_configuration(&self.members.latest, peer_health, applicants.values().cloned());
+        let changes_votes = wanted.as_ref().is_some_and(|next| next.voters_apart(&self.members.latest) > 0);
+
+        let Role::Leader(leader) = &mut self.role else { return None };
+        if !changes_votes {
+            leader.roll_call = None;
+            return wanted;
+        }
+        if leader.roll_call.is_none() {
+            leader.roll_call = Some(leader.reads.next_round());
+            self.start_round();
+        }
+
+        let confirmed_health = |id| {
+            let health = self.peer_health(now, id);
+            PeerHealth { keeps_up: health.keeps_up && self.has_answered_roll_call(id), ..health }
+        };
+        let next = next_configuration(&self.members.latest, confirmed_health, applicants.values().cloned())?;
+        let answered = next.voters().filter(|voter| self.has_answered_roll_call(*voter)).count();
+        if answered < majority(next.voters().count()) {
+            return None;
+        }
+        Some(next)
+    }
+
+    /// Whether the member has answered a heartbeat that was sent after the roll call began. True for the leader itself.
+    fn has_answered_roll_call(&self, id: NodeId) -> bool {
+        let Role::Leader(Leader { roll_call: Some(round), progress, .. }) = &self.role else { return false };
+        id == self.config.id || progress.get(&id).is_some_and(|peer| peer.round_acked >= *round)
     }
 
     /// The configuration without the members called `name`. During a replacement there are two, at most one of them a
@@ -356,7 +401,11 @@ impl<S: Storage> Raft<S> {
         self.append_own(EntryKind::Configuration, &payload)?;
         self.reload_members()?;
         let next_index = self.storage.last_index().next();
-        let Role::Leader(Leader { progress, removals, .. }) = &mut self.role else { return Ok(()) };
+        let Role::Leader(Leader { progress, removals, roll_call, .. }) = &mut self.role else {
+            return Ok(());
+        };
+        // Each step needs answers of its own.
+        *roll_call = None;
         // A later member of the same name is a different node, and a refused removal may be possible now.
         removals.retain(|name, (_, is_refused)| !*is_refused && self.members.latest.has_name(name));
         progress.retain(|peer, _| self.members.peers.contains(peer));

@@ -85,12 +85,17 @@ impl<S: Storage> Raft<S> {
 
     /// Starts a heartbeat round if reads have arrived since the last one.
     pub(super) fn maybe_start_read_round(&mut self) {
-        let Role::Leader(leader) = &mut self.role else { return };
-        if leader.reads.needs_round() {
-            leader.reads.round.0 += 1;
-            self.broadcast_heartbeat();
-            // A sole voter is a majority by itself.
-            self.confirm_reads();
+        if matches!(&self.role, Role::Leader(leader) if leader.reads.needs_round()) {
+            self.start_round();
         }
+    }
+
+    /// Sends the heartbeats of the next round.
+    pub(super) fn start_round(&mut self) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        leader.reads.round = leader.reads.next_round();
+        self.broadcast_heartbeat();
+        // A sole voter is a majority by itself.
+        self.confirm_reads();
     }
 }

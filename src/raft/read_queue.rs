@@ -35,6 +35,11 @@ impl ReadQueue {
             + self.queue.iter().filter(|read| read.from == node).count()
     }
 
+    /// The first round that was not sent yet.
+    pub(super) fn next_round(&self) -> ReadRound {
+        ReadRound(self.round.0 + 1)
+    }
+
     /// Whether a read waits for a round that was not sent yet.
     pub(super) fn needs_round(&self) -> bool {
         self.queue.back().is_some_and(|read| read.round > self.round)
@@ -44,7 +49,7 @@ impl ReadQueue {
     /// term.
     pub(super) fn add(&mut self, from: NodeId, context: ReadContext, index: Option<Index>) {
         let Some(index) = index else { return self.before_commit.push((from, context)) };
-        let round = ReadRound(self.round.0 + 1);
+        let round = self.next_round();
         self.queue.push_back(Read { round, from, context, index });
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::raft::members::{Configuration, Member};
+use crate::raft::message::ReadRound;
 use crate::raft::progress::Progress;
 use crate::raft::quorum::reached_by_majority;
 use crate::raft::read_queue::ReadQueue;
@@ -48,6 +49,8 @@ pub(super) struct Leader {
     /// The members that this leader removed on request. One that was still catching up may not know that it had been a
     /// member, and asks to join again.
     pub(super) removed: BTreeSet<NodeId>,
+    /// The heartbeat round that members must answer before the planned change of votes is made. See `membership`.
+    pub(super) roll_call: Option<ReadRound>,
     /// When the next periodic heartbeat and quorum check are due.
     pub(super) heartbeat_deadline: Millis,
     /// The index of the first entry of this leader's term.
@@ -55,8 +58,8 @@ pub(super) struct Leader {
     pub(super) transfer: Option<Transfer>,
     /// A proposal was refused for lack of space. Smaller ones may still fit, so the disk does not count as full.
     pub(super) has_refused: bool,
-    /// The earliest time for the next attempt to transfer leadership because of a full disk.
-    pub(super) full_transfer_at: Millis,
+    /// The earliest time for the next attempt to transfer leadership because of a full disk, or a missing vote.
+    pub(super) next_transfer_at: Millis,
 }
 
 impl Leader {

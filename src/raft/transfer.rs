@@ -9,6 +9,9 @@ use crate::raft::storage::{Result, Storage};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
 
+/// Election timeouts between two transfers that a leader starts by itself. Each one blocks proposals while it lasts.
+const TRANSFER_PAUSE_TIMEOUTS: u64 = 4;
+
 impl<S: Storage> Raft<S> {
     /// Starts a transfer to `to`, or to the most up-to-date follower if `to` is `None`. The target must have answered
     /// within the election timeout. The transfer is abandoned after one election timeout.
@@ -52,7 +55,7 @@ impl<S: Storage> Raft<S> {
         // A single large write that does not fit here may not fit on any node, so it triggers a transfer less often.
         let extra_wait = if is_full { 0 } else { 9 * timeout };
         let is_wanted = is_full || leader.has_refused;
-        if !is_wanted || leader.transfer.is_some() || now < leader.full_transfer_at.after(extra_wait) {
+        if !is_wanted || leader.transfer.is_some() || now < leader.next_transfer_at.after(extra_wait) {
             return;
         }
         self.transfer_to_best(now, |_, progress| {
@@ -62,8 +65,29 @@ impl<S: Storage> Raft<S> {
         if let Role::Leader(leader) = &mut self.role
             && leader.transfer.is_some()
         {
-            (leader.has_refused, leader.full_transfer_at) = (false, now.after(4 * timeout));
+            (leader.has_refused, leader.next_transfer_at) =
+                (false, now.after(TRANSFER_PAUSE_TIMEOUTS * timeout));
             log::warn!("the disk is full: transferring leadership to a node that has space");
+        }
+    }
+
+    /// If this leader has no vote, transfers leadership to a voter that keeps up and has space. Every write waits for the
+    /// leader, and a learner may be on a slow host or link.
+    pub(super) fn maybe_transfer_to_voter(&mut self, now: Millis) {
+        let Role::Leader(leader) = &self.role else { return };
+        if self.is_voter() || leader.transfer.is_some() || now < leader.next_transfer_at {
+            return;
+        }
+
+        let timeout = self.config.election_timeout_ms;
+        self.transfer_to_best(now, |_, progress| {
+            now - progress.last_contact < timeout && progress.keeps_up() && progress.is_full == Some(false)
+        });
+        if let Role::Leader(leader) = &mut self.role
+            && leader.transfer.is_some()
+        {
+            leader.next_transfer_at = now.after(TRANSFER_PAUSE_TIMEOUTS * timeout);
+            log::info!("this node has no vote: transferring leadership to a voter");
         }
     }
 

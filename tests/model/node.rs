@@ -194,25 +194,28 @@ impl Node {
             let _ = self.raft.remove(self.clock, &member.name);
         }
         self.clock = self.clock.after(1);
-        let (to, term) = (self.raft.id(), self.raft.term());
-        let peers: Vec<NodeId> = self.raft.peers().map(|(peer, _)| peer).collect();
-        for from in peers.into_iter().filter(|peer| !silent.contains(peer)) {
-            let message = Message::HeartbeatResponse {
-                round: ReadRound(0),
-                is_full: false,
-                moved: Vec::new(),
-                state_max: None,
-            };
-            self.raft.step(self.clock, Envelope { from, to, term, message }).expect("memory does not fail");
-        }
+        self.answer_heartbeats(silent);
         for applicant in applicants {
             let _ = self.raft.apply_for_membership(self.clock, applicant);
         }
-        // The leader reviews the membership with each heartbeat.
+        // The leader reviews the membership with each heartbeat. A change of votes needs answers to the first one.
         for _ in 0..2 {
             self.clock = self.clock.after(WAIT_TIME_MS);
             self.raft.handle_deadline(self.clock).expect("memory does not fail");
+            self.answer_heartbeats(silent);
         }
         self.raft.configuration_index() > index
+    }
+
+    /// All peers that are not `silent` answer the leader's latest heartbeat.
+    fn answer_heartbeats(&mut self, silent: &[NodeId]) {
+        let (to, term) = (self.raft.id(), self.raft.term());
+        let peers: Vec<NodeId> = self.raft.peers().map(|(peer, _)| peer).collect();
+        for from in peers.into_iter().filter(|peer| !silent.contains(peer)) {
+            // The leader lowers this to the latest round that it has sent.
+            let round = ReadRound(u64::MAX);
+            let message = Message::HeartbeatResponse { round, is_full: false, moved: Vec::new(), state_max: None };
+            self.raft.step(self.clock, Envelope { from, to, term, message }).expect("memory does not fail");
+        }
     }
 }
