@@ -340,7 +340,7 @@ boot() {
 
 # Runs the commands for containers in src/help/install.md.
 check_container() {
-    local directory=$target/package/container lines
+    local directory=$target/package/container lines health_check
     if ! { get podman && get runc && get podman-compose && get aardvark-dns && has_namespaces; }; then
         skip "the image for containers was NOT tried: that needs root, podman, podman-compose, aardvark-dns, runc, iproute2 and network namespaces"
         return 0
@@ -359,6 +359,7 @@ TEXT
     printf '[network]\nnetwork_backend = "netavark"\nnetwork_config_dir = "%s/networks"\n' "$directory" >>"$directory/containers.conf"
     printf '[storage]\ndriver = "vfs"\ngraphroot = "%s/images"\nrunroot = "%s/run"\n' "$directory" "$directory" >"$directory/storage.conf"
     lines=$(sed -n '/^podman /p' src/help/install.md | sed "s:target/package/::; s/amd64/$(dpkg --print-architecture)/")
+    health_check=$(sed -n 's/^ *test: \[CMD,\(.*\)\]$/\1/p' scripts/package/compose.yml | tr -d , | grep .)
     # The node is alone on its network, and ends with the shell.
     CONTAINERS_CONF=$directory/containers.conf CONTAINERS_STORAGE_CONF=$directory/storage.conf \
         unshare --net --pid --fork --mount-proc bash -ec "
@@ -370,7 +371,8 @@ TEXT
             podman rm --all --force --time 3
             podman-compose -f '$PWD/scripts/package/compose.yml' up -d
             '$target/release/keva' put greeting 'hello, three'
-            [[ \$('$target/release/keva' get greeting --endpoint localhost:8382) == 'hello, three' ]]"
+            [[ \$('$target/release/keva' get greeting --endpoint localhost:8382) == 'hello, three' ]]
+            podman exec \$(podman ps --quiet --last 1) $health_check"
     rm -rf -- "$directory"
 }
 

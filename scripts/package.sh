@@ -179,14 +179,16 @@ TEXT
 set -e
 if [ "$1" = configure ]; then
     id keva >/dev/null 2>&1 || useradd --system --home-dir /var/lib/keva --shell /usr/sbin/nologin keva
-    # For keva.toml and the secret, which other users must not read.
-    chown keva: /etc/keva
-    chmod 0750 /etc/keva
+    # For keva.toml and the secret, which other users must not read. What the administrator has chosen stays.
+    if [ -z "$2" ] && [ "$(stat -L -c %u:%g /etc/keva)" = 0:0 ] && ! dpkg-statoverride --list /etc/keva >/dev/null; then
+        chown keva: /etc/keva
+        chmod 0750 /etc/keva
+    fi
 fi
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
     # After an upgrade; a node that does not run stays as it is.
-    [ "$1" != configure ] || [ -z "$2" ] || systemctl try-restart keva.service || true
+    [ "$1" != configure ] || [ -z "$2" ] || deb-systemd-invoke try-restart keva.service || true
 fi
 TEXT
     cat >"$root/DEBIAN/prerm" <<'TEXT'

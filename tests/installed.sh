@@ -60,8 +60,33 @@ systemctl start keva
 [[ $(keva get greeting) == hello ]]
 echo 'started again with files that root has made'
 
+[[ $(stat -c '%U:%G %a' /etc/keva) == 'keva:keva 750' ]]
+chown root:keva /etc/keva
+chmod 0710 /etc/keva
+process=$(systemctl show --property MainPID keva)
+dpkg --install keva_*.deb >/dev/null
+[[ $(stat -c '%U:%G %a' /etc/keva) == 'root:keva 710' ]]
+[[ $(systemctl show --property MainPID keva) != "$process" && $(keva get greeting) == hello ]]
+echo 'an upgrade restarted the node, and kept the owner and mode of /etc/keva'
+
+printf '#!/bin/sh\nexit 101\n' | install /dev/stdin /usr/sbin/policy-rc.d
+process=$(systemctl show --property MainPID keva)
+dpkg --install keva_*.deb >/dev/null
+[[ $(systemctl show --property MainPID keva) == "$process" ]]
+rm /usr/sbin/policy-rc.d
+echo 'an upgrade obeyed policy-rc.d'
+
 systemctl stop keva
 eval "$(keva help disks | block 'keva check')" | tail -n 1
 apt-get purge -y keva >/dev/null
 [[ ! -e /usr/bin/keva ]]
 echo 'removed'
+
+dpkg --install keva_*.deb >/dev/null
+[[ $(stat -c '%U:%G %a' /etc/keva) == 'root:keva 710' ]]
+dpkg --purge keva >/dev/null 2>&1
+rm -r /etc/keva
+dpkg-statoverride --add root root 0711 /etc/keva
+dpkg --install keva_*.deb >/dev/null
+[[ $(stat -c '%U:%G %a' /etc/keva) == 'root:root 711' ]]
+echo 'installed again, with the owner and mode that the administrator has chosen'

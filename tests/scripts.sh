@@ -178,6 +178,20 @@ case_quick_mutants_are_those_for_the_simulator() {
     said 'all 1 bugs were found'
 }
 
+case_a_program_without_a_time_in_its_version_is_packaged() {
+    local version
+    mkdir src
+    cp "$ROOT/src/version.sh" src
+    touch LICENSE README.md keva.toml
+    stub dpkg-deb ''
+    stub objdump ''
+    for version in 0.1.0 0.2.0+debug; do
+        stub keva "echo keva $version"
+        ends_with 0 scripts/package.sh --program bin/keva --architecture amd64
+        said "keva_${version%+*}_amd64.deb"
+    done
+}
+
 for name in $(compgen -A function case_); do
     (
         enter_new_copy "$name"

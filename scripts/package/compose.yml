@@ -7,6 +7,13 @@ x-node: &node
   image: keva:0.2.0
   environment: {KEVA_CONFIG_FILE: /compose.toml}
   restart: unless-stopped
+  # Healthy means that reads and writes work. Other services can wait for that, with "condition: service_healthy".
+  # The image has no shell, so old versions of podman-compose, such as 1.0.3, call a working node unhealthy.
+  healthcheck:
+    test: [CMD, /keva, status]
+    interval: 10s
+    timeout: 10s
+    start_period: 1m
 
 services:
   host1:
