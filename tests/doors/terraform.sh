@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# Terraform keeps its state and lock in Keva, as src/help/tools.md says. Usage: tests/doors/terraform.sh terraform|tofu
+# Terraform keeps its state and lock in Keva, as src/help/tools.md says.
+# Usage: tests/doors/terraform.sh terraform|tofu [CASE...]
 readonly TOOL=${1:?name the program: terraform or tofu}
+shift
 # shellcheck source=tests/doors/lib.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
 export CHECKPOINT_DISABLE=1 TF_INPUT=0 TF_CLI_ARGS=-no-color
@@ -104,8 +106,9 @@ case_other_tokens_are_refused() {
 
 case_state_is_too_large() {
     local node
+    apply small
     refused 'HTTP error: 413' apply large -var padding=1100000
-    settled fifth
+    settled small
     printf '%s\n' '[limits]' "max_value_size = '2MiB'" >>keva.toml
     for node in 1 2 3; do
         crash_node "$node"
@@ -115,6 +118,44 @@ case_state_is_too_large() {
     tool state push errored.tfstate
     settled large
 }
+
+# use_backend LOCK_PATH [SETTING...]: the block of the help page, with this path after the lock's address, and more settings.
+use_backend() {
+    block Terraform hcl | sed -E "/lock_address/s|\"$|$1\"|" >backend.tf
+    local settings=("${@:2}")
+    tool init -reconfigure "${settings[@]/#/-backend-config=}"
+}
+
+# with_other_methods WORD LOCK_PATH SETTING...: locks and unlocks work, and none of them changes the state.
+with_other_methods() {
+    local state
+    state=$(keva get terraform/home/state)
+    use_backend "${@:2}"
+    tool plan -var "word=$1"
+    [[ $(keva get terraform/home/state) == "$state" ]]
+
+    begin_apply "$1"
+    refused 'Error acquiring the state lock' apply intruder
+    # Other methods and addresses of the same state share its lock.
+    [[ $(keva get terraform/home/lock) == *"$(named_id)"* ]]
+    finish_apply
+    settled "$1"
+
+    begin_apply killed
+    crash "$holder"
+    rm held
+    state=$(keva get terraform/home/state)
+    refused 'Error acquiring the state lock' apply intruder
+    tool force-unlock -force "$(named_id)"
+    # The second one finds no lock.
+    tool force-unlock -force "$(named_id)"
+    [[ $(keva get terraform/home/state) == "$state" ]]
+    [[ $(keva keys terraform/home/) == terraform/home/state ]]
+}
+
+case_block_from_gitlab() { with_other_methods gitlab /lock lock_method=POST unlock_method=DELETE; }
+case_post_and_delete_at_the_state() { with_other_methods posted '' lock_method=POST unlock_method=DELETE; }
+case_put_for_state_and_lock() { with_other_methods put '' update_method=PUT lock_method=PUT unlock_method=DELETE; }
 
 start_cluster
 follow Terraform
@@ -137,8 +178,9 @@ output "padding" {
 }
 TEXT
 # Each case starts with the state that the one before it has left.
-for name in apply second_apply_is_refused force_unlock leader_is_killed own_node_restarts other_tokens_are_refused \
-    state_is_too_large; do
+(($# > 0)) || set -- second_apply_is_refused force_unlock leader_is_killed own_node_restarts other_tokens_are_refused \
+    block_from_gitlab post_and_delete_at_the_state put_for_state_and_lock state_is_too_large
+for name in apply "$@"; do
     "case_$name" >"$name.log"
     echo "$TOOL: ${name//_/ }"
 done
