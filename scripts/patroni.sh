@@ -13,11 +13,11 @@ Run it as root on each host, with the same files. It needs Debian's patroni, pyt
 
   HOST,HOST,HOST  the hosts that run Keva and Patroni: at least three, without ports
   ACCESS_FILE     from: keva access add patroni --write service/
-  CA_FILE         from: keva ca --secret-file keva.secret
+  CA_FILE         from: keva ca --secret-file keva.secret; or the CA of your own certificate
   SEED_FILE       from: openssl rand -hex 32; the passwords of Patroni and PostgreSQL are derived from it
   THIS_HOST       this host's name in the list [default: what hostname prints]
 
-After you replace the token or the CA, run it again with the same seed, and restart Patroni.
+To change the hosts, the token or the CA, run it again with the same seed: see keva help patroni.
 EOF
 }
 
@@ -38,6 +38,8 @@ name: '$name'
 # All nodes, so that the primary stays while the Keva on its own host restarts.
 etcd:
   hosts: '${hosts//,/:8380,}:8380'
+  # Keeps these names. Otherwise Patroni replaces them by addresses from Keva, which your own certificate may lack.
+  use_proxies: true
   protocol: https
   cacert: $DIRECTORY/keva-ca.pem
   username: patroni
@@ -92,7 +94,8 @@ hosts=$1 name=${5:-$HOSTNAME}
 [[ $name != *,* && ,$hosts, == *,"$name",* ]] || fail "$name is not in the list; give this host's name as the last argument"
 ((EUID == 0)) || fail "only root can write to $DIRECTORY; use sudo"
 for file in "${@:2:3}"; do [[ -f $file ]] || fail "there is no file $file; see --help for how to create it"; done
-token=$(sed -n 's/^header = "Authorization: Bearer \([[:alnum:]._~+/=-]*\)"$/\1/p' -- "$2")
+# curl takes the header in several spellings, and a user may have edited the file.
+token=$(sed -n -E '/^\s*#/d; /Authorization:\s*Bearer\s/I{s/.*Bearer\s+([[:alnum:]._~+/=-]*).*/\1/Ip;q}' -- "$2")
 [[ -n $token ]] || fail "$2 has no token; create it with: keva access add patroni --write service/"
 grep -q 'BEGIN CERTIFICATE' -- "$3" || fail "$3 has no certificate; create it with: keva ca"
 seed=$(<"$4")
