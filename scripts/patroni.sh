@@ -38,7 +38,7 @@ name: '$name'
 # All nodes, so that the primary stays while the Keva on its own host restarts.
 etcd:
   hosts: '${hosts//,/:8380,}:8380'
-  # Keeps these names. Otherwise Patroni replaces them by addresses from Keva, which your own certificate may lack.
+  # Keeps these names. Otherwise Patroni replaces them by the nodes' addresses, which your own certificate may lack.
   use_proxies: true
   protocol: https
   cacert: $DIRECTORY/keva-ca.pem
@@ -59,7 +59,7 @@ bootstrap:
     ttl: 25
     loop_wait: 2
     retry_timeout: 11
-    # Without a limit, the history would outgrow the one response in which Keva sends all of Patroni's keys.
+    # Each host reads all of Patroni's keys in every loop, and without a limit the history grows with each failover.
     max_timelines_history: 100
     # A commit waits for a second host. Without strict, a primary that has lost its standbys would commit alone.
     synchronous_mode: true
