@@ -2,8 +2,9 @@
 //! [`LEVEL`](keva::raft::members::LEVEL), and one for each addition since. Fields may be added, which older versions
 //! ignore. Nothing else may change.
 //!
-//! `links/` has recorded links between nodes of the first release: the response to the greeting, the greeting, and all
-//! messages. Nodes of that release must also be able to read what is stored and sent now.
+//! `links/` has recorded links between nodes: the response to the greeting, the greeting, and all messages. `level-1.*` are
+//! from c0db91e, and `level-2.*` from ecee644, in a cluster that stores tokens. Nodes of those releases must also be able to
+//! read what is stored and sent now.
 //!
 //! After an addition, run `cargo test --test decoders -- --ignored keep` and commit the new samples.
 
@@ -17,8 +18,9 @@ use keva::kv::store::Store;
 use keva::peer::frame::{FRAME_PREFIX_BYTES, decode_frame, encode_frame};
 use keva::peer::greeting::Greeting;
 use keva::peer::seal::Seal;
+use keva::raft::entry::EntryKind;
 use keva::raft::members::{Configuration, LEVEL, Member};
-use keva::raft::message::Envelope;
+use keva::raft::message::{Envelope, Message};
 use keva::raft::types::{EntryId, Index, NodeId, ProcessId, Term};
 use keva::secrets::{Keyring, Secret};
 use keva::util::rng::Rng;
@@ -57,10 +59,12 @@ fn directory() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/decoders/formats")
 }
 
-/// The bytes of each file.
-fn files(directory: &Path) -> Vec<Vec<u8>> {
+/// The bytes of each file whose name has this prefix.
+fn files(directory: &Path, prefix: &str) -> Vec<Vec<u8>> {
     let files = fs::read_dir(directory).expect("it is a part of the sources");
     let paths = files.map(|file| file.expect("it can be listed").path());
+    let paths =
+        paths.filter(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix)));
     let files: Vec<_> = paths.map(|path| fs::read(path).expect("it can be read")).collect();
     assert!(!files.is_empty());
     files
@@ -218,7 +222,7 @@ fn check_files(samples: &Samples) {
 
 #[test]
 fn formats_only_grow() {
-    let kept = files(&directory());
+    let kept = files(&directory(), "level-");
     let kept = kept.iter().map(|file| rmp_serde::from_slice(file).expect("it was written by keep"));
     for samples in kept.chain([samples()]) {
         check_link(&samples);
@@ -238,19 +242,45 @@ fn an_old_leader_sees_no_reason_to_raise_the_level() {
     assert_eq!(serde_json::from_value::<Member>(sent).expect("as level 1 writes it").level_max, 1);
 }
 
-#[test]
-fn recorded_links_are_understood() {
-    for link in files(&directory().with_file_name("links")) {
+/// Checks the recorded links of a level, and returns their messages.
+fn recorded_messages(level: u16) -> Vec<Envelope> {
+    let mut messages = Vec::new();
+    for link in files(&directory().with_file_name("links"), &format!("level-{level}.")) {
         let mut rest = &link[..];
         for _ in 0..2 {
             rest = &rest[check_greeting(rest)..];
         }
         while !rest.is_empty() {
             let (envelope, len) = check_frame(rest);
-            level_1::check_message(&envelope);
+            messages.push(envelope);
             rest = &rest[len..];
         }
     }
+    messages
+}
+
+#[test]
+fn recorded_links_are_understood() {
+    recorded_messages(1).iter().for_each(level_1::check_message);
+}
+
+#[test]
+fn recorded_links_with_tokens_are_understood() {
+    let mut commands = Vec::new();
+    for envelope in recorded_messages(2) {
+        let Message::AppendEntries { entries, .. } = envelope.message else { continue };
+        for entry in entries.iter() {
+            if entry.kind() == EntryKind::Configuration {
+                let members = Configuration::decode(entry.payload()).expect("lists of members stay");
+                assert_grown(&entry.payload()[1..], &members.encode()[1..]);
+            } else if entry.kind() == EntryKind::Command {
+                let payload = Payload::decode(entry.payload()).expect("commands stay");
+                assert_eq!(payload.encode(), entry.payload());
+                commands.push(payload.write.command);
+            }
+        }
+    }
+    assert!(commands.iter().any(|command| command.level() == 2), "{commands:?}");
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub(crate) fn assert_fails(cluster: &Cluster, words: &str, code: i32, reason: &s
 }
 
 /// The `Authorization` header of an access file.
-fn bearer(cluster: &Cluster, file: &str) -> String {
+pub(crate) fn bearer(cluster: &Cluster, file: &str) -> String {
     let file = AccessFile::read(&cluster.directory().join(file)).expect("an access file");
     format!("Bearer {}", file.token.as_str())
 }
@@ -66,12 +66,12 @@ fn status(cluster: &Cluster, node: usize, method: &str, target: &str, token: &st
 }
 
 /// Waits until a node accepts a token, which it may not have applied yet.
-fn wait_accepted(cluster: &Cluster, node: usize, token: &str) {
+pub(crate) fn wait_accepted(cluster: &Cluster, node: usize, token: &str) {
     wait_until("the new token", || status(cluster, node, "PUT", KEY, token) == Some(200));
 }
 
 /// Asserts that a node refuses reads and writes with a token. While it catches up, it answers 503.
-fn assert_refused(cluster: &Cluster, node: usize, token: &str) {
+pub(crate) fn assert_refused(cluster: &Cluster, node: usize, token: &str) {
     for method in ["GET", "PUT"] {
         let status =
             wait_for("an answer", || status(cluster, node, method, KEY, token).filter(|it| *it != 503));
@@ -199,6 +199,22 @@ fn a_restore_names_the_tokens_of_the_backup_and_brings_them_back_on_request() {
     cluster.start_node(0);
     wait_accepted(&cluster, 0, &web);
     succeed(&cluster, "access list --access-file root.access");
+}
+
+#[test]
+fn a_recovery_names_the_tokens_that_it_may_bring_back() {
+    let mut cluster = start(ClusterOptions::new(3));
+    succeed(&cluster, "access add stolen --write app/");
+    wait_accepted(&cluster, 2, &bearer(&cluster, "stolen.access"));
+    stop(&mut cluster, 2);
+    succeed(&cluster, "access remove stolen");
+    cluster.kill_at_once(&[0, 1]);
+
+    for words in ["recover --working-directory workdir3", "recover --working-directory workdir3 --yes"] {
+        let (code, _, errors) = outcome(keva(cluster.directory()).args(words.split(' ')));
+        assert!(code == 0 && errors.contains("has them: stolen."), "{words}: {errors}");
+        assert!(errors.contains("add root --replace"), "{words}: {errors}");
+    }
 }
 
 #[test]

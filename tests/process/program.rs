@@ -1,7 +1,11 @@
 //! Runs the program to its end, and prepares the files and nodes that it works with.
 
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use support::cluster::Cluster;
 use support::node_process::NodeProcess;
@@ -50,9 +54,38 @@ pub(crate) fn change_config(cluster: &mut Cluster, node: usize, from: &str, to: 
 pub(crate) fn save_directory(cluster: &mut Cluster, node: usize) -> impl FnOnce() + use<> {
     let directory = cluster.node(node).working_directory().to_owned();
     let copy = cluster.directory().join("copy");
+    // A running node renames and removes files at any time.
+    let is_running = cluster.node(node).is_running();
+    if is_running {
+        cluster.node(node).pause();
+        wait_stopped(cluster.node(node).pid());
+    }
     support::disks::copy_directory(&directory, &copy);
+    if is_running {
+        cluster.node(node).resume();
+    }
     move || {
         std::fs::remove_dir_all(&directory).expect("the directory exists");
         std::fs::rename(&copy, &directory).expect("the copy exists");
     }
+}
+
+/// Waits until all threads of a child process have stopped after a pause.
+fn wait_stopped(pid: u32) {
+    let child = WaitId::Pid(Pid::from_raw(pid.cast_signed()).expect("a process ID is never 0"));
+    waitid(child, WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)
+        .expect("it is a child");
+}
+
+/// Reads a request to a node that the test plays. `None` when the client has closed the connection.
+pub(crate) fn read_request(stream: &mut BufReader<TcpStream>) -> Option<String> {
+    let mut request = String::new();
+    while !request.ends_with("\r\n\r\n") {
+        if stream.read_line(&mut request).ok()? == 0 {
+            return None;
+        }
+    }
+    let length = request.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
+    stream.take(length.unwrap_or(0)).read_to_string(&mut request).expect("a body");
+    Some(request)
 }

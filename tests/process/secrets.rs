@@ -212,7 +212,7 @@ fn term(cluster: &Cluster, node: usize) -> u64 {
 // Neither the secret nor a token is anywhere but in its own file.
 #[test]
 fn secrets_are_in_their_files_only() {
-    let (cluster, token) = guarded_node("[anonymous]\nread = ['public/']\n");
+    let (mut cluster, token) = guarded_node("[anonymous]\nread = ['public/']\n");
     let secret = read(cluster.directory().join("keva.secret"));
     let endpoint = cluster.client_address(0).to_string();
     let client = |words: &[&str]| {
@@ -224,6 +224,8 @@ fn secrets_are_in_their_files_only() {
     client(&["backup", "saved"]);
     let refused = keva(&cluster, &["put", "a", "1", "--endpoint", &endpoint]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("this needs a token"));
+    // A running node renames and removes files at any time.
+    cluster.node(0).kill();
     let mut files = vec![cluster.directory().to_owned()];
     let mut looked = 0;
     while let Some(path) = files.pop() {

@@ -149,7 +149,7 @@ fn check_damage(directory: &Path, backup: &str) {
 /// The way of an operator from an old directory to a new cluster of three nodes.
 #[test]
 fn what_earlier_versions_stored_goes_on() {
-    for name in ["4e41987", "c0db91e"] {
+    for name in ["4e41987", "c0db91e", "ecee644"] {
         let sample = Sample::read(name);
         let mut cluster = Cluster::create(&ClusterOptions::new(3));
         let (old, saved) = (cluster.directory().join("old"), cluster.directory().join("saved"));
@@ -157,6 +157,7 @@ fn what_earlier_versions_stored_goes_on() {
         let (backup, said) = save(&old, &[]).expect("it is sound");
         assert!(said.contains("these are the data up to entry") && !said.contains("newer"), "{name}: {said}");
         assert_same(&sample.saved, &backup, TIME_UNKNOWN_MS);
+        assert_eq!(first_line(&backup)["tokens"], first_line(&sample.saved)["tokens"], "{name}");
         assert!(first_line(&backup)["revision"].as_u64() >= Some(sample.revision()), "{name}");
         fs::write(&saved, &backup).expect("there is space");
         check_damage(&old, &backup);
@@ -170,13 +171,55 @@ fn what_earlier_versions_stored_goes_on() {
         assert!(code == 2 && said.contains("already"), "{name}: {said}");
         cluster.node(0).set_working_directory(&new);
         (0..3).for_each(|node| cluster.start_node(node));
-        let refusal = save(&new, &[]).expect_err("a node runs there");
-        assert!(refusal.contains("is in use by process"), "{refusal}");
+        // Not with `save`: a running node changes its files at any time.
+        let (code, _, refusal) = keva(&["backup", "--working-directory", text(&new)]);
+        assert!(code == 2 && refusal.contains("is in use by process"), "{refusal}");
         let restored = cluster.client(2).request("GET", "/v1/snapshot", &[], b"").expect("an answer").text();
         // Time goes on.
         assert_same(&restored, &backup, TIME_UNKNOWN_MS);
         let written = cluster.client(2).request("PUT", "/v1/storage/key/new", &[], b"1").expect("an answer");
         assert!(written.revision() > Some(sample.revision()), "{name}");
+    }
+}
+
+/// The tokens of the sample ecee644. `gone` was removed and `late` was replaced after the last snapshot.
+fn check_tokens(cluster: &Cluster) {
+    for (token, method, key, status) in [
+        ("keva_root", "PUT", "other", 200),
+        ("keva_web", "PUT", "app/visits/a", 200),
+        ("keva_web", "PUT", "app/name", 403),
+        ("keva_late", "GET", "app/name", 200),
+        ("keva_replaced", "GET", "app/name", 401),
+        ("keva_gone", "GET", "app/name", 401),
+    ] {
+        let header = [("Authorization", &*format!("Bearer {token}"))];
+        let answer = cluster.client(0).ask(method, &format!("/v1/storage/key/{key}"), &header, b"");
+        assert_eq!(answer.status, status, "{token} {method} {key}");
+    }
+}
+
+#[test]
+fn the_directory_and_the_backup_of_a_release_with_tokens_go_on() {
+    let sample = Sample::read("ecee644");
+    let settings = "secret_file = 'keva.secret'\n[anonymous]\nread = ['']\n";
+    let mut cluster = crate::secrets::create(&ClusterOptions::new(1).settings(settings));
+    let [old, new, saved] = ["old", "new", "saved"].map(|name| cluster.directory().join(name));
+    sample.unpack(&old);
+    fs::write(&saved, &sample.saved).expect("there is space");
+    let (code, _, said) =
+        keva(&["restore", "--working-directory", text(&new), "--node-identity", "host1", text(&saved)]);
+    assert_eq!(code, 0, "{said}");
+
+    for directory in [old, new] {
+        cluster.node(0).set_working_directory(&directory);
+        cluster.start_node(0);
+        let backup = cluster.client(0).ask("GET", "/v1/snapshot", &[], b"").text();
+        let without_ttl = |backup: &str| {
+            keys(backup).into_iter().map(|(key, ttl)| (key, ttl.is_some())).collect::<Vec<_>>()
+        };
+        assert_eq!(without_ttl(&backup), without_ttl(&sample.saved));
+        check_tokens(&cluster);
+        cluster.node(0).kill();
     }
 }
 

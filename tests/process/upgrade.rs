@@ -1,5 +1,5 @@
-//! Nodes and commands of two versions in one cluster: today's, and those of the oldest release that all later ones work with.
-//! `scripts/check.sh upgrade` builds that one, and says in `KEVA_OLDER_BIN` where it is.
+//! Nodes and commands of two versions in one cluster: today's, and those of an earlier release. `scripts/check.sh upgrade`
+//! builds each release, and says in `KEVA_OLDER_BIN` where it is.
 
 use std::fs::File;
 use std::os::unix::fs::symlink;
@@ -149,6 +149,21 @@ fn older_program() -> PathBuf {
     std::env::var_os("KEVA_OLDER_BIN").expect("scripts/check.sh upgrade sets it").into()
 }
 
+/// Whether the older program stores tokens in the cluster. c0db91e does not.
+#[cfg(feature = "tls")]
+fn older_has_tokens() -> bool {
+    Command::new(older_program()).args(["access", "--help"]).output().expect("it starts").status.success()
+}
+
+#[cfg(feature = "tls")]
+fn switch(cluster: &mut Cluster, nodes: &[usize], program: &Path) {
+    for &node in nodes {
+        stop(cluster, node);
+        cluster.node(node).set_program(program);
+        cluster.start_node(node);
+    }
+}
+
 fn start_older_nodes(settings: &str) -> Cluster {
     let mut cluster = Cluster::create(&ClusterOptions::new(3).settings(settings));
     let secret = cluster.directory().join("keva.secret");
@@ -165,6 +180,11 @@ fn start_older_nodes(settings: &str) -> Cluster {
 fn nodes_are_upgraded_one_by_one_and_go_back() {
     let (older, today) = (older_program(), NodeProcess::program());
     let mut cluster = start_older_nodes(SETTINGS);
+    #[cfg(feature = "tls")]
+    if older_has_tokens() {
+        let add = "keva access add web --write app/ --secret-file ../keva.secret --timeout 4m";
+        start(&cluster, &older, "older-stores-a-token", 0, add).finish(&cluster);
+    }
     start(&cluster, &today, "today-with-older-nodes", 0, COMMANDS).finish(&cluster);
 
     let mut jobs = Vec::new();
@@ -225,23 +245,85 @@ fn nodes_are_upgraded_one_by_one_and_go_back() {
     start(&cluster, &older, "older-asks-a-node-of-today", 1, COMMANDS).finish(&cluster);
 }
 
-/// An upgrade alone changes no format, and neither does a refused `keva access add`. The first stored token does.
 #[cfg(feature = "tls")]
 #[test]
 #[ignore = "scripts/check.sh upgrade builds the older program"]
+fn nodes_go_back_to_a_release_that_knows_their_formats() {
+    if older_has_tokens() {
+        tokens_work_in_a_mixed_cluster();
+    } else {
+        nodes_can_go_back_until_the_first_token_is_added();
+    }
+}
+
+/// Each program manages tokens while either one leads, and reads the other's access files. Nodes of both programs get the
+/// tokens from a snapshot of the other.
+#[cfg(feature = "tls")]
+fn tokens_work_in_a_mixed_cluster() {
+    use crate::access::{assert_refused, bearer, wait_accepted};
+    use support::disks::{SMALL_FILES, empty_directory, file_names, put};
+    use support::failover::make_leader;
+
+    let programs = [older_program(), NodeProcess::program()];
+    let mut cluster = start_older_nodes(&format!("{SETTINGS}{SMALL_FILES}"));
+    switch(&mut cluster, &[1], &programs[1]);
+
+    let mut refused = Vec::new();
+    for (leader, other) in [(0, 1), (1, 0)] {
+        make_leader(&cluster, leader);
+        let add = "keva access add web ../web.access --write app/ --replace --secret-file ../keva.secret --timeout 4m";
+        for (writer, reader) in [(0, 1), (1, 0)] {
+            let _ = std::fs::remove_file(cluster.directory().join("web.access"));
+            start(&cluster, &programs[writer], &format!("add-{leader}-{writer}"), other, add)
+                .finish(&cluster);
+            let token = bearer(&cluster, "web.access");
+            (0..3).for_each(|node| wait_accepted(&cluster, node, &token));
+            let put = "keva put app/a 1 --access-file ../web.access --timeout 4m";
+            start(&cluster, &programs[reader], &format!("put-{leader}-{reader}"), other, put)
+                .finish(&cluster);
+            refused.push(token);
+        }
+
+        let valid = refused.pop().expect("a token was just added");
+        let directory = cluster.node(leader).working_directory().to_owned();
+        let snapshot = || file_names(&directory).into_iter().filter(|name| name.ends_with(".snap")).max();
+        // The log keeps a margin before the newest snapshot.
+        for _ in 0..3 {
+            let before = snapshot();
+            wait_for("a snapshot", || {
+                assert_eq!(put(&mut cluster.client(leader), "filler", &"x".repeat(500_000)).status, 200);
+                snapshot().filter(|newest| Some(newest) != before.as_ref())
+            });
+        }
+        stop(&mut cluster, other);
+        empty_directory(cluster.node(other).working_directory());
+        cluster.start_node(other);
+
+        for node in 0..3 {
+            wait_accepted(&cluster, node, &valid);
+            refused.iter().for_each(|token| assert_refused(&cluster, node, token));
+        }
+        refused.push(valid);
+    }
+
+    let valid = refused.pop().expect("the last token was not replaced");
+    for program in programs.iter().rev() {
+        switch(&mut cluster, &[0, 1, 2], program);
+        for node in 0..3 {
+            wait_accepted(&cluster, node, &valid);
+            assert_refused(&cluster, node, &refused[0]);
+        }
+    }
+}
+
+/// An upgrade alone changes no format, and neither does a refused `keva access add`. The first stored token does.
+#[cfg(feature = "tls")]
 fn nodes_can_go_back_until_the_first_token_is_added() {
     use crate::access::{assert_fails, succeed};
     use support::disks::{SMALL_FILES, file_names, wait_said, write_some};
 
     let (older, today) = (older_program(), NodeProcess::program());
     let mut cluster = start_older_nodes(&format!("{SETTINGS}{SMALL_FILES}"));
-    let switch = |cluster: &mut Cluster, nodes: &[usize], program: &Path| {
-        for &node in nodes {
-            stop(cluster, node);
-            cluster.node(node).set_program(program);
-            cluster.start_node(node);
-        }
-    };
     assert_fails(&cluster, "access add web", 1, "update the nodes");
     switch(&mut cluster, &[2], &today);
     assert_fails(&cluster, "access add web", 1, "host1, host2");
