@@ -18,8 +18,7 @@ use keva::raft::members::{ADDRESS_UNKNOWN, Member};
 use keva::raft::quorum::majority;
 use keva::raft::storage::{NodeStorage, StorageError};
 use keva::raft::types::{ClusterId, NodeId};
-use keva::replica::recover::{RemainingData, look, recover};
-use keva::secrets::Keyring;
+use keva::replica::recover::{Recovered, RemainingData, look, read_state, recover, token_names};
 #[cfg(feature = "tls")]
 use keva::secrets::certificate::authority_pem;
 #[cfg(feature = "tls")]
@@ -61,7 +60,7 @@ fn run() -> Result<(), Failure> {
         Command::Help { topic } => print_help(topic.as_deref()),
         Command::Manual { command } => keva::cli::print_manual(command.as_deref()),
         Command::Completions { shell } => keva::cli::print_completions(*shell),
-        Command::Secret { file, rotate } => Keyring::write_new(file, *rotate).map_err(Failure::failed),
+        Command::Secret { file, rotate } => keva::cli::write_secret(file, *rotate),
         Command::Token(arguments) => arguments.run(),
         #[cfg(feature = "tls")]
         Command::Ca(files) => print_authority(files),
@@ -173,39 +172,62 @@ fn print_help(topic: Option<&str>) -> Result<(), Failure> {
 
 /// `keva recover`: reports what the node has, or with `--yes` makes a new cluster from its data.
 fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
-    let rng = || Rng::new(random_seed());
     let directory = DataDir::open_to_read(path).map_err(Failure::usage)?;
-    let text = if is_confirmed {
+    let (text, tokens) = if is_confirmed {
         drop(directory);
-        let directory = DataDir::open(path).map_err(Failure::usage)?;
-        let (mut storage, _) = LogStorage::open_without_repair(directory, rng()).map_err(Failure::usage)?;
-        let (own, cluster) = (storage.node_id(), ClusterId(rng().range(1, u64::MAX)));
-        let members = look(&storage).map_err(Failure::usage)?.members;
-        check_majority_is_lost(own, !storage.is_removed(), &members)?;
-        let index = recover(&mut storage, own, cluster).map_err(Failure::usage)?;
-        storage.close().map_err(Failure::failed)?;
-        format!(
-            "done: revisions continue after {index}. Start this node as usual. Empty the working directories of the other nodes \
-             before you start them. Do not run keva recover --yes on another node: that would make a second cluster"
-        )
+        make_new_cluster(path)?
     } else {
-        let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
-        let (storage, _) = LogStorage::open_without_repair(dry_run, rng()).map_err(Failure::usage)?;
-        let RemainingData { last, commit_index, members, .. } = look(&storage).map_err(Failure::usage)?;
-        check_majority_is_lost(storage.node_id(), !storage.is_removed(), &members)?;
-        let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
-        names.sort_unstable();
-        names.dedup();
-        format!(
-            "has everything up to entry {} of term {}, committed up to {commit_index}; the members were {}\n\
-             run keva recover on every remaining node, then run keva recover --yes on only one: the node with the highest \
-             term and, among those, the highest entry",
-            last.index,
-            last.term,
-            names.join(", ")
-        )
+        describe_remaining_data(directory)?
     };
-    writeln!(std::io::stdout(), "{text}").map_err(Failure::failed)
+
+    let printed = writeln!(std::io::stdout(), "{text}").map_err(Failure::failed);
+    keva::cli::warn_of_recovered_tokens(&tokens);
+    printed
+}
+
+/// Returns the message for the user, and the names of the stored tokens.
+fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
+    let directory = DataDir::open(path).map_err(Failure::usage)?;
+    let opened = LogStorage::open_without_repair(directory, Rng::new(random_seed()));
+    let (mut storage, _) = opened.map_err(Failure::usage)?;
+    let own = storage.node_id();
+    let members = look(&storage).map_err(Failure::usage)?.members;
+    check_majority_is_lost(own, !storage.is_removed(), &members)?;
+
+    let cluster = ClusterId(Rng::new(random_seed()).range(1, u64::MAX));
+    let Recovered { revision, tokens } = recover(&mut storage, own, cluster).map_err(Failure::usage)?;
+    storage.close().map_err(Failure::failed)?;
+
+    let text = format!(
+        "done: revisions continue after {revision}. Start this node as usual. Empty the working directories of the other nodes \
+         before you start them. Do not run keva recover --yes on another node: that would make a second cluster"
+    );
+    Ok((text, tokens))
+}
+
+/// Like [`make_new_cluster`], but changes nothing.
+fn describe_remaining_data(directory: DataDir) -> Result<(String, Vec<String>), Failure> {
+    let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
+    let opened = LogStorage::open_without_repair(dry_run, Rng::new(random_seed()));
+    let (storage, _) = opened.map_err(Failure::usage)?;
+    let RemainingData { last, commit_index, members } = look(&storage).map_err(Failure::usage)?;
+    check_majority_is_lost(storage.node_id(), !storage.is_removed(), &members)?;
+
+    let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+    names.sort_unstable();
+    names.dedup();
+    let text = format!(
+        "has everything up to entry {} of term {}, committed up to {commit_index}; the members were {}\n\
+         run keva recover on every remaining node, then run keva recover --yes on only one: the node with the highest \
+         term and, among those, the highest entry",
+        last.index,
+        last.term,
+        names.join(", ")
+    );
+
+    // The operator needs the term and the entry even if the keys cannot be read.
+    let tokens = read_state(&storage).map(|state| token_names(&state)).unwrap_or_default();
+    Ok((text, tokens))
 }
 
 /// Refuses to make a new cluster while the old one works, or would work if this node were started. `can_start` is false

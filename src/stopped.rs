@@ -16,7 +16,7 @@ use crate::raft::entry::EntryKind;
 use crate::raft::members::Configuration;
 use crate::raft::storage::{NodeStorage, Storage, StorageError};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId};
-use crate::replica::recover::{found, leap_from, look, read_state};
+use crate::replica::recover::{cluster_of, found, leap_from, read_state};
 use crate::secrets::TokenHash;
 use crate::storage::{DataDir, LogStorage, Salvage, StorageOptions, salvage};
 use crate::util::entropy::entropy;
@@ -45,9 +45,7 @@ impl StoppedNodes for Files {
         let effect = if is_whole { "nothing is lost with this" } else { "newer writes are lost" };
         notes.extend(damage.into_iter().map(|damage| format!("{effect}: {damage}")));
         let store = read_state(&storage).map_err(Failure::failed)?;
-        // Files of the first format name no cluster.
-        let cluster = look(&storage).ok().map(|remaining| remaining.cluster);
-        Ok(StoredKeys { snapshot: Box::new(Snapshot::begin(store, cluster)), notes })
+        Ok(StoredKeys { snapshot: Box::new(Snapshot::begin(store, cluster_of(&storage))), notes })
     }
 
     fn found(

@@ -1,4 +1,5 @@
-//! The tokens of a backup. They may have been removed since, so a restore never brings them back without naming them.
+//! The tokens of a backup or of a recovered node. They may have been removed since, so they never come back without being
+//! named.
 
 use std::io::BufRead;
 
@@ -76,5 +77,23 @@ impl SavedTokens {
                  revoke it, run keva access add root --replace --secret-file keva.secret",
             );
         }
+    }
+}
+
+/// Names the tokens that are valid after `keva recover` on a node that stores `names`.
+pub fn warn_of_recovered_tokens(names: &[String]) {
+    if !names.is_empty() {
+        warn(&format!(
+            "these tokens are valid after a recovery, as this node has them: {}. It may have missed the last changes: if you \
+             have removed or replaced one, do that again (keva access)",
+            names.join(", ")
+        ));
+    }
+    // The node may have missed even the first stored token.
+    if !names.iter().any(|name| name == ROOT) {
+        warn(
+            "this node knows of no replaced root token. If you have run keva access add root --replace, run it again after a \
+             recovery, with --secret-file keva.secret",
+        );
     }
 }

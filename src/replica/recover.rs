@@ -9,6 +9,7 @@
 
 use crate::kv::payload::Payload;
 use crate::kv::store::Store;
+use crate::limits::SNAPSHOT_PART_BYTES_MAX;
 use crate::raft::entry::{EntryKind, encode_entry};
 use crate::raft::members::{Configuration, Member, configuration_entry};
 use crate::raft::storage::{NodeStorage, SnapshotMeta, SnapshotProgress, Storage, StorageError};
@@ -25,10 +26,23 @@ pub struct RemainingData {
     pub last: EntryId,
     /// The log is known to be committed at least up to this index.
     pub commit_index: Index,
-    /// The ID of the old cluster.
-    pub cluster: ClusterId,
     /// The members of the old cluster.
     pub members: Vec<Member>,
+}
+
+/// A cluster that [`recover`] has made.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Recovered {
+    /// New revisions begin after this one.
+    pub revision: Index,
+    /// See [`token_names`].
+    pub tokens: Vec<String>,
+}
+
+/// The names of the stored tokens. A node that was behind may have some that the cluster had removed.
+#[must_use]
+pub fn token_names(state: &Store) -> Vec<String> {
+    state.tokens().iter().map(|(_, token)| token.name.clone()).collect()
 }
 
 /// Reads what the node has, without changing anything.
@@ -37,19 +51,23 @@ pub struct RemainingData {
 /// When the storage cannot be read, or the node never belonged to a cluster.
 pub fn look(storage: &impl Storage) -> Result<RemainingData, StorageError> {
     let index = storage.last_index();
-    let configuration = members_of(storage)?;
+    let members = members_of(storage)?.members().to_vec();
     let snapshot = storage.snapshot().unwrap_or_default();
     let commit_index = storage.hard_state().commit_index.max(snapshot.last.index);
     Ok(RemainingData {
         last: EntryId::new(storage.term(index).unwrap_or_default(), index),
         commit_index,
-        cluster: configuration.cluster,
-        members: configuration.members().to_vec(),
+        members,
     })
 }
 
-/// Makes the node `own` the only member of a new cluster with all its data. Returns the revision after which the new
-/// ones begin.
+/// The cluster that the data belongs to. `None` if the files do not say, as those of the first format.
+#[must_use]
+pub fn cluster_of(storage: &impl Storage) -> Option<ClusterId> {
+    members_of(storage).ok().map(|configuration| configuration.cluster)
+}
+
+/// Makes the node `own` the only member of a new cluster with all its data.
 ///
 /// # Errors
 /// As [`look`], and when the disk fails or has no space. Nothing has changed then.
@@ -57,7 +75,7 @@ pub fn recover(
     storage: &mut impl NodeStorage,
     own: NodeId,
     cluster: ClusterId,
-) -> Result<Index, StorageError> {
+) -> Result<Recovered, StorageError> {
     let old = members_of(storage)?;
     let Some(own) = old.get(own) else {
         return Err(refused("this node does not belong to a cluster yet, so it has nothing to recover"));
@@ -67,7 +85,8 @@ pub fn recover(
     (configuration.cluster, configuration.before) = (cluster, Some(old.cluster));
     let mut state = read_state(storage)?;
     state.skip_to(leap_from(storage.last_index()));
-    found(storage, &configuration, state)
+    let tokens = token_names(&state);
+    Ok(Recovered { revision: found(storage, &configuration, state)?, tokens })
 }
 
 /// A revision above all that a cluster can have issued, given one of its latest revisions.
@@ -86,16 +105,26 @@ pub fn found(
     mut state: Store,
 ) -> Result<Index, StorageError> {
     let last = EntryId::new(storage.hard_state().term.next(), state.applied_index());
-    let mut content = Vec::new();
-    encode_entry(last, EntryKind::Configuration, &configuration.encode(), &mut content);
-    state.begin_snapshot();
-    while !state.write_snapshot(&mut content, usize::MAX) {}
-    let snapshot = SnapshotMeta { last, bytes: content.len() as u64, crc: crc32c::crc32c(&content) };
+    let mut part = Vec::new();
+    encode_entry(last, EntryKind::Configuration, &configuration.encode(), &mut part);
+    let bytes = part.len() as u64 + state.begin_snapshot();
+
     storage.set_hard_state(HardState { term: last.term, vote: None, ..storage.hard_state() })?;
-    if !storage.begin_snapshot(last, snapshot.bytes)? {
+    if !storage.begin_snapshot(last, bytes)? {
         return Err(refused("the disk has no space for a snapshot of all data; make space, and try again"));
     }
-    storage.append_snapshot(&content)?;
+
+    // The whole snapshot in memory would double what the host needs.
+    let mut crc = 0;
+    let mut is_complete = false;
+    while !is_complete {
+        is_complete = state.write_snapshot(&mut part, SNAPSHOT_PART_BYTES_MAX);
+        crc = crc32c::crc32c_append(crc, &part);
+        storage.append_snapshot(&part)?;
+        part.clear();
+    }
+
+    let snapshot = SnapshotMeta { last, bytes, crc };
     loop {
         match storage.finish_snapshot(Some(snapshot))? {
             SnapshotProgress::Done(_) => break,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use keva::cli::{SavedToken, StoppedNodes as _};
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::raft::entry::{Entry, EntryKind, encode_entry};
@@ -9,7 +10,8 @@ use keva::raft::members::{Configuration, configuration_entry};
 use keva::raft::storage::{NodeStorage as _, Storage, StorageError};
 use keva::raft::types::{ClusterId, EntryId, HardState, Incarnation, Index, NodeId, Term};
 use keva::replica::recover::{RECOVERY_LEAP, RemainingData, look, recover};
-use keva::storage::LogStorage;
+use keva::stopped::Files;
+use keva::storage::{LogStorage, open_single_node};
 use keva::util::rng::Rng;
 use keva::util::time::LogicalTime;
 
@@ -104,4 +106,24 @@ fn a_removal_is_remembered() {
     assert!(storage.is_removed());
     recover(&mut storage, own, NEW).unwrap();
     assert!(!storage.is_removed());
+}
+
+/// The level keeps nodes that do not know tokens out of the cluster. Without tokens, they may join.
+#[test]
+fn a_cluster_from_a_backup_has_the_level_that_its_tokens_need() {
+    for (count, level) in [(0, 1), (1, 2), (2, 2)] {
+        let token = |number: u8| SavedToken {
+            name: format!("token{number}"),
+            sha256: format!("{number:064}"),
+            read: Vec::new(),
+            write: Vec::new(),
+        };
+        let tokens: Vec<SavedToken> = (0..count).map(token).collect();
+        let directory = tempfile::tempdir().unwrap();
+        Files.found(directory.path(), Some("host1"), 1, &tokens, &mut std::iter::empty()).unwrap();
+
+        let storage = open_single_node(directory.path()).unwrap();
+        let entry = configuration_entry(&storage, storage.last_index()).unwrap().unwrap();
+        assert_eq!(Configuration::decode(entry.payload()).unwrap().level, level, "{count} tokens");
+    }
 }

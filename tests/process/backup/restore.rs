@@ -1,13 +1,14 @@
 //! `keva restore` into a new cluster whose revisions are behind, and into a cluster that is in use.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufReader, Write as _};
 use std::net::TcpListener;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
-use crate::program::{keva, outcome, write};
-use support::cluster::Cluster;
+use crate::program::{keva, outcome, read_request, write};
+use support::cluster::{Cluster, ClusterOptions};
 use support::disks::put;
 use support::http_client::Connection;
+use support::node_process::NodeProcess;
 
 /// Writes the backup `saved`, as an earlier release would have.
 fn write_backup(cluster: &Cluster, revision: u64, lines: &[&str]) {
@@ -184,15 +185,21 @@ fn a_lock_that_is_taken_during_the_restore_stays() {
     assert_eq!(["a", "lock", "z"].map(|key| value(&cluster, key)), ["old", "new", "old"]);
 }
 
-/// `None` when the client has closed the connection.
-fn read_request(stream: &mut BufReader<std::net::TcpStream>) -> Option<String> {
-    let mut request = String::new();
-    while !request.ends_with("\r\n\r\n") {
-        if stream.read_line(&mut request).expect("a request") == 0 {
-            return None;
-        }
-    }
-    let length = request.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
-    stream.take(length.unwrap_or(0)).read_to_string(&mut request).expect("a body");
-    Some(request)
+/// The limit is half as much again as the data, with some MiB for the program.
+#[test]
+fn a_new_cluster_is_made_with_little_more_memory_than_its_data() {
+    const DATA_MIB: usize = 32;
+    let cluster = Cluster::create(&ClusterOptions::new(1));
+    let value = "v".repeat(64 << 10);
+    let lines: Vec<String> =
+        (0..16 * DATA_MIB).map(|key| format!(r#"{{"put":"{key}","value":"{value}"}}"#)).collect();
+    write_backup(&cluster, 1, &lines.iter().map(String::as_str).collect::<Vec<&str>>());
+
+    let limit_kib = (DATA_MIB * 3 / 2 + 8) << 10;
+    let script =
+        format!("ulimit -d {limit_kib}; exec \"$0\" restore --working-directory new --node-identity a saved");
+    let mut command = Command::new("sh");
+    command.args(["-c", &script]).arg(NodeProcess::program()).current_dir(cluster.directory());
+    let output = command.output().expect("there is a shell");
+    assert!(output.status.success(), "{output:?}");
 }
