@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::sync::{Mutex, PoisonError, RwLock};
+use std::sync::{LazyLock, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use env_logger::Builder;
@@ -18,6 +18,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::limits::{FINAL_MESSAGE_MS_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_PER_MINUTE_MAX, MEMBERS_MAX};
+use crate::util::text::for_terminal;
 
 /// Replaces the end of a line that is too long.
 const CLIPPED_END: &[u8] = b"...\n";
@@ -74,7 +75,6 @@ pub fn set_names(names: Vec<(String, String)>) {
 /// # Panics
 /// If logging was already started.
 pub fn start(mut builder: Builder) {
-    let has_time = !is_journal();
     let (start, quota) = (Instant::now(), Mutex::new(LineQuota::default()));
     builder
         .format(move |line, record| {
@@ -83,7 +83,8 @@ pub fn start(mut builder: Builder) {
             let permit = |site| quota.lock().expect("no thread panics here").permit(start.elapsed(), site);
             let Some(end) = site.map_or(Some(""), permit) else { return Ok(()) };
             let target = record.target().strip_prefix("keva::").unwrap_or(record.target());
-            if has_time {
+            write!(line, "{}", priority(record.level()))?;
+            if !*IS_JOURNAL {
                 write!(line, "{} ", line.timestamp_millis())?;
             }
             writeln!(line, "{:<5} {target}: {}{end}", record.level(), readable(record.args().to_string()))
@@ -94,10 +95,11 @@ pub fn start(mut builder: Builder) {
     std::panic::set_hook(Box::new(move |panic| {
         // The default hook would block on a full pipe, and a blocked process looks alive to its peers.
         let mut writer = LineWriter::new(standard_error());
-        writer.put(format!("keva stops: {}\n", readable(panic.to_string().replace(":\n", ": "))).as_bytes());
+        let reason = readable(panic.to_string().replace(":\n", ": "));
+        writer.put(message(Level::Error, &format!("keva stops: {reason}")).as_bytes());
         let backtrace = std::backtrace::Backtrace::capture();
         if backtrace.status() == std::backtrace::BacktraceStatus::Captured {
-            backtrace.to_string().split_inclusive('\n').for_each(|line| writer.put(line.as_bytes()));
+            backtrace.to_string().lines().for_each(|line| writer.put(message(Level::Error, line).as_bytes()));
         }
     }));
 }
@@ -109,10 +111,33 @@ fn readable(text: String) -> String {
 
 /// Whether standard error is the systemd journal, which adds its own timestamps. `JOURNAL_STREAM` then holds its device and
 /// inode.
-fn is_journal() -> bool {
+static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     let stream = std::env::var("JOURNAL_STREAM");
     let own = rustix::fs::fstat(io::stderr()).map(|stat| format!("{}:{}", stat.st_dev, stat.st_ino));
     own.is_ok_and(|own| stream.as_ref() == Ok(&own))
+});
+
+/// The prefix from which the journal takes the priority of a line: sd-daemon(3). Empty for any other output.
+fn priority(level: Level) -> &'static str {
+    if !*IS_JOURNAL {
+        return "";
+    }
+    match level {
+        Level::Error => "<3>",
+        Level::Warn => "<4>",
+        Level::Info => "<6>",
+        Level::Debug | Level::Trace => "<7>",
+    }
+}
+
+/// Text for standard error that is not a log record. It may quote keys, which must not control a terminal.
+fn message(level: Level, text: &str) -> String {
+    for_terminal(text).split('\n').flat_map(|line| [priority(level), line, "\n"]).collect()
+}
+
+/// Writes a warning of a client command, which may wait for its reader. Write errors are ignored.
+pub fn write_warning(text: &str) {
+    let _ = io::stderr().write_all(message(Level::Warn, text).as_bytes());
 }
 
 /// Replaces node IDs with identities. The protocol layers know only the IDs.
@@ -144,7 +169,7 @@ impl LineQuota {
 pub fn write_final_message(text: &str) {
     let mut writer = LineWriter::new(standard_error());
     writer.timeout = Duration::from_millis(FINAL_MESSAGE_MS_MAX);
-    writer.put(format!("{text}\n").as_bytes());
+    writer.put(message(Level::Error, text).as_bytes());
 }
 
 /// Writes whole lines without blocking.
@@ -169,8 +194,8 @@ impl<F: AsFd> LineWriter<F> {
             self.is_torn = !self.try_write(b"\n");
         }
         if self.dropped > 0 && !self.is_torn {
-            let report = format!("{} log lines dropped, because standard error was not read\n", self.dropped);
-            if self.try_write(report.as_bytes()) {
+            let report = format!("{} log lines dropped, because standard error was not read", self.dropped);
+            if self.try_write(message(Level::Warn, &report).as_bytes()) {
                 self.dropped = 0;
             }
         }

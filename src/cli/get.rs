@@ -11,8 +11,9 @@ use crate::cli::client::Client;
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::keys::each_page;
-use crate::cli::output::{print, print_line};
+use crate::cli::output::{print, print_json, print_line};
 use crate::cli::request::{KEYS_PATH, Request, key_path};
+use crate::util::text::for_terminal;
 
 /// The arguments of `keva get`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -48,7 +49,9 @@ impl Get {
         let Some(key) = &self.key else {
             let request = Request::get(KEYS_PATH).prefix(self.prefix.as_ref());
             return each_page(&mut client, request.flag("values").consistency(self.stale), |page| {
-                print(page.keys.iter().map(|key: &Value| format!("{key}\n")).collect::<String>().as_bytes())
+                print_json(
+                    page.keys.iter().map(|key: &Value| format!("{key}\n")).collect::<String>().as_bytes(),
+                )
             });
         };
         let request = Request::get(&key_path(key)).consistency(self.stale);
@@ -58,10 +61,10 @@ impl Get {
         };
         match (reply.head.status, reply.head.header("etag")) {
             (200, Some(etag)) if self.revision => print_line(etag.trim_matches('"')),
-            (200, _) => print_value(reply.body),
+            (200, _) => print_value(&reply.body),
             // Other servers send 204 too, but without this header.
             (204, _) if self.default.is_some() && reply.head.header("keva-revision").is_some() => {
-                print_value(self.default.clone().unwrap_or_default().into_bytes())
+                print_value(self.default.as_deref().unwrap_or_default().as_bytes())
             }
             (204, _) => Err(Failure::failed(format!("there is no key \"{key}\""))),
             _ => Err(reply.into_failure()),
@@ -69,10 +72,12 @@ impl Get {
     }
 }
 
-/// Prints a value unchanged. On a terminal, adds a newline so that the prompt starts on its own line.
-fn print_value(mut value: Vec<u8>) -> Result<(), Failure> {
-    if stdout().is_terminal() && !value.ends_with(b"\n") {
-        value.push(b'\n');
+/// Prints a value unchanged. A terminal gets it without control characters, and with a newline so that the prompt starts on
+/// its own line.
+fn print_value(value: &[u8]) -> Result<(), Failure> {
+    if !stdout().is_terminal() {
+        return print(value);
     }
-    print(&value)
+    let text = for_terminal(&String::from_utf8_lossy(value));
+    print_line(text.strip_suffix('\n').unwrap_or(&text))
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::cli::output::print;
+use crate::cli::output::{print, print_json};
 use crate::cli::request::{KEYS_PATH, Request};
 
 /// The arguments of `keva keys`.
@@ -71,7 +71,7 @@ impl Keys {
             return print(&client.execute(&request.flag("count"))?.body);
         }
         if self.json {
-            return print_json(&mut client, request);
+            return print_listing(&mut client, request);
         }
         let mut left_out = 0;
         each_page(&mut client, request, |page| {
@@ -114,7 +114,7 @@ impl Keys {
 
 /// Prints a listing as one JSON object. It has the revision of the first page, so a watch from there misses no change. After
 /// a failure the object stays open, so that a part of the keys cannot be mistaken for all of them.
-fn print_json(client: &mut Client, request: Request) -> Result<(), Failure> {
+fn print_listing(client: &mut Client, request: Request) -> Result<(), Failure> {
     let (mut has_begun, mut separator) = (false, "");
     each_page(client, request, |page: PageJson<Value>| {
         let mut text =
@@ -122,15 +122,9 @@ fn print_json(client: &mut Client, request: Request) -> Result<(), Failure> {
         has_begun = true;
         for key in page.keys {
             text += std::mem::replace(&mut separator, ",");
-            for character in key.to_string().chars() {
-                // JSON allows the control characters from U+007F on unescaped, but a terminal may obey them.
-                match character.is_control() {
-                    true => text += &format!("\\u{:04x}", u32::from(character)),
-                    false => text.push(character),
-                }
-            }
+            text += &key.to_string();
         }
-        print(text.as_bytes())
+        print_json(text.as_bytes())
     })?;
     print(b"],\"next\":null}\n")
 }

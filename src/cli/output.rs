@@ -2,12 +2,15 @@
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind, IsTerminal as _, Write};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::{env, process, thread};
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
 
 use crate::cli::failure::Failure;
+use crate::logging::write_warning;
 
 /// Writes bytes to standard output and flushes them.
 ///
@@ -24,6 +27,25 @@ pub(super) fn print(bytes: &[u8]) -> Result<(), Failure> {
 /// Like [`print()`], with a newline.
 pub(super) fn print_line(line: impl Display) -> Result<(), Failure> {
     print(format!("{line}\n").as_bytes())
+}
+
+/// Prints JSON with the same meaning, but without characters that control a terminal.
+pub(super) fn print_json(json: &[u8]) -> Result<(), Failure> {
+    print(&escape_json(json))
+}
+
+/// JSON allows the control characters from U+007F on unescaped, but a terminal may obey them. In valid JSON they occur only
+/// in strings, and no other control character but whitespace occurs at all.
+pub(super) fn escape_json(json: &[u8]) -> Vec<u8> {
+    let mut escaped = String::with_capacity(json.len());
+    for character in String::from_utf8_lossy(json).chars() {
+        if character.is_control() && !matches!(character, '\t' | '\n' | '\r') {
+            escaped += &format!("\\u{:04x}", u32::from(character));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped.into_bytes()
 }
 
 /// Whether standard output is a terminal that shows colours, and the user has not turned them off (<https://no-color.org>).
@@ -48,5 +70,16 @@ pub(super) fn exit_when_output_closes() {
 
 /// Prints a warning to standard error. Write errors are ignored.
 pub(super) fn warn(line: &str) {
-    let _ = writeln!(io::stderr(), "keva: {line}");
+    write_warning(&format!("keva: {line}"));
+}
+
+/// Warns if other users can read a file that was just created for its owner alone.
+pub(super) fn warn_unless_private(path: &Path) {
+    if path.metadata().is_ok_and(|metadata| metadata.mode() & 0o044 != 0) {
+        warn(&format!(
+            "other users can read {}, because it could not be made private there; protect it in another way, or move it \
+             and run chmod 600",
+            path.display()
+        ));
+    }
 }

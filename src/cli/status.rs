@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::cli::output::{has_colours, print};
+use crate::cli::output::{has_colours, print, print_json};
 use crate::cli::request::Request;
 use crate::config::host_and_port;
 
@@ -117,7 +117,8 @@ impl Status {
         cluster.notes = own_notes;
         cluster.add_problems(own_problems);
         // A closed output must not hide a failure of the cluster.
-        let printed = print(&if self.json { json } else { describe(&cluster, has_colours()).into_bytes() });
+        let printed =
+            if self.json { print_json(&json) } else { print(describe(&cluster, has_colours()).as_bytes()) };
         let is_good_enough = cluster.problems.is_empty() || !self.strict;
         let failure = match ready {
             Ok(reply) if !reply.is_success() => reply.into_failure(),

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::input::read_input;
-use crate::cli::output::print;
+use crate::cli::output::print_json;
 use crate::cli::request::{Request, TXN_PATH};
 
 /// The arguments of `keva txn`.
@@ -38,7 +38,7 @@ impl Txn {
         let transaction = read_input(self.file.as_deref())?;
         let reply = client.execute(&Request::write("POST", TXN_PATH, transaction))?;
         let OutcomeJson { succeeded } = reply.parse()?;
-        let printed = print(&reply.body);
+        let printed = print_json(&reply.body);
         // A closed output must not hide a failed condition.
         if succeeded { printed } else { Err(Failure::failed("a condition does not hold: \"else\" was done")) }
     }

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::input::memory_file;
-use crate::cli::output::{exit_when_output_closes, print, warn};
+use crate::cli::output::{exit_when_output_closes, print_json, warn};
 use crate::cli::request::{KEYS_PATH, Request, key_path};
 use crate::cli::running_command::RunningCommand;
 use crate::cli::signals::Signals;
@@ -90,7 +90,7 @@ impl Watch {
             let missing = || Failure::failed("the reply has no revision; is this Keva?");
             progress.begin(head.number("keva-revision").ok_or_else(missing)?);
             follow(connection, &mut progress, |line| {
-                if has_command { self.handle(line, &mut last, signals) } else { print(line) }
+                if has_command { self.handle(line, &mut last, signals) } else { print_json(line) }
             })?;
             client.fail_over();
         }

@@ -1,4 +1,4 @@
-//! Decodes text files in the encodings that editors use.
+//! Decodes text files in the encodings that editors use, and makes text safe for a terminal.
 
 use std::borrow::Cow;
 
@@ -21,6 +21,20 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
     let text = decode_characters(bytes)?;
     let has_foreign_ends = text.contains('\r') && !text.contains('\n');
     Ok(if has_foreign_ends { text.replace('\r', "\n").into() } else { text })
+}
+
+/// Escapes the characters that could control a terminal. Tabs and line ends stay.
+#[must_use]
+pub fn for_terminal(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.replace("\r\n", "\n").chars() {
+        if character.is_control() && !matches!(character, '\t' | '\n') {
+            shown.extend(character.escape_default());
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
 }
 
 fn decode_characters(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {

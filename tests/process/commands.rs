@@ -110,6 +110,31 @@ fn commands_do_what_a_shell_expects() {
     status(&mut cluster, &shell);
 }
 
+/// No command passes a control character of a key or a value on to a terminal. JSON keeps its meaning.
+fn control_characters(shell: &Shell, cluster: &Cluster) {
+    let text = "\u{9b}2J\u{7f}\x1b[1m";
+    shell.run(&["put", "control", text]);
+    let transaction = cluster.directory().join("control.json");
+    std::fs::write(&transaction, r#"{"then":[{"get":"control"}]}"#).expect("there is space");
+
+    for (words, pointer) in [
+        ("get --prefix control", Some("/value")),
+        (&format!("txn {}", transaction.display()), Some("/results/0/value")),
+        ("watch control --since 0 | sed -n '/\"put\"/{p;q}'", Some("/value")),
+        ("get control", None),
+        ("get \"$(printf 'missing\\033[2J')\"", None),
+    ] {
+        let shown = shell.in_terminal(words, &[]);
+        assert!(shown.contains("2J") && !shown.trim_end().contains(char::is_control), "{words}: {shown:?}");
+        if let Some(pointer) = pointer {
+            let json: Value = serde_json::from_str(&shown).expect("JSON");
+            assert_eq!(json.pointer(pointer), Some(&text.into()), "{words}");
+        }
+    }
+    assert_eq!(shell.run(&["get", "control"]), text);
+    shell.run(&["delete", "control"]);
+}
+
 fn values(shell: &Shell, directory: &std::path::Path) {
     let long: Vec<u8> =
         (0..1 << 20).map(|number: u32| (number.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
@@ -270,6 +295,7 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
     assert_eq!(shell.in_terminal("keys escape/", &[]), "escape/?[2J\n");
     shell.run(&["put", "escape/\u{9b}2J", "x"]);
     assert!(shell.in_terminal("keys --json escape/", &[]).contains(r#""escape/\u009b2J""#));
+    control_characters(shell, cluster);
     // The time to live may pass between two listings.
     shell.run(&["put", "odd/line\nodd/", "x"]);
     let json: Value = serde_json::from_str(&shell.run(&["keys", "--json", "odd/"])).expect("JSON");

@@ -328,3 +328,26 @@ fn check_all(cluster: &Cluster, writers: [Writer; 3]) {
         assert_none_there(&mut client, &seen.failed_writes);
     }
 }
+
+// ---- the journal --------------------------------------------------------------------------------------------------
+
+#[test]
+fn lines_for_the_journal_have_their_priority() {
+    let mut cluster = create(&ClusterOptions::new(1).settings(SETTINGS));
+    // This causes a warning.
+    run(&["chmod", "644", cluster.directory().join("keva.secret").to_str().expect("text")]);
+    let script = "export JOURNAL_STREAM=$(stat -L -c %d:%i /proc/$$/fd/2); exec \"$@\"";
+    cluster.node(0).set_launcher(["sh", "-c", script, "sh"].map(String::from).into());
+    cluster.start_node(0);
+    cluster.node(0).kill();
+
+    write(cluster.directory().join("keva.toml"), "nonsense");
+    cluster.node(0).start();
+    cluster.node(0).wait_exit();
+
+    let log = cluster.node(0).log_since(0);
+    for start in ["<6>INFO ", "<4>WARN ", "<3>keva: "] {
+        assert!(log.lines().any(|line| line.starts_with(start)), "{start} {log}");
+    }
+    assert!(log.lines().all(|line| line.starts_with('<')), "{log}");
+}
