@@ -10,12 +10,13 @@ use serde_json::json;
 use crate::cli::client::{Client, ClientOptions};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::failure::Failure;
-use crate::cli::output::{print, print_line, warn};
+use crate::cli::founding::fetch_after_founding;
+use crate::cli::output::{print, print_json, print_line, warn};
 use crate::cli::pending_file::PendingFile;
 use crate::cli::request::Request;
-use crate::cli::token::{ClusterFiles, RightsOptions, is_derived_root, pins};
+use crate::cli::token::{ClusterFiles, RightsOptions, is_derived_root, pins, warn_of_readers};
 use crate::config::{ROOT, check_identity};
-use crate::secrets::{AccessFile, Keyring, Pin, Token, is_public};
+use crate::secrets::{AccessFile, Keyring, Pin, Token};
 
 const ACCESS_PATH: &str = "/v1/access";
 /// The status for a missing or unknown token.
@@ -129,7 +130,7 @@ impl Access {
             AccessCommand::Add(add) => add.run(credentials, options),
             AccessCommand::List { json } => {
                 let (_, tokens, body) = credentials.log_in(options)?;
-                print(&if *json { body } else { table(&tokens).into_bytes() })
+                if *json { print_json(&body) } else { print(table(&tokens).as_bytes()) }
             }
             AccessCommand::Remove { name } => {
                 let request = Request::delete(&token_path(name)?);
@@ -176,7 +177,7 @@ impl Credentials {
             self.tokens.iter().map(|it| AccessFile { token: it.clone(), pins: self.pins.clone() });
         loop {
             let mut client = Client::with_access(options, files.next().as_ref())?;
-            let reply = client.fetch(&Request::get(ACCESS_PATH))?;
+            let reply = fetch_after_founding(&mut client, &Request::get(ACCESS_PATH))?;
             match reply.head.status {
                 200 => return Ok((client, reply.parse::<ListJson>()?.tokens, reply.body)),
                 UNAUTHORIZED if files.len() > 0 => {}
@@ -237,10 +238,8 @@ impl Add {
         if let Some(lost) = known.filter(|_| name != ROOT).and_then(|it| it.rights_beyond(read, write)) {
             warn(&format!("the token {name} loses its right to {lost}; to keep a right, repeat its option"));
         }
+        warn_of_readers(&path, old.is_none());
         let shown = path.display();
-        if is_public(&path).unwrap_or(false) {
-            warn(&format!("all users of this host can read {shown}; restrict it with chmod o-r"));
-        }
         print_line(format!("{verb} the token {name}, which {}; wrote {shown}", describe(name, read, write)))
     }
 

@@ -3,27 +3,24 @@
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, IsTerminal as _, Read, Write};
 use std::num::NonZeroUsize;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use rustix::fs::OFlags;
-use rustix::process::geteuid;
+use rustix::fs::{Access, access};
 
-use crate::cli::backup_directory::{TEMP_NAME, next_path, prune};
+use crate::cli::backup_directory::{TEMP_NAME, is_first, next_path, prune};
+use crate::cli::backup_temp::{busy, create_temp};
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::cli::output::{print_line, warn};
+use crate::cli::output::{escape_json, print_line, warn, warn_unless_private};
 use crate::cli::progress::Progress;
-use crate::cli::request::Request;
+use crate::cli::request::{Request, random_name};
 use crate::cli::signals::Signals;
 use crate::cli::snapshot_file::{Line, SnapshotFile};
 use crate::cli::stopped_node::{StoppedNodes, StoredKeys};
-use crate::util::files::{sync_name, with_suffix};
+use crate::util::files::{has_name, replace, sync, with_suffix};
 
-/// Only the owner may read a backup, as with the nodes' data directories.
-const MODE: u32 = 0o600;
 /// A working node never pauses this long while it sends a snapshot.
 const SILENCE: Duration = Duration::from_secs(30);
 
@@ -113,10 +110,11 @@ impl Backup {
         match self.file.as_deref().filter(|path| *path != Path::new("-")) {
             // A closed pipe is an error here. The reader's failure may go unnoticed, and half a backup is useless.
             None => {
-                if io::stdout().is_terminal() {
+                let is_terminal = io::stdout().is_terminal();
+                if is_terminal {
                     snapshot.progress = Progress::default();
                 }
-                copy(&mut snapshot, io::stdout().lock(), |error| {
+                copy(&mut snapshot, io::stdout().lock(), is_terminal, |error| {
                     Failure::failed(format!("cannot write to standard output: {error}"))
                 })
             }
@@ -127,12 +125,14 @@ impl Backup {
             // Write into a device or a pipe. Replacing it with a file would break other programs on the host.
             Some(path) if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) => {
                 let failure = |error| Failure::cannot_write(path, &error);
-                copy(&mut snapshot, File::create(path).map_err(failure)?, failure)
+                let device = File::create(path).map_err(failure)?;
+                copy(&mut snapshot, &device, device.is_terminal(), failure)
             }
             Some(path) => {
                 // Replace the target of a symbolic link, not the link.
                 let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf());
-                let (_, keys) = save(&with_suffix(&path, ".part"), || Ok((snapshot, path)), signals)?;
+                let (path, keys) = save(&temp_path(&path), || Ok((snapshot, path)), signals)?;
+                warn_unless_private(&path);
                 print_line(keys)
             }
         }
@@ -157,6 +157,10 @@ impl Backup {
         // Both happen under the lock, so that a higher number always has a later snapshot.
         let begin = || Ok((open()?, next_path(directory)?));
         let (path, keys) = save(&directory.join(TEMP_NAME), begin, signals)?;
+        // Cron would mail this every night.
+        if !self.is_quiet() || is_first(&path) {
+            warn_unless_private(&path);
+        }
         let removed = prune(directory, &path, keep)?;
         if self.is_quiet() {
             return Ok(());
@@ -164,6 +168,15 @@ impl Backup {
         print_line(format!("saved {keys} {} in {}", if keys == 1 { "key" } else { "keys" }, path.display()))?;
         removed.iter().try_for_each(|path| print_line(format!("removed {}", path.display())))
     }
+}
+
+/// Where the backup for `path` is written first: beside it, unless this user may write the file but not its directory.
+fn temp_path(path: &Path) -> PathBuf {
+    let is_writable = |path: &Path| access(path, Access::WRITE_OK).is_ok();
+    if is_writable(path) && !path.parent().is_some_and(is_writable) {
+        return std::env::temp_dir().join(format!("keva-backup-{}.part", random_name()));
+    }
+    with_suffix(path, ".part")
 }
 
 /// Locks `temp`, and writes the snapshot from `begin` to it. Renames it to the path from `begin` once it is complete,
@@ -180,55 +193,36 @@ fn save<R: BufRead>(
         )),
         _ => Failure::cannot_write(temp, &error),
     };
-    let file = signals.create_temp(temp, open_temp).map_err(failure)?;
+    let file = signals.create_temp(temp, create_temp).map_err(failure)?;
     let written = begin().and_then(|(mut snapshot, path)| {
-        copy(&mut snapshot, &file, failure)?;
-        file.sync_all().map_err(failure)?;
+        copy(&mut snapshot, &file, false, failure)?;
+        sync(&file).map_err(failure)?;
         Ok((path, snapshot.keys.unwrap_or_default()))
     });
+
     // After the rename, a file of this name belongs to another run, and must not be removed.
     signals.forget_temp();
-    let renamed = written.and_then(|saved| fs::rename(temp, &saved.0).map(|()| saved).map_err(failure));
-    let (path, keys) = renamed.inspect_err(|_| {
+    // On a file system without locks, a second run takes the name over.
+    if !has_name(&file, temp) {
+        return Err(failure(busy()));
+    }
+    let saved = written.and_then(|(path, keys)| {
+        replace(temp, &path).map_err(|error| Failure::cannot_write(&path, &error))?;
+        Ok((path, keys))
+    });
+
+    if saved.is_err() && has_name(&file, temp) {
         // A partial backup is useless.
         let _ = fs::remove_file(temp);
-    })?;
-    sync_name(&path).map_err(|error| Failure::cannot_write(&path, &error))?;
-    Ok((path, keys))
-}
-
-/// Opens the temporary file exclusively. Two writers would corrupt it.
-fn open_temp(temp: &Path) -> io::Result<File> {
-    let file = match File::options().write(true).create_new(true).mode(MODE).open(temp) {
-        // An earlier run was killed. Or another user created the file, to read the backup or to make it overwrite a linked
-        // file.
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
-            let file = File::options().write(true).custom_flags(flags).open(temp)?;
-            let metadata = file.metadata()?;
-            if metadata.uid() != geteuid().as_raw() || metadata.nlink() != 1 {
-                let problem = "another user created this file; remove it, or use a directory of your own";
-                return Err(io::Error::other(problem));
-            }
-            file
-        }
-        result => result?,
-    };
-    // Another backup may have just finished, so that the open file is its renamed result.
-    let inode = file.metadata()?.ino();
-    if file.try_lock().is_err() || !fs::metadata(temp).is_ok_and(|named| named.ino() == inode) {
-        return Err(io::Error::other("another keva backup is writing it; try again when that has finished"));
     }
-    file.set_len(0)?;
-    // A file that already existed may have other permissions.
-    file.set_permissions(fs::Permissions::from_mode(MODE))?;
-    Ok(file)
+    saved
 }
 
-/// Copies the snapshot line by line, and verifies it.
+/// Copies the snapshot line by line, and verifies it. Escapes would break the checksum, so only a terminal gets them.
 fn copy<R: BufRead>(
     snapshot: &mut SnapshotFile<R>,
     output: impl Write,
+    is_terminal: bool,
     failure: impl Fn(io::Error) -> Failure,
 ) -> Result<(), Failure> {
     let (mut output, mut line) = (BufWriter::new(output), Vec::new());
@@ -236,6 +230,9 @@ fn copy<R: BufRead>(
         let kind = snapshot.read_line(&mut line).map_err(|reason| {
             Failure::failed(format!("the snapshot from the node is incomplete: {reason}; try again"))
         })?;
+        if is_terminal {
+            line = escape_json(&line);
+        }
         output.write_all(&line).map_err(&failure)?;
         if kind == Line::Last {
             return output.flush().map_err(&failure);

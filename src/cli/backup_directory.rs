@@ -106,6 +106,11 @@ pub(super) fn next_path(directory: &Path) -> Result<PathBuf, Failure> {
     Ok(directory.join(name(number, SystemTime::now())))
 }
 
+/// Whether this is the first backup that its directory got.
+pub(super) fn is_first(path: &Path) -> bool {
+    number_of(path) == Some(1)
+}
+
 /// Removes old backups after `new` was synced, and returns their paths. Backups after `new` belong to a later run, and are
 /// left to it.
 pub(super) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<Vec<PathBuf>, Failure> {

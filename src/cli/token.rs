@@ -1,14 +1,15 @@
 //! `keva token`: creates an access file without asking the cluster. `keva access` shares its options.
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
 use crate::cli::failure::Failure;
-use crate::cli::output::warn;
+use crate::cli::output::{warn, warn_unless_private};
 use crate::config::{Config, ROOT, TokenSettings, pattern_hint};
-use crate::secrets::{AccessFile, Keyring, Pin, Token};
+use crate::secrets::{AccessFile, Keyring, Pin, Token, is_public};
+use crate::util::files::read_small;
 use crate::util::text::decode;
 
 /// The options with which `keva ca`, `keva token` and `keva access` find the cluster's secret.
@@ -74,6 +75,25 @@ pub(super) fn is_derived_root(token: &Token, secrets: &Keyring) -> bool {
     secrets.iter().any(|secret| Token::root(secret) == *token)
 }
 
+/// `keva secret`: creates the secret file, or adds a new secret to it.
+///
+/// # Errors
+/// See [`Keyring::write_new`].
+pub fn write_secret(file: &Path, rotate: bool) -> Result<(), Failure> {
+    Keyring::write_new(file, rotate).map_err(Failure::failed)?;
+    warn_of_readers(file, !rotate);
+    Ok(())
+}
+
+/// Warns if other users can read a secret or an access file. The user may have shared an existing file with its group.
+pub(super) fn warn_of_readers(path: &Path, is_new: bool) {
+    if is_new {
+        warn_unless_private(path);
+    } else if is_public(path).unwrap_or(false) {
+        warn(&format!("all users of this host can read {}; restrict it with chmod o-r", path.display()));
+    }
+}
+
 /// The arguments of `keva token`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
@@ -135,7 +155,7 @@ impl TokenArguments {
             format!("\n[[token]]\nname = '{name}'\nsha256 = '{hash}'\nread = {read}\nwrite = {write}\n");
         // Report an invalid table now, not when the nodes restart.
         let file = self.cluster.config_file.as_deref();
-        let bytes = file.map_or(Ok(Vec::new()), std::fs::read).map_err(Failure::failed)?;
+        let bytes = file.map_or(Ok(Vec::new()), read_small).map_err(Failure::failed)?;
         let text = decode(&bytes).map_err(Failure::usage)?;
         Config::parse(&(text.into_owned() + &table), file.unwrap_or("keva.toml".as_ref()))
             .map_err(Failure::usage)?;
@@ -151,6 +171,8 @@ impl TokenArguments {
             let missing = "there is no secret_file in keva.toml, which the client needs to verify the nodes; add --secret-file";
             return Err(Failure::usage(missing));
         }
-        AccessFile { token, pins }.write(&self.file, old.is_some()).map_err(Failure::failed)
+        AccessFile { token, pins }.write(&self.file, old.is_some()).map_err(Failure::failed)?;
+        warn_of_readers(&self.file, old.is_none());
+        Ok(())
     }
 }

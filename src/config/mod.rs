@@ -24,9 +24,9 @@ pub use self::node::{NodeConfig, host_and_port, parse_host_and_port};
 pub use self::path::ShellSyntax;
 pub use self::settings::{CertificateFiles, LimitSettings, StorageSettings};
 use self::suggestions::{nearest, quoted};
-use crate::limits::{CONFIG_FILE_BYTES_MAX, KEVA_PORT_DEFAULT, NODES_MAX, USER_PORT_DEFAULT};
+use crate::limits::{KEVA_PORT_DEFAULT, NODES_MAX, USER_PORT_DEFAULT};
 use crate::secrets::{Keyring, is_public};
-use crate::util::files::read_at_most;
+use crate::util::files::read_small;
 use crate::util::text::decode;
 
 /// The identity of a single node without a configuration file, whatever the host name. It matches the first node of the
@@ -179,13 +179,10 @@ fn to_join(arguments: &NodeArguments, identity: Option<String>) -> Result<(Confi
 impl Config {
     /// Reads the configuration file, but not the secret.
     fn read(path: &Path) -> Result<Config, String> {
-        let (file, longest) = (path.display(), CONFIG_FILE_BYTES_MAX as u64);
-        let bytes = read_at_most(path, longest + 1).map_err(|error| {
+        let file = path.display();
+        let bytes = read_small(path).map_err(|error| {
             format!("{file}: cannot read the configuration file: {error}; check --config-file")
         })?;
-        if bytes.len() > CONFIG_FILE_BYTES_MAX {
-            return Err(format!("{file}: longer than {longest} bytes; is this a configuration file?"));
-        }
         Config::parse(&decode(&bytes).map_err(|problem| format!("{file}{problem}"))?, path)
     }
 

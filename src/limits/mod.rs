@@ -120,8 +120,6 @@ pub const CLUSTER_NAME_BYTES_MAX: usize = 64;
 pub const HOST_NAME_BYTES_MAX: usize = 253;
 /// Longest label of a host name, in bytes (RFC 1035 section 2.3.4).
 pub const HOST_LABEL_BYTES_MAX: usize = 63;
-/// Largest configuration file, in bytes. A larger file was probably named by mistake.
-pub const CONFIG_FILE_BYTES_MAX: usize = 1 << 20;
 /// The default port for other nodes.
 pub const KEVA_PORT_DEFAULT: u16 = 8370;
 /// The default port for HTTP clients.
@@ -239,8 +237,6 @@ pub const CONNECT_TIMEOUT_MS: u64 = 1_000;
 pub const PEER_GREETINGS_MAX: usize = 32;
 /// Most secrets of a cluster: the new one, the old one, and one more for a second rotation before the first is complete.
 pub const SECRETS_MAX: usize = 3;
-/// Most bytes that are read from a secret file. Each secret needs only 65.
-pub const SECRET_FILE_BYTES_MAX: u64 = 4 << 10;
 /// Encrypted messages in one direction of a peer link after which the key is replaced.
 pub const SEALED_MESSAGES_PER_KEY: u64 = 1 << 16;
 /// A node of a related cluster counts as gone after this many milliseconds of silence. It is probed every

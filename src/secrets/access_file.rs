@@ -3,15 +3,20 @@
 //!
 //! A file keeps the token out of command lines, which all users of a host can see, and out of other programs' environments.
 
-use std::fs;
 use std::path::Path;
 
+use crate::secrets::curl_config::{CurlLine, TokenOption};
 use crate::secrets::keyring::write_private;
 use crate::secrets::pin::Pin;
 use crate::secrets::token::Token;
+use crate::util::files::read_small;
 use crate::util::text::decode;
 
 const BEARER: &str = "Authorization: Bearer ";
+/// Skips curl's checks of names and dates. curl still checks the pinned key.
+const INSECURE: &str = "insecure\n";
+/// Without this, curl would send the token unencrypted to an address that lacks `https://`.
+const HTTPS_BY_DEFAULT: &str = "proto-default = https\n";
 
 /// The content of a credentials file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,23 +33,69 @@ impl AccessFile {
     /// # Errors
     /// A message for the user.
     pub fn write(&self, path: &Path, replace: bool) -> Result<(), String> {
-        write_private(path, &self.to_text(path), replace, "name another file, or remove it first")
+        write_private(path, &self.content_for(path), replace, "name another file, or remove it first")
     }
 
-    /// The content of the file, with a comment that says how to use it at `path`.
+    /// The content for the file at `path`. If that is an access file already, only its token and its pins change.
     #[must_use]
-    pub fn to_text(&self, path: &Path) -> String {
+    pub fn content_for(&self, path: &Path) -> Vec<u8> {
+        let bytes = read_text(path).unwrap_or_default();
+        match AccessFile::parse(&String::from_utf8_lossy(&bytes)) {
+            Ok(old) => self.update(&old, &bytes),
+            Err(_) => self.to_text(path).into_bytes(),
+        }
+    }
+
+    /// The content of a new file, with a comment that says how to use it at `path`.
+    fn to_text(&self, path: &Path) -> String {
         // After a line break, curl would read the rest of the name as an option.
-        let (shown, token) = (path.to_string_lossy().replace(char::is_control, "?"), self.token.as_str());
-        let mut text = format!(
-            "# For curl -K {shown}, and for KEVA_ACCESS_FILE={shown}\nheader = \"{BEARER}{token}\"\n"
-        );
+        let shown = path.to_string_lossy().replace(char::is_control, "?");
+        let mut text =
+            format!("# For curl -K {shown}, and for KEVA_ACCESS_FILE={shown}\n{}", self.token_line());
         if !self.pins.is_empty() {
-            let pins: Vec<String> = self.pins.iter().map(Pin::to_string).collect();
-            // `insecure` skips the checks of names and dates. curl still checks the pinned key.
-            text += &format!("pinnedpubkey = \"{}\"\ninsecure\n", pins.join(";"));
+            text.extend([&self.pins_line(), INSECURE, HTTPS_BY_DEFAULT]);
         }
         text
+    }
+
+    /// Puts this token and these pins into `bytes`, which were parsed as `old`. The other lines are the user's.
+    fn update(&self, old: &AccessFile, bytes: &[u8]) -> Vec<u8> {
+        let loses_pins = self.pins.is_empty() && !old.pins.is_empty();
+        let mut updated = Vec::new();
+        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let text = String::from_utf8_lossy(line);
+            let replacement = match CurlLine::parse(&text) {
+                CurlLine::Token(_, token) if token == self.token || token != old.token => None,
+                CurlLine::Token(..) => {
+                    Some(substitute(&text, old.token.as_str(), self.token.as_str(), self.token_line()))
+                }
+                // Without a pinned key, curl must verify the certificate. A group of letters, such as -sk, goes as a whole.
+                CurlLine::Pins(_) | CurlLine::Insecure if loses_pins => Some(String::new()),
+                CurlLine::Pins(pins) => Some(substitute(&text, &pins, &self.pins_value(), self.pins_line())),
+                CurlLine::Insecure | CurlLine::Other => None,
+            };
+            updated.extend(replacement.as_ref().map_or(line, String::as_bytes));
+        }
+
+        if old.pins.is_empty() && !self.pins.is_empty() {
+            if !updated.ends_with(b"\n") {
+                updated.push(b'\n');
+            }
+            updated.extend((self.pins_line() + INSECURE).bytes());
+        }
+        updated
+    }
+
+    fn token_line(&self) -> String {
+        format!("header = \"{BEARER}{}\"\n", self.token.as_str())
+    }
+
+    fn pins_line(&self) -> String {
+        format!("pinnedpubkey = \"{}\"\n", self.pins_value())
+    }
+
+    fn pins_value(&self) -> String {
+        self.pins.iter().map(Pin::to_string).collect::<Vec<String>>().join(";")
     }
 
     /// Reads the file.
@@ -53,7 +104,7 @@ impl AccessFile {
     /// A message for the user.
     pub fn read(path: &Path) -> Result<AccessFile, String> {
         let shown = path.display();
-        let bytes = fs::read(path).map_err(|error| {
+        let bytes = read_text(path).map_err(|error| {
             let is_missing = error.kind() == std::io::ErrorKind::NotFound;
             let advice = if is_missing {
                 "; check the path, or create the file: keva access add NAME --secret-file FILE"
@@ -62,8 +113,7 @@ impl AccessFile {
             };
             format!("{shown}: cannot read the access file: {error}{advice}")
         })?;
-        let text = decode(&bytes).map_err(|problem| format!("{shown}{problem}"))?;
-        AccessFile::parse(&text).map_err(|problem| format!("{shown}: {problem}"))
+        AccessFile::parse(&String::from_utf8_lossy(&bytes)).map_err(|problem| format!("{shown}: {problem}"))
     }
 
     /// Parses the content of the file.
@@ -71,30 +121,46 @@ impl AccessFile {
     /// # Errors
     /// A message that is meant to follow the file name.
     pub fn parse(text: &str) -> Result<AccessFile, &'static str> {
-        let missing = "there is no token in it; create the file with keva access add or keva token";
-        let token = options(text).find_map(|(name, value)| {
-            let value = value.strip_prefix(BEARER).filter(|_| ["header", "H"].contains(&name))?;
-            Token::parse(value.trim())
-        });
-        let token = token.ok_or(missing)?;
-        let pins = options(text).find(|(name, _)| *name == "pinnedpubkey");
-        let pins = pins.into_iter().flat_map(|(_, pins)| pins.split(';'));
+        let mut header = None;
+        let mut bearer = None;
+        let mut password = None;
+        let mut pins = None;
+        // In curl, a repeated option replaces the earlier one. Only headers add up.
+        for line in text.lines() {
+            match CurlLine::parse(line) {
+                CurlLine::Token(TokenOption::Header, token) => header = header.or(Some(token)),
+                CurlLine::Token(TokenOption::Bearer, token) => bearer = Some(token),
+                CurlLine::Token(TokenOption::User, token) => password = Some(token),
+                CurlLine::Pins(value) => pins = Some(value),
+                CurlLine::Insecure | CurlLine::Other => {}
+            }
+        }
+
+        let missing = "there is no token in it; create the file with keva access add or keva token. keva does not read other \
+                       files that it names";
+        let token = header.or(bearer).or(password).ok_or(missing)?;
+        let pins = pins.iter().flat_map(|pins| pins.split(';'));
         let pins = pins.map(|pin| Pin::parse(pin).ok_or("its pinnedpubkey is not a list of public keys"));
         Ok(AccessFile { token, pins: pins.collect::<Result<_, _>>()? })
     }
 }
 
-/// The options with a value in a curl configuration. Dashes, `=`, `:` and quotes are optional.
-fn options(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    text.lines().filter_map(|line| {
-        let is_between = |character: char| character.is_whitespace() || matches!(character, '=' | ':');
-        let (name, value) = line.trim().trim_start_matches('-').split_once(is_between)?;
-        Some((name, value.trim_start_matches(is_between).trim_matches('"')))
-    })
+/// Reads a file as UTF-8. Bytes of another encoding stay as they are: curl accepts them, for example in comments.
+fn read_text(path: &Path) -> std::io::Result<Vec<u8>> {
+    let bytes = read_small(path)?;
+    let decoded = decode(&bytes).map(|text| text.as_bytes().to_vec());
+    Ok(decoded.unwrap_or(bytes))
+}
+
+/// The line with `new` instead of `old`. If the line has `old` in an escaped or encoded form, or more than once: `fallback`.
+fn substitute(line: &str, old: &str, new: &str, fallback: String) -> String {
+    if line.matches(old).count() == 1 { line.replace(old, new) } else { fallback }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::secrets::keyring::is_public;
 
@@ -114,6 +180,31 @@ mod tests {
             let refused = file.write(&path, false).expect_err("it is there");
             assert!(refused.contains("stays as it is"), "{refused}");
         }
+    }
+
+    #[test]
+    fn only_the_token_and_the_pins_of_an_edited_file_change() {
+        let (old_pin, new_pin) = (Pin::of(b"old"), Pin::of(b"new"));
+        let edited = |token: &str, pin: Pin| {
+            format!(
+                "# mine\r\nretry = 3\r\n--oauth2-bearer {token} # web\r\npinnedpubkey: \"{pin}\"\r\n-k\r\nsilent"
+            )
+        };
+        let text = edited("keva_old", old_pin);
+        let old = AccessFile::parse(&text).expect("curl reads it");
+        let update = |new: &AccessFile, old: &AccessFile, text: &str| {
+            String::from_utf8(new.update(old, text.as_bytes())).expect("it is text")
+        };
+        assert_eq!(update(&old, &old, &text), text);
+
+        let new = AccessFile { token: Token::random(), pins: vec![new_pin] };
+        assert_eq!(update(&new, &old, &text), edited(new.token.as_str(), new_pin));
+
+        let unpinned = AccessFile { pins: Vec::new(), ..old.clone() };
+        let without_pins = update(&unpinned, &old, &text);
+        assert_eq!(without_pins, "# mine\r\nretry = 3\r\n--oauth2-bearer keva_old # web\r\nsilent");
+        let pinned_again = format!("{without_pins}\npinnedpubkey = \"{old_pin}\"\ninsecure\n");
+        assert_eq!(update(&old, &unpinned, &without_pins), pinned_again);
     }
 
     #[test]

@@ -1,15 +1,17 @@
 //! The file with the cluster's secret.
 
 use std::fmt;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use crate::limits::{SECRET_FILE_BYTES_MAX, SECRETS_MAX};
+use crate::limits::SECRETS_MAX;
 use crate::secrets::pin::Pin;
 use crate::secrets::secret::{Secret, SecretId};
-use crate::util::files::{read_at_most, rename, sync_name, with_suffix};
+use crate::util::files::{
+    create_private, inherit_permissions, overwrite, read_small, replace, sync, sync_name, with_suffix,
+};
 use crate::util::text::decode;
 
 /// The cluster's secrets, one for each line of the file. There is more than one only during a rotation. A cluster without a
@@ -27,7 +29,7 @@ impl Keyring {
     /// One line that says where the problem is and what to do. It never quotes the file's content.
     pub fn read(path: &Path) -> Result<Keyring, String> {
         let shown = path.display();
-        let bytes = read_at_most(path, SECRET_FILE_BYTES_MAX).map_err(|error| {
+        let bytes = read_small(path).map_err(|error| {
             let advice = match error.kind() {
                 io::ErrorKind::PermissionDenied => "let the node's user read it".to_owned(),
                 _ => format!("copy the file from another node, or create one with keva secret {shown}"),
@@ -73,7 +75,7 @@ impl Keyring {
         }
         let text: String = secrets.iter().map(|secret| secret.to_text() + "\n").collect();
         let advice = format!("keva secret --rotate {} replaces a secret", path.display());
-        write_private(path, &text, rotate, &advice)
+        write_private(path, text.as_bytes(), rotate, &advice)
     }
 
     /// Whether there is no secret.
@@ -128,8 +130,8 @@ pub fn is_public(path: &Path) -> io::Result<bool> {
 
 /// Writes a file that only its owner can read. Without `replace`, an existing file is an error that ends with `advice`.
 /// With `replace`, the new file keeps the owner and permissions of the old one.
-pub(super) fn write_private(path: &Path, text: &str, replace: bool, advice: &str) -> Result<(), String> {
-    let written = if replace { replace_private(path, text) } else { create_private(path, text).map(drop) };
+pub(super) fn write_private(path: &Path, text: &[u8], replace: bool, advice: &str) -> Result<(), String> {
+    let written = if replace { replace_private(path, text) } else { write_new_private(path, text).map(drop) };
     let shown = path.display();
     written.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => format!("{shown} exists already and stays as it is; {advice}"),
@@ -137,26 +139,31 @@ pub(super) fn write_private(path: &Path, text: &str, replace: bool, advice: &str
     })
 }
 
-fn create_private(path: &Path, text: &str) -> io::Result<File> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    let written =
-        file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).and_then(|()| sync_name(path));
+fn write_new_private(path: &Path, text: &[u8]) -> io::Result<File> {
+    let mut file = create_private(path)?;
+    let written = file.write_all(text).and_then(|()| sync(&file)).and_then(|()| sync_name(path));
     // Remove a partial file, and report the first error.
     written.inspect_err(|_| drop(fs::remove_file(path))).map(|()| file)
 }
 
-fn replace_private(path: &Path, text: &str) -> io::Result<()> {
+fn replace_private(path: &Path, text: &[u8]) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
+    let old = fs::metadata(&path)?;
     let temporary = with_suffix(&path, ".tmp");
     // An interrupted run may have left it.
     let _ = fs::remove_file(&temporary);
-    let old = fs::metadata(&path)?;
-    let file = create_private(&temporary, text)?;
-    fchown(&file, Some(old.uid()), Some(old.gid()))
-        .and_then(|()| file.set_permissions(old.permissions()))
-        .and_then(|()| rename(&temporary, &path))
-        // Leave no second copy of the secrets.
-        .inspect_err(|_| drop(fs::remove_file(&temporary)))
+
+    let file = write_new_private(&temporary, text)?;
+    let replaced = match inherit_permissions(&file, &old) {
+        Ok(()) => replace(&temporary, &path),
+        Err(_) => overwrite(&temporary, &path),
+    };
+
+    // Leave no second copy of the secrets, unless a failed overwrite has made it the only one.
+    if replaced.is_err() && fs::metadata(&path).is_ok_and(|now| now.modified().ok() == old.modified().ok()) {
+        let _ = fs::remove_file(&temporary);
+    }
+    replaced
 }
 
 #[cfg(test)]
@@ -218,7 +225,7 @@ mod tests {
         for (mode, others_read) in [(0o640, false), (0o604, true)] {
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("it is there");
             assert_eq!(is_public(&link).expect("it is there"), others_read);
-            write_private(&link, "new", true, "").expect("there is space");
+            write_private(&link, b"new", true, "").expect("there is space");
             let now = fs::symlink_metadata(&path).expect("it is there");
             assert_eq!(now.mode() & 0o777, mode);
             assert!(!is_root || (now.uid(), now.gid()) == (1, 2));
@@ -232,7 +239,7 @@ mod tests {
         let scratch = tempfile::tempdir().expect("there is space");
         let directory = scratch.path().join("keva.secret");
         fs::create_dir(&directory).expect("there is space");
-        replace_private(&directory, "secret").expect_err("a file does not replace a directory");
+        replace_private(&directory, b"secret").expect_err("a file does not replace a directory");
         assert_eq!(fs::read_dir(scratch.path()).expect("it is there").count(), 1);
     }
 }

@@ -8,6 +8,7 @@
 mod access_file;
 #[cfg(feature = "tls")]
 pub mod certificate;
+mod curl_config;
 mod keyring;
 #[cfg(feature = "tls")]
 mod pem_file;

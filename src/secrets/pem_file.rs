@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use crate::util::files::read_small;
 use crate::util::text::decode;
 
 /// The kind of item that a file must contain.
@@ -29,7 +30,7 @@ const PKCS12_VERSION: &[u8] = &[2, 1, 3];
 /// The file name, what the file contains instead, and what to do.
 pub(super) fn read_pem(path: &Path, wanted: &Wanted) -> Result<Vec<u8>, String> {
     let (shown, name) = (path.display(), wanted.name);
-    let bytes = std::fs::read(path).map_err(|error| {
+    let bytes = read_small(path).map_err(|error| {
         let is_closed = error.kind() == ErrorKind::PermissionDenied;
         let advice = if is_closed { "; let the node's user read it" } else { "" };
         format!("{shown}: cannot read the {name}: {error}{advice}")

@@ -10,6 +10,7 @@ use crate::raft::storage::StorageError;
 use crate::storage::directory::{Directory, io_error};
 use crate::storage::stamp::{FORMAT_VERSION, check_version};
 use crate::storage::write_behind::WriteBehind;
+use crate::util::files::read_small;
 
 /// The file's name.
 pub(crate) const IDENTITY_NAME: &str = "keva.id";
@@ -67,7 +68,7 @@ fn compare(found: &str, identity: &str, path: &str) -> Result<(), StorageError> 
 #[must_use]
 pub fn owner(working_directory: &Path) -> Option<String> {
     let path = working_directory.join(IDENTITY_NAME);
-    parse(&std::fs::read(&path).ok()?, &path.to_string_lossy()).ok()
+    parse(&read_small(&path).ok()?, &path.to_string_lossy()).ok()
 }
 
 /// Reads the name of the node that owns the directory.

@@ -2,6 +2,8 @@
 
 #[cfg(feature = "tls")]
 mod access;
+#[cfg(feature = "tls")]
+mod access_files;
 mod alerts;
 mod api_status;
 mod backup;
@@ -12,6 +14,8 @@ mod cli;
 mod commands;
 mod disks;
 mod faults;
+#[cfg(feature = "tls")]
+mod file_systems;
 #[cfg(feature = "tls")]
 mod input;
 mod jobs;
