@@ -313,9 +313,7 @@ restore_backup() {
     keva put app/config precious
     keva backup saved.backup
     keva delete app/config
-    kill_database "$primary"
-    wait_until wrote_after "$EPOCHREALTIME"
-    start_patroni "$primary"
+    fault=kill_primary kill_primary
     wait_until is_healthy
     has_role "$primary" asynchronous
 
