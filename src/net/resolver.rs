@@ -4,6 +4,7 @@
 //! name server does not answer, so it runs on a separate thread. A name is looked up at the start, and again (with
 //! backoff) only while its node cannot be reached.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -34,6 +35,8 @@ pub struct PeerAddress {
     lookup_pause: u64,
     /// A failed lookup has been logged since the last successful one.
     is_failure_logged: bool,
+    /// The first result is no news: see [`PeerAddress::mute_first_lookup`].
+    is_muted: bool,
     /// Receives the result of the lookup in progress.
     answer: Option<Receiver<io::Result<Vec<SocketAddr>>>>,
 }
@@ -54,13 +57,27 @@ impl PeerAddress {
             lookup_at: Millis(0),
             lookup_pause: RESOLVE_PAUSE_MS_MIN,
             is_failure_logged: false,
+            is_muted: false,
             answer: None,
         }
     }
 
-    /// Logs failed lookups only at debug level, until one succeeds. For an address that is only a guess.
-    pub fn mute_lookup_warning(&mut self) {
+    /// Logs lookups only at debug level, up to the first that succeeds. For a name that each search tries again.
+    pub fn mute_first_lookup(&mut self) {
         self.is_failure_logged = true;
+        self.is_muted = true;
+    }
+
+    /// All addresses, if they may belong to several hosts. One for IPv4 and one for IPv6 count as one host.
+    #[must_use]
+    pub fn of_several_hosts(&self) -> Option<&[SocketAddr]> {
+        let ipv4_count = self.addresses.iter().filter(|address| address.is_ipv4()).count();
+        if ipv4_count > 1 || self.addresses.len() - ipv4_count > 1 { Some(&self.addresses) } else { None }
+    }
+
+    /// Looks the name up again when the backoff allows it, although no attempt has failed.
+    pub fn refresh(&mut self) {
+        self.failures = FAILURES_BEFORE_LOOKUP;
     }
 
     /// The host, as given to [`PeerAddress::new`].
@@ -157,8 +174,11 @@ impl PeerAddress {
         let reason = match result {
             Ok(found) if !found.is_empty() => {
                 self.is_failure_logged = false;
-                if found != self.addresses {
-                    log::info!("{} resolves to {}", self.host, list(&found));
+                let level =
+                    if std::mem::take(&mut self.is_muted) { log::Level::Debug } else { log::Level::Info };
+                // Name servers rotate the addresses of a name.
+                if BTreeSet::from_iter(&found) != BTreeSet::from_iter(&self.addresses) {
+                    log::log!(level, "{} resolves to {}", self.host, list(&found));
                     self.addresses = found;
                     self.current = 0;
                 }
@@ -237,6 +257,17 @@ mod tests {
         assert!(address.wants_lookup(Millis(1 << 40)));
         address.handle_success();
         assert!(!address.wants_lookup(Millis(1 << 40)));
+    }
+
+    /// Otherwise the same addresses would be tried again and again, and others never.
+    #[test]
+    fn a_rotated_answer_is_no_change() {
+        let [first, second, third] = ["10.0.0.1:370", "10.0.0.2:370", "10.0.0.3:370"].map(socket);
+        let mut address = PeerAddress::new("keva", 370);
+        address.handle_lookup(Ok(vec![first, second, third]), Millis(0));
+        address.handle_failure(Millis(0));
+        address.handle_lookup(Ok(vec![third, first, second]), Millis(0));
+        assert_eq!(address.current(), Some(second));
     }
 
     /// The caller continues at once, and collects the result later.

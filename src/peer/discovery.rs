@@ -8,6 +8,7 @@
 //! | the membership changes | its nodes become members, all other named peers become guests | [`Peers::set_members`] |
 //! | an unknown node dials this one | it becomes a guest and is dialled back | `admit`, `call_back` |
 //! | a contact answers | it becomes a member; it is spent if the node is already in the table | `handle_welcome` |
+//! | a contact's name has several hosts | each address becomes a contact | `split_contact` |
 //! | a contact fails | it is spent if this node has a cluster; otherwise it is redialled | `dial_failed` |
 //! | a peer cannot be found | configured nodes that are not in the table become contacts | `add_contacts` |
 //! | a guest or spent contact has no link | it is removed | [`Peers::handle_deadline`] |
@@ -31,7 +32,7 @@ use std::net::SocketAddr;
 
 use crate::limits::{
     ADDRESS_TIMEOUT_MS, BRIEF_LINKS_BEFORE_WARNING, NODES_MAX, PEER_OUTAGE_GRACE_MS, PEER_REDIAL_MS_MAX,
-    PEER_REDIAL_MS_MIN, RESOLVE_LOOK_MS,
+    PEER_REDIAL_MS_MIN, REFUSALS_REMEMBERED_MAX, RESOLVE_LOOK_MS,
 };
 use crate::net::slab::Key;
 use crate::peer::greeting::{GreetingError, Hello};
@@ -162,7 +163,7 @@ impl Peers {
 
     /// The contact `dialled` leads to this node. If that is news, all other peers are greeted again to learn it.
     pub(super) fn claim_position(&mut self, now: Millis, dialled: NodeId) {
-        let name = self.peer_mut(dialled).name.clone();
+        let name = self.peer_mut(dialled).listed_name().to_owned();
         let position = self.configured.iter().position(|other| other.name.eq_ignore_ascii_case(&name));
         if let (Some(position), Some(claim), None) =
             (position, &mut self.identity.claim, self.identity.membership)
@@ -220,7 +221,7 @@ impl Peers {
             |other: &&Member| self.peers.iter().any(|peer| peer.id == other.id || peer.name == other.name);
         for other in self.configured.iter().filter(|it| !is_known(it)).collect::<Vec<_>>() {
             let mut contact = self.new_peer(&Member { name: contact_name(other), ..other.clone() });
-            contact.addresses.current().mute_lookup_warning();
+            contact.addresses.current().mute_first_lookup();
             self.peers.push(contact);
         }
     }
@@ -259,8 +260,9 @@ impl Peers {
                 self.fail(now, key, LinkError::Replaced);
             }
         }
-        // A joining node needs a node to ask, and the membership that it has may be older than all running nodes.
-        if self.peers.is_empty() && self.identity.membership.is_some_and(|it| it.listed == Index(0)) {
+        // A joining node needs a node to ask, and the membership that it has may be older than all running nodes. A
+        // name that has led only to this node may have further hosts by now.
+        if self.peers.is_empty() && self.identity.membership.is_none_or(|it| it.listed == Index(0)) {
             self.add_contacts(now);
         }
         self.expire_related_nodes(now);
@@ -288,6 +290,10 @@ impl Peers {
         if peer.addresses.current().poll_lookup(now) {
             return peer.dial_at(now.after(RESOLVE_LOOK_MS));
         }
+        if self.split_contact(now, index) {
+            return;
+        }
+        let peer = &mut self.peers[index];
         let Some(remote) = peer.addresses.current().current() else {
             if peer.is_contact() && self.identity.membership.is_some() {
                 peer.kind = PeerKind::SpentContact;
@@ -323,11 +329,12 @@ impl Peers {
         }
         let name = self.peer_mut(id).name.clone();
         // For a contact, refusals are recorded under the name that the configuration file has for its address.
-        let configured = self.configured.iter().find(|other| contact_name(other) == name);
-        let configured_name = configured.map_or(&name, |other| &other.name).clone();
+        let listed_name = self.peer_mut(id).listed_name().to_owned();
+        let configured = self.configured.iter().find(|other| contact_name(other) == listed_name);
+        let configured_name = configured.map_or(&listed_name, |other| &other.name).clone();
         if error.is_permanent() {
             self.record_refusal(&configured_name, &error.to_string());
-        } else if configured_name != name {
+        } else if configured_name != listed_name {
             // The node that refused is gone.
             self.refusals.remove(&configured_name);
         }
@@ -343,23 +350,43 @@ impl Peers {
         if is_search {
             peer.kind = PeerKind::SpentContact;
         }
-        // At a first start, the hosts of a list are started one after the other.
-        let is_expected = peer.is_contact() && !has_cluster && error.is_port_closed();
-        let level = if is_expected { log::Level::Info } else { log::Level::Warn };
-        let should_warn = error.is_permanent() || peer.is_wanted() && now.0 >= PEER_OUTAGE_GRACE_MS;
-        // Each search creates new contacts, so their own throttles would let every warning through.
-        let warnings = if is_search {
-            &mut self.unknown_sender_warnings
-        } else {
-            &mut self.peer_mut(id).attempts.warnings
-        };
-        if should_warn && warnings.permits(now) {
-            log::log!(level, "cannot reach {name} at {remote}: {reason}; retrying");
-        }
+        self.log_unreachable(
+            now,
+            id,
+            &error,
+            &format!("cannot reach {name} at {remote}: {reason}; retrying"),
+        );
         if has_timed_out {
             self.search_for(now, id);
         }
         self.redial_later(now, id, &error);
+    }
+
+    /// Logs a failed attempt, unless the same trouble is in the log already. Its end is logged when a link comes up.
+    fn log_unreachable(&mut self, now: Millis, id: NodeId, error: &LinkError, line: &str) {
+        let has_cluster = self.identity.membership.is_some();
+        let peer = self.peers.iter_mut().find(|peer| peer.id == id).expect("a link's peer is in the table");
+        let should_warn = error.is_permanent() || peer.is_wanted() && now.0 >= PEER_OUTAGE_GRACE_MS;
+        // The error for a host that is down varies, but a refusal has its own remedy.
+        let trouble =
+            (peer.name.clone(), if error.is_permanent() { error.to_string() } else { String::new() });
+        if !should_warn || self.logged_troubles.contains(&trouble) {
+            return;
+        }
+
+        // At a first start, the hosts of a list are started one after the other.
+        let is_expected = peer.is_contact() && !has_cluster && error.is_port_closed();
+        let level = if is_expected { log::Level::Info } else { log::Level::Warn };
+        // Each search creates new contacts, so their own throttles would let every warning through.
+        let is_search = peer.is_contact() && has_cluster;
+        let warnings =
+            if is_search { &mut self.unknown_sender_warnings } else { &mut peer.attempts.warnings };
+        if warnings.permits(now) {
+            log::log!(level, "{line}");
+            if self.logged_troubles.len() < REFUSALS_REMEMBERED_MAX {
+                self.logged_troubles.insert(trouble);
+            }
+        }
     }
 
     fn redial_later(&mut self, now: Millis, id: NodeId, error: &LinkError) {

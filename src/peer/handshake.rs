@@ -272,6 +272,7 @@ impl Peers {
         peer.process_id = Some(process_id);
         // Any refusal that was recorded for a contact may have come from this node.
         self.refusals.retain(|name, _| *name != hello.member.name && !is_contact_name(name));
+        self.logged_troubles.retain(|(name, _)| *name != hello.member.name && !is_contact_name(name));
         self.related_nodes.remove(&hello.member.name);
         self.events.push_back(PeerEvent::Connected { peer: id, process_id });
         self.events.push_back(PeerEvent::Greeted(Box::new(hello.peer_info())));

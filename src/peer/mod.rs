@@ -9,6 +9,7 @@
 //! | to learn | read |
 //! |---|---|
 //! | **how nodes are found and dialled**, and when a peer counts as lost | `discovery.rs` |
+//! | one name for several hosts | `shared_names.rs` |
 //! | what this node knows about one peer | `peer.rs`, `addresses.rs` |
 //! | how messages are received and sent | `peers.rs`, `link.rs`, [`frame`] |
 //! | how a link starts, and which nodes are refused | [`greeting`] (format and checks), `handshake.rs` (steps) |
@@ -29,6 +30,7 @@ mod peer;
 mod peers;
 mod related_clusters;
 pub mod seal;
+mod shared_names;
 mod status;
 
 pub use peers::{PeerEvent, Peers};

@@ -1,5 +1,7 @@
 //! What this node knows about one other node, and about the links between the two.
 
+use std::net::SocketAddr;
+
 use crate::limits::{PEER_SILENCE_FACTOR_MAX, PEER_SILENCE_MS_MAX, PEER_SILENCES_APART_MS_MAX};
 use crate::net::slab::Key;
 use crate::net::throttle::Throttle;
@@ -48,6 +50,10 @@ pub(super) struct Peer {
     /// Change it with [`Peer::set_name`], which keeps `kind` consistent.
     pub(super) name: String,
     pub(super) addresses: Addresses,
+    /// On a contact for one address of a name: the contact for that name.
+    pub(super) split_from: Option<String>,
+    /// On a contact for a name with several hosts: the addresses that have got contacts of their own.
+    pub(super) split_into: Vec<SocketAddr>,
     pub(super) outgoing: Outgoing,
     /// The link from the peer, once its hello is accepted.
     pub(super) incoming: Option<Key>,
@@ -75,6 +81,8 @@ impl Peer {
             is_id_known: member.is_met(),
             name: member.name.clone(),
             addresses,
+            split_from: None,
+            split_into: Vec::new(),
             outgoing: Outgoing::Waiting { until: Millis(0), is_refused: false },
             incoming: None,
             attempts: Attempts::default(),
@@ -88,6 +96,14 @@ impl Peer {
 
     pub(super) fn is_contact(&self) -> bool {
         matches!(self.kind, PeerKind::Contact | PeerKind::SpentContact)
+    }
+
+    /// The name under which the settings list this peer, if they do.
+    pub(super) fn listed_name(&self) -> &str {
+        match &self.split_from {
+            Some(name) if self.is_contact() => name,
+            _ => &self.name,
+        }
     }
 
     /// Whether the peer stays in the table, and is redialled, when it has no link.

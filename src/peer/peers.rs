@@ -1,6 +1,6 @@
 //! The table of peers and links: receiving and sending messages.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -104,6 +104,8 @@ pub struct Peers {
     pub(super) unknown_sender_warnings: Throttle,
     /// By node name: why that node refused this one, or was refused. Cleared when a link comes up.
     pub(super) refusals: BTreeMap<String, String>,
+    /// The peers that were logged as unreachable: each name with its refusal, or an empty text. See `log_unreachable`.
+    pub(super) logged_troubles: BTreeSet<(String, String)>,
     /// By node name: when a node of a related cluster (one that began with the same data) was last seen.
     pub(super) related_nodes: BTreeMap<String, Millis>,
     scratch: Vec<u8>,
@@ -142,6 +144,7 @@ impl Peers {
             rng: Rng::new(seed),
             unknown_sender_warnings: Throttle::default(),
             refusals: BTreeMap::new(),
+            logged_troubles: BTreeSet::new(),
             related_nodes: BTreeMap::new(),
             scratch: vec![0; READ_BYTES_MAX],
             traffic: Rc::default(),

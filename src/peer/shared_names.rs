@@ -1,0 +1,67 @@
+//! One name for several hosts, as with round-robin DNS or a headless service.
+//!
+//! The contact for such a name is never dialled. Each address gets a contact of its own, with its own link and backoff, and
+//! the node that answers there keeps that address.
+
+use std::net::SocketAddr;
+
+use crate::limits::{MEMBERS_MAX, PEER_REDIAL_MS_MAX};
+use crate::peer::peer::{Peer, PeerKind};
+use crate::peer::peers::Peers;
+use crate::raft::members::Member;
+use crate::raft::types::{NodeId, ProcessId};
+use crate::util::time::Millis;
+
+impl Peers {
+    /// If the peer at `index` is a contact whose name has several hosts, adds contacts for them and returns `true`.
+    pub(super) fn split_contact(&mut self, now: Millis, index: usize) -> bool {
+        let peer = &mut self.peers[index];
+        if !peer.is_contact() {
+            return false;
+        }
+        let Some(found) = peer.addresses.current().of_several_hosts() else { return false };
+        let found: Vec<SocketAddr> = found.iter().take(MEMBERS_MAX).copied().collect();
+        let earlier = std::mem::replace(&mut peer.split_into, found.clone());
+        let name = peer.name.clone();
+
+        // Until this node has a cluster, the name may get further hosts. Later, each search looks it up again.
+        peer.addresses.current().refresh();
+        peer.dial_at(now.after(PEER_REDIAL_MS_MAX));
+        if self.identity.membership.is_some() {
+            peer.kind = PeerKind::SpentContact;
+        }
+
+        for gone in earlier.iter().filter(|address| !found.contains(address)) {
+            for contact in self.peers.iter_mut().filter(|peer| peer.name == gone.to_string()) {
+                contact.kind = PeerKind::SpentContact;
+            }
+        }
+        for address in found {
+            if !earlier.contains(&address) && !self.has_peer_at(address) {
+                self.add_contact_at(address, &name);
+            }
+        }
+        true
+    }
+
+    /// Whether the address has a contact, or a link that is up.
+    fn has_peer_at(&self, address: SocketAddr) -> bool {
+        let is_linked = |peer: &Peer| {
+            let link = peer.outgoing_link().and_then(|key| self.links.get(key));
+            link.is_some_and(|link| link.is_up() && link.remote == address)
+        };
+        self.peers.iter().any(|peer| peer.name == address.to_string() || is_linked(peer))
+    }
+
+    fn add_contact_at(&mut self, address: SocketAddr, split_from: &str) {
+        let contact = Member {
+            id: NodeId(self.rng.range(1, u64::MAX)),
+            name: address.to_string(),
+            address: address.ip().to_string(),
+            keva_port: address.port(),
+            process_id: ProcessId::default(),
+            ..self.identity.own.clone()
+        };
+        self.peers.push(Peer { split_from: Some(split_from.to_owned()), ..Peer::new(&contact, &contact) });
+    }
+}
