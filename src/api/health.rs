@@ -2,9 +2,11 @@
 
 use crate::api::failure::outcome_unknown;
 use crate::api::view::NodeView;
+use crate::api::waiting;
 use crate::http::problem::Problem;
 use crate::http::response::{Response, TEXT};
 use crate::http::status::Status;
+use crate::replica::bootstrap::describe;
 use crate::replica::io::{MemberStatus, NotApplied, Outcome, ReplicaStatus, Reply};
 
 /// The health of a node, as lines for people. Each line ends with a newline.
@@ -25,7 +27,7 @@ pub fn health_text(status: &ReplicaStatus) -> String {
 fn vote_text(member_status: MemberStatus) -> &'static str {
     match member_status {
         MemberStatus::Voter => "yes",
-        MemberStatus::Learner => "not yet, it is getting its data, or waits for a third node",
+        MemberStatus::Learner => "not yet, it is getting its data, or waits for a third node or a free vote",
         MemberStatus::Spare => "no, it is a spare until a voter is removed or a second spare joins",
         MemberStatus::ReadOnly => "no, its configuration says votes = false",
         MemberStatus::New => "not yet, it is new, or lost its data, and waits for the other nodes",
@@ -71,21 +73,47 @@ fn not_ready(reason: NotApplied, verbose: bool, view: &NodeView<'_>) -> Problem 
         let detail = "not ready; GET /readyz?verbose says why";
         return Problem::new(Status::SERVICE_UNAVAILABLE, "not-ready", detail);
     }
-    if let Some(obstacle) = &view.status.founding_obstacle {
+    if let Some(obstacle) = waiting::for_founding(view) {
         return Problem::new(Status::SERVICE_UNAVAILABLE, "not-ready", format!("not ready: {obstacle}"));
     }
     let leader =
         view.leader().map_or("no leader is known".into(), |leader| format!("the leader is {leader}"));
+    let cause = cause(view);
     let why = match reason {
+        NotApplied::NotReady | NotApplied::NoLeader if let Some(cause) = &cause => cause,
         NotApplied::Overloaded => "this node has too many pending requests",
         NotApplied::NoLeader => "a linearizable read was not confirmed by a leader in time",
         NotApplied::TooLate | NotApplied::DiskFull | NotApplied::OutOfMemory => "a linearizable read failed",
         NotApplied::Behind => "this node's disk is too full to receive new writes: use another node",
         NotApplied::Stopping => "this node is stopping",
         NotApplied::GivenUp => "the cluster continued without this node (keva recover)",
-        NotApplied::NotReady => "this node is new, or lost its data, or its disk hangs",
+        NotApplied::NotReady => "this node is new, or lost its data",
     };
     let health = health_text(&view.status).trim_end().replace('\n', "; ");
     let detail = format!("not ready: {leader}; {why}; {health}");
     Problem::new(Status::SERVICE_UNAVAILABLE, "not-ready", detail)
+}
+
+/// What keeps the node from serving, if its view shows that.
+fn cause(view: &NodeView<'_>) -> Option<String> {
+    let status = &view.status;
+    if view.is_disk_stalled {
+        return Some(String::from("this node's disk hangs"));
+    }
+    if let Some(error) = status.join_error {
+        return Some(format!("this node cannot join the cluster: {}", describe(error)));
+    }
+    if !status.awaits.is_empty() {
+        return Some(format!("the first start waits for {}", status.awaits.join(", ")));
+    }
+    if status.member_status == MemberStatus::New {
+        return Some(String::from("this node is new, or lost its data, and waits to be added to a cluster"));
+    }
+    if let Some(wait) = waiting::for_majority(view) {
+        return Some(wait);
+    }
+    if status.member_status == MemberStatus::Learner && view.voters().count() > 1 {
+        return Some(waiting::for_vote(view, view.own_identity()));
+    }
+    None
 }

@@ -68,6 +68,7 @@ mod tokens;
 mod transaction;
 pub mod transaction_json;
 mod view;
+mod waiting;
 
 pub use access::{Access, Grant};
 pub use action::{Action, ListingForm, Render, StatusPage, WaitTarget};

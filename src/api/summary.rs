@@ -4,6 +4,7 @@
 //! leader for `, ` catch up on ` or ` hangs, `. Keep these phrases.
 
 use crate::api::view::{Member, MemberState, NodeView};
+use crate::api::waiting;
 use crate::config::host_and_port;
 use crate::http::problem::Problem;
 use crate::http::response::Response;
@@ -53,6 +54,9 @@ impl Summary {
                 "reads and writes do not work: {} continued without this cluster (keva recover)",
                 separated.join(", ")
             ),
+            None if let Some(wait) = waiting::for_founding(view) => {
+                format!("reads and writes do not work: this node has no cluster yet; {wait}")
+            }
             None if keeping_up >= quorum && has_leader && has_space => {
                 String::from("reads work, writes that add data do not: a node has reached its memory limit")
             }
@@ -74,8 +78,7 @@ impl Summary {
                 )
             }
             None if status.member_status == MemberStatus::New && status.configuration_index.0 == 0 => {
-                let reason = status.founding_obstacle.as_ref().map_or(String::new(), |it| format!("; {it}"));
-                format!("reads and writes do not work: this node has no cluster yet{reason}")
+                String::from("reads and writes do not work: this node has no cluster yet")
             }
             None => String::from("reads and writes do not work: the nodes have no leader yet"),
             Some(_) if is_degraded => {
@@ -114,10 +117,7 @@ impl Summary {
         let learners = learners.map(|member| member.identity);
         let new = Some(own)
             .filter(|_| status.member_status == MemberStatus::New && status.configuration_index.0 > 0);
-        problems.extend(learners.chain(new).map(|name| match count {
-            1 => format!("{name} has no vote yet: start a third node, and both become voters"),
-            _ => format!("{name} does not vote yet, so it cannot make up for a failed node"),
-        }));
+        problems.extend(learners.chain(new).map(|name| waiting::for_vote(view, name)));
         Summary { text, spare, is_degraded, problems, notes }
     }
 }
@@ -135,7 +135,8 @@ fn recovery_choice(view: &NodeView<'_>, separated: &[&str]) -> String {
         "keva recover has made a new cluster from the data of {there}, so this cluster answers stale reads only. To keep the \
          cluster of {there}: stop Keva on all nodes of this cluster, save the keys if you may need them (keva backup \
          --working-directory DIRECTORY FILE), empty the working directories, and start the nodes again; they then join. To \
-         keep this cluster instead: {}",
+         keep this cluster instead: {}{}",
+        if view.has_majority() { "" } else { "start a majority of its voters, then run " },
         removal(view, separated)
     )
 }
@@ -191,6 +192,10 @@ fn spares(view: &NodeView<'_>) -> Option<String> {
     let names = spares.join(" and ");
     Some(match (spares.len(), absent) {
         (0, _) => return None,
+        // A removal is a write.
+        (_, Some(_)) if !view.has_majority() => {
+            format!("{names} cannot get a vote until a majority of the voters is back")
+        }
         (1, Some(voter)) => format!("{names} is a spare; `keva remove {voter}` gives it {voter}'s vote"),
         (1, None) => {
             format!("{names} is a spare: it gets a vote when a voter is removed or a second spare joins")

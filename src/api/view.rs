@@ -70,6 +70,11 @@ impl NodeView<'_> {
         self.members.iter().filter(|member| member.votes)
     }
 
+    /// Whether more than half of the voters answer.
+    pub(super) fn has_majority(&self) -> bool {
+        2 * self.voters().filter(|voter| voter.is_up()).count() > self.voters().count()
+    }
+
     /// The leader's name, if known.
     #[must_use]
     pub fn leader(&self) -> Option<&str> {

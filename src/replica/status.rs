@@ -36,7 +36,7 @@ impl<S: NodeStorage> Replica<S> {
             falls_behind: self.raft.falls_behind(),
             join_error: self.bootstrap.lasting_error().filter(|_| !self.has_joined()),
             separated: self.raft.separated().map(|member| member.id).collect(),
-            founding_obstacle: self.bootstrap.obstacle().filter(|_| !self.has_joined()).cloned(),
+            founding_obstacle: if self.has_joined() { None } else { self.bootstrap.obstacle() },
             awaits: if self.raft.is_member() { Vec::new() } else { self.bootstrap.missing().to_vec() },
             leader_is_full: self.raft.leader_is_full(),
             keys: self.store.key_count(),

@@ -91,7 +91,9 @@ impl<S: NodeStorage> Node<S> {
 
     fn view<'a>(&'a self) -> NodeView<'a> {
         let (raft, status) = (self.replica.raft(), self.replica.status());
-        let nodes = self.tracker.members();
+        // Until the first leader is elected, the founders are in no log.
+        let is_founder = raft.is_member() && raft.configuration_index().0 == 0;
+        let nodes = if is_founder { raft.configuration().members() } else { self.tracker.members() };
         let link = |id| self.peers.status().chain([self.peers.own_status()]).find(|link| link.id == id);
         let troubles = self.replica.troubles(self.now);
         let member = |node: &'a members::Member| {

@@ -224,4 +224,42 @@ case_different_lists() {
     one_cluster 1 2 3
 }
 
+# One name has the addresses of all hosts, and each host finds its own address first.
+case_one_name_for_all() {
+    local number
+    hosts 4
+    start $THREE 1 2 3
+    one_cluster 1 2 3
+    for number in 4 1 2 3; do echo "$NETWORK.$number keva"; done >>host4/etc/hosts
+    start keva 4
+    wait_until ask 4 put greeting joined
+    stop 4
+    wait_until ask 4 get greeting --endpoint keva
+}
+
+case_firewall_during_founding() {
+    local number
+    hosts 3
+    for number in 1 2; do on "host$number" ip rule add to "$NETWORK.3" ipproto tcp dport 8370 prohibit; done
+    start $THREE 1 2 3
+    wait_until status_says 1 'cannot reach host3; the first leader needs the votes'
+    for number in 1 2; do on "host$number" ip rule delete to "$NETWORK.3" ipproto tcp dport 8370 prohibit; done
+    one_cluster 1 2 3
+}
+
+# Each search for the missing host looks all names up again.
+case_a_host_that_is_down_is_logged_once() {
+    local lines
+    hosts 3
+    start $THREE 1 2 3
+    one_cluster 1 2 3
+    lines=$(wc -l <host1/log)
+    stop 3
+    wait_until grep 'cannot reach host3 at' host1/log
+    sleep "$LONGER_THAN_THE_PAUSE"
+    tail -n "+$((lines + 1))" host1/log >since
+    (($(grep -c 'cannot reach host3 at' since) == 1))
+    [[ $(<since) != *'resolves to'* ]]
+}
+
 run_cases "$@"

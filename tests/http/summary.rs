@@ -5,7 +5,7 @@ use keva::peer::PeerLinkStatus;
 use keva::raft::members;
 use keva::raft::message::{JoinError, Trouble};
 use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{MemberStatus, Outcome, ReplicaStatus, Reply, RoleName, Ticket};
+use keva::replica::io::{MemberStatus, NotApplied, Outcome, ReplicaStatus, Reply, RoleName, Ticket};
 use keva::secrets::Validity;
 use keva::util::time::Millis;
 
@@ -142,5 +142,64 @@ fn an_expired_certificate_is_a_problem() {
         assert!(said.contains(problem) && said.is_empty() == problem.is_empty(), "{second}: {said}");
         let metrics = describe(StatusPage::Metrics, &view);
         assert!(text(&metrics).contains("\nkeva_certificate_expiry_timestamp_seconds 20\n"));
+    }
+}
+
+/// The first line of the status, its problems and notes, and the reason of `/readyz`.
+fn all_that_is_said(view: &NodeView<'_>, outcome: Outcome) -> (String, String) {
+    let cluster = json(&describe(StatusPage::Cluster, view));
+    let reply = Reply { ticket: Ticket(1), revision: Index(1), outcome };
+    let ready = json(&render_ready(true, &reply, view));
+    (
+        format!("{} {} {}", cluster["summary"], cluster["problems"], cluster["notes"]),
+        ready["detail"].to_string(),
+    )
+}
+
+#[test]
+fn a_replaced_host_says_how_long_it_waits() {
+    let successor = members::Member { votes: false, address: "elsewhere".into(), ..node(4, "c") };
+    let nodes = [node(1, "a"), node(2, "b"), node(3, "c"), successor];
+    let status = ReplicaStatus {
+        id: NodeId(4),
+        role: RoleName::Follower,
+        member_status: MemberStatus::Learner,
+        ..status()
+    };
+    let troubles = [Trouble { silent_ms: Some(18_000), ..Trouble::none(NodeId(3)) }];
+    let member = |node| Member::new(Millis(1_000), &status, &nodes, node, Some(LINK)).with(&troubles);
+
+    let view = view(status.clone(), nodes.iter().map(member).collect());
+    let (cluster, ready) = all_that_is_said(&view, Outcome::Reached);
+    assert!(cluster.contains("for 30 s; 12 s are left"), "{cluster}");
+    assert!(ready.contains("for 30 s; 12 s are left") && !ready.contains("disk hangs"), "{ready}");
+}
+
+/// A removal needs a majority.
+#[test]
+fn without_a_majority_no_removal_is_advised() {
+    let nodes = [node(1, "a"), node(2, "b"), node(3, "c"), members::Member { votes: false, ..node(4, "d") }];
+    let status = ReplicaStatus { leader: None, role: RoleName::Follower, peers: Vec::new(), ..status() };
+    let link = |name| PeerLinkStatus { is_connected: name == "d", ..LINK };
+    let member = |node| Member::new(Millis(1_000), &status, &nodes, node, Some(link(node.name.as_str())));
+
+    let view = view(status.clone(), nodes.iter().map(member).collect());
+    let (cluster, ready) = all_that_is_said(&view, Outcome::NotApplied(NotApplied::NoLeader));
+    assert!(cluster.contains("d cannot get a vote until") && !cluster.contains("keva remove"), "{cluster}");
+    assert!(ready.contains("no majority answers: start b, c"), "{ready}");
+}
+
+#[test]
+fn a_stuck_founding_names_the_host_that_cannot_be_reached() {
+    let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
+    let founding_obstacle = Some(String::from("the first leader needs all votes"));
+    let status = ReplicaStatus { leader: None, configuration_index: Index(0), founding_obstacle, ..status() };
+    let link = |name| PeerLinkStatus { is_connected: name != "c", ..LINK };
+    let member = |node| Member::new(Millis(1_000), &status, &nodes, node, Some(link(node.name.as_str())));
+
+    let view = view(status.clone(), nodes.iter().map(member).collect());
+    let (cluster, ready) = all_that_is_said(&view, Outcome::NotApplied(NotApplied::NoLeader));
+    for text in [cluster, ready] {
+        assert!(text.contains("this node cannot reach c; the first leader needs all votes"), "{text}");
     }
 }

@@ -166,6 +166,22 @@ fn the_pause_starts_again_when_the_list_was_incomplete() {
     }
 }
 
+#[test]
+fn a_founding_says_what_it_still_waits_for() {
+    let (mut replica, claim) = listed_node(0b0111);
+    let host = PeerInfo { digest: 0, claim: Some(ListClaim { positions: 0b1000, ..claim }), ..second(false) };
+    replica.handle_peer_info(Millis(5_000), host).expect("a good disk");
+    for (now, wait) in [(5_999, "create a cluster after 1 s"), (60_000, "needs the votes of all of n1, n2;")]
+    {
+        replica.handle_deadline(Millis(now)).expect("a good disk");
+        let obstacle = replica.status().founding_obstacle.unwrap_or_default();
+        assert!(obstacle.contains(wait), "{obstacle}");
+    }
+
+    let obstacle = new_node(3, 1_000, true).status().founding_obstacle.unwrap_or_default();
+    assert!(obstacle.starts_with("it held data before"), "{obstacle}");
+}
+
 /// A node has found its cluster, but the leader does not connect to it.
 #[test]
 fn an_unanswered_join_is_reported() {

@@ -22,7 +22,7 @@ use crate::raft::members::{Configuration, Member, Membership};
 use crate::raft::message::{JoinError, Message};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{ClusterId, NodeId};
-use crate::replica::cluster::join_list::{self, ListClaim, NewNode};
+use crate::replica::cluster::join_list::{self, ListClaim, NewNode, election_text, pause_text};
 use crate::replica::replica::Replica;
 use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
@@ -158,9 +158,27 @@ impl Bootstrap {
         &self.logged_missing
     }
 
-    /// Why the hosts of the `--join` list have not founded a cluster yet. `None` once a cluster is known.
-    pub(crate) fn obstacle(&self) -> Option<&String> {
-        self.obstacle.as_ref()
+    /// Why no cluster was founded yet, other than the [`Bootstrap::missing`] nodes. `None` once a cluster is known.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        if self.met.iter().any(|other| other.membership.is_some()) {
+            return None;
+        }
+        if self.claim.is_some() {
+            let pause_ms =
+                self.ready_since.map_or(0, |since| since.after(self.config.pause_ms) - self.checked_at);
+            return if pause_ms > 0 { Some(pause_text(pause_ms)) } else { self.obstacle.clone() };
+        }
+
+        if self.config.has_lost_data {
+            return Some(String::from(
+                "it held data before, so it founds no cluster, and waits for a node that has one; to found an empty \
+                 cluster, empty its working directory",
+            ));
+        }
+        let other_version = self.other_versions.first()?;
+        Some(format!(
+            "{other_version} runs an incompatible version of Keva and may have a cluster; see keva help disks"
+        ))
     }
 
     /// The reason why joining has failed for several seconds.
@@ -201,15 +219,17 @@ impl Bootstrap {
         } else if self.ready_since.is_none() {
             self.ready_since = Some(now);
         }
-        let obstacle = founders.as_ref().err().cloned().unwrap_or_else(|| {
-            let seconds = pause_ms.div_ceil(1_000);
-            format!("all hosts of --join are new; they create a cluster after {seconds} s, unless an existing one calls")
-        });
+        let is_pause_over = self.ready_since.is_some_and(|since| since.after(*pause_ms) <= now);
+        let obstacle = match &founders {
+            Err(obstacle) => obstacle.clone(),
+            Ok(founders) if is_pause_over => election_text(founders),
+            Ok(_) => pause_text(*pause_ms),
+        };
         if self.obstacle.as_ref() != Some(&obstacle) {
             log::info!("first start: {obstacle}");
             self.obstacle = Some(obstacle);
         }
-        founders.ok().filter(|_| self.ready_since.is_some_and(|since| since.after(*pause_ms) <= now))
+        if is_pause_over { founders.ok() } else { None }
     }
 
     fn founders_of_file(&mut self, now: Millis) -> Option<Vec<Member>> {
@@ -298,6 +318,7 @@ impl<S: NodeStorage> Replica<S> {
             return founders.map_or(Ok(()), |founders| self.raft.set_founders(now, Some(founders)));
         };
         self.raft.set_founders(now, None)?;
+        self.bootstrap.logged_missing.clear();
         if self.bootstrap.obstacle.take().is_some() {
             // If this cluster disappears again, the pause starts from scratch.
             self.bootstrap.ready_since = None;

@@ -93,7 +93,10 @@ pub(super) fn founders(
     let mut members: Vec<Member> = nodes().filter(is_listed).map(|node| node.member.clone()).collect();
     // One lost disk must never be enough to create a second cluster.
     if members.len() == 1 {
-        return Err("--join names only this host; list all hosts, or omit --join to run a single node".into());
+        return Err(
+            "--join names only this host so far; list all hosts, or omit --join if this node is to run alone"
+                .into(),
+        );
     }
     members.sort_by(|one, other| one.name.cmp(&other.name));
     if let Some(pair) = members.windows(2).find(|pair| pair[0].name == pair[1].name) {
@@ -106,6 +109,24 @@ pub(super) fn founders(
     let voters = members.iter_mut().filter(|member| member.may_vote);
     voters.enumerate().for_each(|(rank, member)| member.votes = rank + 1 < may_vote || may_vote % 2 == 1);
     Ok(members)
+}
+
+/// What a complete list waits for during the pause.
+pub(super) fn pause_text(pause_ms: u64) -> String {
+    let seconds = pause_ms.div_ceil(1_000);
+    format!(
+        "all hosts of --join are new; they create a cluster after {seconds} s, unless an existing one calls"
+    )
+}
+
+/// What it waits for after the pause.
+pub(super) fn election_text(founders: &[Member]) -> String {
+    let names: Vec<&str> = founders.iter().map(|member| member.name.as_str()).collect();
+    format!(
+        "the first leader needs the votes of all of {}; if this lasts, check that each runs, and that no firewall blocks \
+         its keva_port",
+        names.join(", ")
+    )
 }
 
 fn name_in_use(member: &Member) -> String {
