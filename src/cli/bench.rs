@@ -137,9 +137,10 @@ impl Bench {
         thread::scope(|scope| {
             let connections: Vec<_> = (0..usize::from(self.connections))
                 .map(|number| {
-                    let endpoint = &endpoints[number % endpoints.len()];
+                    let mut endpoint = endpoints[number % endpoints.len()].clone();
+                    endpoint.address_index = number / endpoints.len();
                     let requests = (0..keys).cycle().map(move |key| request(&format!("{number}/{key}")));
-                    scope.spawn(move || load(endpoint, requests, start + self.time(), timeout))
+                    scope.spawn(move || load(&endpoint, requests, start + self.time(), timeout))
                 })
                 .collect();
             for connection in connections {

@@ -29,6 +29,15 @@ impl BootTime {
     pub(super) fn time_left(self) -> Duration {
         self.0.saturating_sub(BootTime::now().0)
     }
+
+    pub(super) fn has_passed(self) -> bool {
+        self.time_left().is_zero()
+    }
+
+    /// The time since this point.
+    pub(super) fn elapsed(self) -> Duration {
+        BootTime::now().0.saturating_sub(self.0)
+    }
 }
 
 impl Add<Duration> for BootTime {

@@ -1,6 +1,7 @@
 //! A blocking HTTP/1.1 connection to a node (RFC 9112). It sends requests, parses response heads and streams bodies.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write as _};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::cli::endpoint::{Endpoint, Transport};
@@ -13,7 +14,7 @@ const HEADERS_MAX: usize = 64;
 /// Most interim (1xx) responses before the final one.
 const INTERIM_HEADS_MAX: usize = 16;
 /// Longest time to connect, so that the next node is tried soon.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The status and headers of a response.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,8 +71,31 @@ pub(super) struct Connection {
 impl Connection {
     /// Connects within `time`.
     pub(super) fn open(endpoint: &Endpoint, time: Duration) -> io::Result<Connection> {
-        let stream = endpoint.connect(time.min(CONNECT_TIMEOUT))?;
-        Ok(Connection { stream: BufReader::new(stream), rest: BodyRest::Bytes(0), is_last: false })
+        endpoint.connect(time.min(CONNECT_TIMEOUT)).map(Connection::over)
+    }
+
+    /// Like [`Connection::open`], but only to the endpoint's current address, which must have been looked up.
+    pub(super) fn open_current(endpoint: &Endpoint, time: Duration) -> io::Result<Connection> {
+        endpoint.connect_to(endpoint.address_index, time.min(CONNECT_TIMEOUT)).map(Connection::over)
+    }
+
+    fn over(stream: Box<dyn Transport>) -> Connection {
+        Connection { stream: BufReader::new(stream), rest: BodyRest::Bytes(0), is_last: false }
+    }
+
+    /// The socket, to wait for it.
+    pub(super) fn tcp(&self) -> &TcpStream {
+        self.stream.get_ref().tcp()
+    }
+
+    /// Whether the node has sent something, or the connection has ended. It does not wait. A readable socket does not tell
+    /// this, because TLS has messages of its own.
+    pub(super) fn has_input(&mut self) -> bool {
+        if self.tcp().set_nonblocking(true).is_err() {
+            return true;
+        }
+        let is_silent = self.stream.fill_buf().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        self.tcp().set_nonblocking(false).is_err() || !is_silent
     }
 
     /// Whether another request can be sent.
@@ -81,7 +105,7 @@ impl Connection {
 
     /// Sets the read timeout.
     pub(super) fn set_silence(&self, silence: Duration) -> io::Result<()> {
-        self.stream.get_ref().tcp().set_read_timeout(Some(silence))
+        self.tcp().set_read_timeout(Some(silence))
     }
 
     /// Sends a request and reads the response head. `time` is the timeout that the node is given. `silence` is the socket
@@ -93,16 +117,32 @@ impl Connection {
         time: Duration,
         silence: Duration,
     ) -> io::Result<ReplyHead> {
+        self.send(endpoint, request, time, silence)?;
+        self.receive_head()
+    }
+
+    /// The first half of [`Connection::exchange`].
+    pub(super) fn send(
+        &mut self,
+        endpoint: &Endpoint,
+        request: &Request,
+        time: Duration,
+        silence: Duration,
+    ) -> io::Result<()> {
         self.set_silence(silence)?;
-        let stream = self.stream.get_mut();
-        stream.tcp().set_write_timeout(Some(silence))?;
+        self.tcp().set_write_timeout(Some(silence))?;
         let bytes = encode(endpoint, request, time)?;
-        let head = match stream.write_all(&bytes).and_then(|()| stream.flush()) {
-            Ok(()) => self.read_head()?,
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(error),
-            // A node that refuses a large body replies early and stops reading.
-            Err(error) => self.read_head().map_err(|_| error)?,
-        };
+        let stream = self.stream.get_mut();
+        match stream.write_all(&bytes).and_then(|()| stream.flush()) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Err(error),
+            // A node that refuses a large body replies early and stops reading. Any other error shows again in the read.
+            _ => Ok(()),
+        }
+    }
+
+    /// The second half of [`Connection::exchange`].
+    pub(super) fn receive_head(&mut self) -> io::Result<ReplyHead> {
+        let head = self.read_head()?;
         (self.rest, self.is_last) = framing(&head)?;
         Ok(head)
     }
@@ -123,8 +163,7 @@ impl Connection {
 
         let mut bodies = vec![Vec::new(); count];
         for body in &mut bodies {
-            let head = self.read_head()?;
-            (self.rest, self.is_last) = framing(&head)?;
+            self.receive_head()?;
             self.take(REQUEST_HEAD_BYTES_MAX as u64).read_to_end(body)?;
         }
         Ok(bodies)

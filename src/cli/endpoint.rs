@@ -38,7 +38,7 @@ impl Transport for ClientStream {
     }
 }
 
-/// A node's host and `user_port`.
+/// A host and its `user_port`. A name may have several addresses, and each may be another node.
 #[derive(Clone, Debug)]
 pub(super) struct Endpoint {
     /// A host name or an IP address, without IPv6 brackets.
@@ -50,6 +50,8 @@ pub(super) struct Endpoint {
     /// The client's token and the nodes' pinned keys. Without pins, the node's certificate must be signed by a CA that the
     /// system trusts or that is in the file `SSL_CERT_FILE`.
     pub(super) access: Option<AccessFile>,
+    /// Which of the host's addresses is tried next.
+    pub(super) address_index: usize,
     /// The result of the last successful name lookup.
     known: Arc<Mutex<Vec<SocketAddr>>>,
 }
@@ -68,7 +70,7 @@ impl Endpoint {
         let is_encrypted = encrypted.map(|_| true).or(plain.map(|_| false));
         let address = encrypted.or(plain).unwrap_or(address).trim_end_matches('/');
         let (host, port) = parse_host_and_port(address, USER_PORT_DEFAULT).ok_or_else(refuse)?;
-        Ok(Endpoint { host, port, is_encrypted, access, known: Arc::default() })
+        Ok(Endpoint { host, port, is_encrypted, access, address_index: 0, known: Arc::default() })
     }
 
     fn is_local(&self) -> bool {
@@ -80,9 +82,27 @@ impl Endpoint {
         cfg!(feature = "tls") && self.is_encrypted == Some(false) && !self.is_local()
     }
 
-    /// Connects to the node. With TLS, also verifies its identity.
+    /// Connects to the first of the host's addresses that accepts, starting with the current one.
     pub(super) fn connect(&self, timeout: Duration) -> io::Result<Box<dyn Transport>> {
-        let stream = self.connect_tcp(timeout)?;
+        self.look_up(timeout)?;
+        let mut result = self.connect_to(self.address_index, timeout);
+        for step in 1..self.address_count() {
+            result = result.or_else(|_| self.connect_to(self.address_index + step, timeout));
+        }
+        result
+    }
+
+    /// Connects to one of the known addresses. With TLS, also verifies the node's identity.
+    pub(super) fn connect_to(
+        &self,
+        address_index: usize,
+        timeout: Duration,
+    ) -> io::Result<Box<dyn Transport>> {
+        let addresses = self.addresses();
+        if addresses.is_empty() {
+            return Err(io::Error::new(ErrorKind::NotFound, "the host has no address"));
+        }
+        let stream = TcpStream::connect_timeout(&addresses[address_index % addresses.len()], timeout)?;
         stream.set_nodelay(true)?;
         #[cfg(feature = "tls")]
         if self.is_encrypted.unwrap_or(self.access.is_some()) {
@@ -101,34 +121,48 @@ impl Endpoint {
         Ok(Endpoint { is_encrypted, ..other })
     }
 
-    /// Connects to the first of the host's addresses that accepts.
-    fn connect_tcp(&self, timeout: Duration) -> io::Result<TcpStream> {
-        let mut result = Err(io::Error::new(ErrorKind::NotFound, "the host has no address"));
-        for address in self.addresses(timeout)? {
-            result = TcpStream::connect_timeout(&address, timeout);
-            if result.is_ok() {
-                break;
-            }
-        }
-        result
+    /// How many nodes the endpoint stands for: one for each known address, and at least one.
+    pub(super) fn address_count(&self) -> usize {
+        self.addresses().len().max(1)
+    }
+
+    fn addresses(&self) -> Vec<SocketAddr> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Resolves the host name. If the lookup fails or times out, the previous result is used. A late result is kept for the
     /// next attempt.
-    fn addresses(&self, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
+    pub(super) fn look_up(&self, timeout: Duration) -> io::Result<()> {
         let (host, port, known) = (self.host.clone(), self.port, Arc::clone(&self.known));
         let (sender, reply) = channel();
         thread::Builder::new().spawn(move || {
             let found = (host.as_str(), port).to_socket_addrs().map(|found| {
-                *known.lock().unwrap_or_else(PoisonError::into_inner) = found.collect();
+                update_addresses(&mut known.lock().unwrap_or_else(PoisonError::into_inner), found.collect());
             });
             // The caller may have stopped waiting.
             let _ = sender.send(found);
         })?;
         let late = || io::Error::new(ErrorKind::TimedOut, "the lookup of the host name timed out");
         let found = reply.recv_timeout(timeout).unwrap_or_else(|_| Err(late()));
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if known.is_empty() { found.map(|()| known) } else { Ok(known) }
+        if self.addresses().is_empty() { found } else { Ok(()) }
+    }
+
+    /// An endpoint whose name has these addresses, whatever a name server says.
+    #[cfg(test)]
+    pub(super) fn with_addresses(addresses: Vec<SocketAddr>) -> Endpoint {
+        let endpoint = Endpoint::parse("name", None).expect("a name");
+        // The C library refuses this name without asking a name server.
+        Endpoint { host: String::from("no name"), known: Arc::new(Mutex::new(addresses)), ..endpoint }
+    }
+}
+
+/// Known addresses keep their order, so that each gets its turn even if a name server rotates them.
+fn update_addresses(known: &mut Vec<SocketAddr>, found: Vec<SocketAddr>) {
+    known.retain(|address| found.contains(address));
+    for address in found {
+        if !known.contains(&address) {
+            known.push(address);
+        }
     }
 }
 
@@ -151,6 +185,14 @@ mod tests {
         assert!(endpoint.connect(Duration::from_millis(1)).is_err());
         endpoint.known.lock().expect("no panic").push(listener.local_addr().expect("it has one"));
         endpoint.connect(Duration::from_secs(5)).expect("it connects");
+    }
+
+    #[test]
+    fn a_lookup_keeps_the_order_of_known_addresses() {
+        let addresses = |ports: [u16; 3]| ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port))).to_vec();
+        let mut known = addresses([1, 2, 3]);
+        update_addresses(&mut known, addresses([4, 3, 1]));
+        assert_eq!(known, addresses([1, 3, 4]));
     }
 
     #[test]

@@ -1,19 +1,23 @@
 //! `keva hold`.
 
 use std::ffi::OsString;
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use clap::Args;
 
+use crate::cli::boot_time::wait_readable;
 use crate::cli::client::Client;
 use crate::cli::duration::lock_ttl;
 use crate::cli::failure::Failure;
-use crate::cli::lock_key::LockKey;
+use crate::cli::lock_key::{LockKey, RELEASE_TIMEOUT};
 use crate::cli::output::warn;
-use crate::cli::running_command::RunningCommand;
+use crate::cli::running_command::{IDLE_WAIT, RunningCommand};
 use crate::cli::signals::Signals;
 
-/// Pause after a failed renewal, and the timeout of a renewal. It bounds how long a signal waits.
+/// Pause after a failed renewal.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The arguments of `keva hold`.
@@ -47,31 +51,54 @@ pub struct Hold {
 impl Hold {
     /// Keeps a key alive while a command runs.
     pub(super) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
-        let timeout = client.timeout;
+        let (pause, paused) = UnixStream::pair()
+            .map_err(|error| Failure::failed(format!("cannot create a socket pair: {error}")))?;
         let mut key = LockKey::new(client, &self.key, self.ttl);
         // Unlike a lock's value, this value need not be unique.
         key.value.clone_from(&self.value);
-        key.put(timeout)?;
+        key.put()?;
+
         signals.end_at_once(false);
         let mut command = RunningCommand::start(&self.command, |command| command);
         key.disable_notices();
-        let mut has_warned = false;
+        let mut timeout = key.timeout;
         if let Ok(command) = &mut command {
-            command.wait(signals, || {
-                if !key.until_renewal().is_zero() {
-                    return Some(key.until_renewal());
-                }
-                let error = key.keep(PAUSE).err();
-                if let Some(reason) = error.as_ref().filter(|_| !has_warned) {
-                    warn(&format!("cannot renew \"{}\", still trying: {reason}", self.key));
-                }
-                has_warned = error.is_some();
-                Some(if has_warned { PAUSE } else { key.until_renewal() })
+            let has_ended = AtomicBool::new(false);
+            // A renewal may take long, and signals must not wait for it.
+            thread::scope(|scope| {
+                scope.spawn(|| keep_alive(&mut key, &paused, &|| has_ended.load(Ordering::SeqCst)));
+                command.wait(signals, || Some(IDLE_WAIT));
+                has_ended.store(true, Ordering::SeqCst);
+                drop(pause);
             });
+            if command.asked.is_some() {
+                timeout = RELEASE_TIMEOUT;
+            }
         }
-        if let Err(reason) = key.delete_own() {
+
+        if let Err(reason) = key.delete_own(timeout) {
             warn(&format!("cannot delete \"{}\"; it will expire: {reason}", self.key));
         }
         command?.exit_result()
+    }
+}
+
+/// Renews the key until the command has ended. Then `paused` is closed, which ends a pause.
+fn keep_alive(key: &mut LockKey, paused: &UnixStream, has_ended: &dyn Fn() -> bool) {
+    let mut has_failed = false;
+    while !has_ended() {
+        wait_readable(paused, if has_failed { PAUSE } else { key.until_renewal() });
+        if has_ended() || !key.until_renewal().is_zero() {
+            continue;
+        }
+
+        let result = key.keep(has_ended);
+        if let Err(reason) = &result
+            && !has_failed
+            && !has_ended()
+        {
+            warn(&format!("cannot renew \"{}\", still trying: {reason}", key.key));
+        }
+        has_failed = result.is_err();
     }
 }

@@ -8,7 +8,7 @@ use clap::Args;
 use crate::cli::client::Client;
 use crate::cli::duration::{duration_or_zero, lock_ttl};
 use crate::cli::failure::Failure;
-use crate::cli::lock_key::LockKey;
+use crate::cli::lock_key::{LockKey, RELEASE_TIMEOUT};
 use crate::cli::renewer::Renewer;
 use crate::cli::running_command::RunningCommand;
 use crate::cli::signals::Signals;
@@ -24,6 +24,8 @@ If the host was suspended for too long, keva stops them when it wakes up.
 
 A signal that asks keva to stop is passed to the command and its child processes. The children get 5 more seconds after the command \
 exits. Other signals, such as SIGHUP, go only to the command. If the command exits by itself, its children continue without the lock.
+
+If keva is killed with SIGKILL, Linux kills the command: with its process group, unless it runs in a terminal.
 
 keva cannot stop processes of other users, such as those under sudo. It waits until they exit.
 
@@ -58,17 +60,22 @@ pub struct Lock {
 impl Lock {
     /// Runs a command while holding a lock.
     pub(super) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+        let timeout = client.timeout;
         let started = self.start(client, signals).inspect_err(|_| {
             // If a signal prevented the start, exit with that signal.
             signals.end_at_once(true);
         });
         let (renewer, mut command) = started?;
+        let kill_switch = command.kill_switch();
         if !command.wait(signals, || renewer.time_left()) {
             // The lock cannot be kept.
             let is_ended = command.end(signals, renewer.kill_at());
             return Err(renewer.loss(is_ended));
         }
-        renewer.release(signals)?;
+        // Processes that the command has left in the background continue.
+        drop(kill_switch);
+
+        renewer.release(if command.asked.is_some() { RELEASE_TIMEOUT } else { timeout }, signals)?;
         command.exit_result()
     }
 
@@ -89,7 +96,7 @@ impl Lock {
             Ok(command) => Ok((renewer, command)),
             Err(failure) => {
                 // Nothing has relied on the lock.
-                let _ = renewer.release(signals);
+                let _ = renewer.release(RELEASE_TIMEOUT, signals);
                 Err(failure)
             }
         }

@@ -20,9 +20,7 @@ use crate::cli::request::{Request, TXN_PATH, in_millis, key_path, random_name};
 use crate::cli::signals::Signals;
 use crate::config::host_name;
 
-/// Timeout of one attempt to take the lock. It bounds how long a signal waits while the cluster is unreachable.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for releasing the lock while the user waits.
+/// Timeout for deleting the key after a signal or a failure, while the user waits.
 pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most characters of the holder's name in a message.
 const HOLDER_CHARS_MAX: usize = 200;
@@ -34,6 +32,8 @@ pub(super) struct LockKey {
     pub(super) key: String,
     pub(super) value: String,
     ttl: Duration,
+    /// The user's `--timeout`.
+    pub(super) timeout: Duration,
     /// The time just before the last successful renewal was sent.
     since: BootTime,
     /// The revision that [`LockKey::keep`] last wrote. `None` if another client has written the key since.
@@ -52,31 +52,51 @@ fn holder_name() -> String {
 impl LockKey {
     /// Does not contact the cluster.
     pub(super) fn new(client: Client, key: &str, ttl: Duration) -> LockKey {
-        let (key, value, since) = (key.to_owned(), holder_name(), BootTime::now());
-        LockKey { client, key, value, ttl, since, revision: None, unanswered: None }
+        LockKey {
+            timeout: client.timeout,
+            client,
+            key: key.to_owned(),
+            value: holder_name(),
+            ttl,
+            since: BootTime::now(),
+            revision: None,
+            unanswered: None,
+        }
     }
 
     /// Writes the key unconditionally.
-    pub(super) fn put(&mut self, timeout: Duration) -> Result<(), Failure> {
+    pub(super) fn put(&mut self) -> Result<(), Failure> {
         self.unanswered = Some((self.write_value(), BootTime::now()));
-        self.keep(timeout)
+        self.client.retry_for(self.timeout);
+        self.write_own(&|| false)
     }
 
     /// Renews the key, or writes it again if it is gone. Never overwrites another client's write, even of the same value.
-    pub(super) fn keep(&mut self, timeout: Duration) -> Result<(), Failure> {
-        self.client.timeout = timeout;
+    pub(super) fn keep(&mut self, is_cancelled: &dyn Fn() -> bool) -> Result<(), Failure> {
+        // While the key can be saved, every node gets its turn before it expires.
+        let until_expiry = (self.since + self.ttl).time_left();
+        self.client.retry_for(if until_expiry > self.ttl / 3 { until_expiry } else { self.timeout });
+        self.write_own(is_cancelled)
+    }
+
+    fn write_own(&mut self, is_cancelled: &dyn Fn() -> bool) -> Result<(), Failure> {
         loop {
-            // Resend a write with an unknown outcome unchanged: only its own reply tells its revision.
-            let (request, since) = self.unanswered.take().unwrap_or_else(|| {
+            // Resend a write unchanged until it succeeds or its condition fails: only its own reply tells its revision.
+            if self.unanswered.is_none() {
                 let request = self.write_value().maybe_parameter("if_rev", self.revision.as_ref());
-                (request.flag_if("if_absent", self.revision.is_none()), BootTime::now())
-            });
-            let reply =
-                self.client.fetch(&request).inspect_err(|_| self.unanswered = Some((request, since)))?;
+                self.unanswered =
+                    Some((request.flag_if("if_absent", self.revision.is_none()), BootTime::now()));
+            }
+            let (request, since) = self.unanswered.clone().expect("it was just set");
+            let reply = self.client.fetch_unless(&request, is_cancelled)?;
             let revision = reply.head.header("etag").map(|tag| tag.trim_matches('"').to_owned());
             let is_written = reply.condition_held()?;
+            self.unanswered = None;
+
             let was_own = self.revision.take().is_some();
-            self.revision = revision.filter(|_| is_written);
+            if is_written {
+                self.revision = revision;
+            }
             if is_written || !was_own {
                 self.since = since;
                 return Ok(());
@@ -85,31 +105,35 @@ impl LockKey {
     }
 
     /// Deletes the key if it still has the revision that [`LockKey::keep`] wrote.
-    pub(super) fn delete_own(&mut self) -> Result<(), Failure> {
-        if self.unanswered.is_some() {
-            self.keep(RELEASE_TIMEOUT)?;
+    pub(super) fn delete_own(&mut self, timeout: Duration) -> Result<(), Failure> {
+        self.client.retry_for(timeout);
+        if self.unanswered.is_some() && self.client.is_in_doubt {
+            self.write_own(&|| false)?;
         }
         let Some(revision) = &self.revision else { return Ok(()) };
         let request = Request::delete(&key_path(&self.key)).parameter("if_rev", revision);
-        self.client.timeout = RELEASE_TIMEOUT;
         self.client.fetch(&request)?.condition_held().map(|_| ())
     }
 
     /// Takes the lock. Waits for it up to `wait`, or without a limit.
     pub(super) fn take(&mut self, wait: Option<Duration>, signals: &Signals) -> Result<(), Failure> {
-        let timeout = self.client.timeout;
         let deadline = wait.map(|time| BootTime::now() + time);
         let mut has_warned = !stderr().is_terminal();
         loop {
             signals.end_at_once(false);
             // After a slow reply, little of the TTL may be left.
-            if self.try_take(timeout, signals)? && (!self.until_renewal().is_zero() || self.renew(timeout)?) {
+            if self.try_take(signals)? && (!self.until_renewal().is_zero() || self.confirm(signals)?) {
                 return Ok(());
             }
+
             // No lock is held, so a signal may end the process at once.
             signals.end_at_once(true);
-            self.client.timeout = timeout;
-            if !has_warned && deadline.is_none_or(|deadline| !deadline.time_left().is_zero()) {
+            // A node has answered, so the endpoints are right, and an outage is only more time to wait.
+            match deadline {
+                Some(deadline) => self.client.retry_until(deadline + self.timeout),
+                None => self.client.retry_forever(),
+            }
+            if !has_warned && deadline.is_none_or(|deadline| !deadline.has_passed()) {
                 has_warned = true;
                 warn(&format!("{} has the lock \"{}\"; waiting for it", self.holder(), self.key));
             }
@@ -117,46 +141,55 @@ impl LockKey {
         }
     }
 
-    /// Writes the key if it does not exist, and returns whether it did. If the outcome is unknown, tries to delete the key
-    /// so that it does not block other clients.
-    pub(super) fn try_take(&mut self, timeout: Duration, signals: &Signals) -> Result<bool, Failure> {
-        let taken = self.write(timeout, signals);
-        if taken.is_err() && self.client.is_in_doubt {
+    /// Writes the key if it does not exist, and returns whether it did.
+    pub(super) fn try_take(&mut self, signals: &Signals) -> Result<bool, Failure> {
+        if self.acquire(&self.write_value().flag("if_absent"), signals)? {
+            return Ok(true);
+        }
+        // The existing key may be from an earlier attempt whose idempotency key the cluster has forgotten.
+        Ok(self.client.is_in_doubt && self.confirm(signals)?)
+    }
+
+    /// Renews the key before the command starts. Returns whether it was held.
+    fn confirm(&mut self, signals: &Signals) -> Result<bool, Failure> {
+        self.acquire(&self.renewal(), signals)
+    }
+
+    /// Sends a conditional write of the key until a signal arrives, and returns whether it was applied. If the outcome is
+    /// unknown, tries to delete the key so that it does not block other clients.
+    fn acquire(&mut self, request: &Request, signals: &Signals) -> Result<bool, Failure> {
+        let since = BootTime::now();
+        let written = loop {
+            match self.client.fetch_unless(request, &|| signals.is_pending()) {
+                // The client gives up when a repetition could be applied again. For this write, that does no harm.
+                Err(_) if self.client.outlasts_outages() && !signals.is_pending() => {}
+                reply => break reply.and_then(|reply| self.is_written(reply, since)),
+            }
+        };
+        if written.is_err() && self.client.is_in_doubt {
             // The first error is the one to report. If this fails too, the key expires.
             let _ = self.release(RELEASE_TIMEOUT);
         }
-        taken
-    }
-
-    fn write(&mut self, timeout: Duration, signals: &Signals) -> Result<bool, Failure> {
-        let request = self.write_value().flag("if_absent");
-        let since = BootTime::now();
-        let deadline = since + timeout;
-        let reply = loop {
-            self.client.timeout = ATTEMPT_TIMEOUT.min(deadline.time_left());
-            match self.client.fetch(&request) {
-                Err(_) if !deadline.time_left().is_zero() && !signals.is_pending() => {}
-                result => break result?,
-            }
-        };
-        // The existing key may be from an earlier attempt whose idempotency key the cluster has forgotten.
-        Ok(self.is_written(reply, since)? || self.client.is_in_doubt && self.renew(timeout)?)
+        written
     }
 
     /// Renews the lock. Returns whether it was still held.
     pub(super) fn renew(&mut self, timeout: Duration) -> Result<bool, Failure> {
-        let (key, value, ttl) = (json(&self.key), json(&self.value), self.ttl.as_millis());
-        let request = self.change(&format!("{{\"put\":{key},\"value\":{value},\"ttl\":\"{ttl}ms\"}}"));
         let since = BootTime::now();
-        self.client.timeout = timeout;
-        let reply = self.client.fetch(&request)?;
+        self.client.retry_for(timeout);
+        let reply = self.client.fetch(&self.renewal())?;
         self.is_written(reply, since)
+    }
+
+    fn renewal(&self) -> Request {
+        let (key, value, ttl) = (json(&self.key), json(&self.value), self.ttl.as_millis());
+        self.change(&format!("{{\"put\":{key},\"value\":{value},\"ttl\":\"{ttl}ms\"}}"))
     }
 
     /// Releases the lock. Returns whether it was still held.
     pub(super) fn release(&mut self, timeout: Duration) -> Result<bool, Failure> {
         let request = self.change(&format!("{{\"delete\":{}}}", json(&self.key)));
-        self.client.timeout = timeout;
+        self.client.retry_for(timeout);
         self.client.fetch(&request)?.condition_held()
     }
 
@@ -258,11 +291,11 @@ mod tests {
                 heard_at
             })
         });
-        let access = ClientOptions { endpoint, access_file: None, timeout: RELEASE_TIMEOUT };
+        let access = ClientOptions { endpoint, access_file: None, timeout: 60 * RELEASE_TIMEOUT };
         let client = Client::new(&access).expect("an address with a port");
         let mut lock = LockKey::new(client, "k", Duration::from_secs(60));
         let signals = Signals::new().expect("a pair of sockets");
-        assert_eq!(lock.try_take(60 * RELEASE_TIMEOUT, &signals), Ok(true));
+        assert_eq!(lock.try_take(&signals), Ok(true));
         let taken = lock.since;
         assert_eq!(lock.renew(60 * RELEASE_TIMEOUT), Ok(true));
         let heard_at = node.join().expect("it was asked twice");

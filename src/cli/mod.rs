@@ -8,6 +8,7 @@
 
 mod access;
 mod arguments;
+mod attempt;
 mod backup;
 mod backup_directory;
 mod backup_temp;
@@ -49,6 +50,7 @@ mod signals;
 mod snapshot_file;
 mod status;
 mod stopped_node;
+mod system_signals;
 mod token;
 mod txn;
 mod wait_notice;

@@ -56,7 +56,7 @@ impl Once {
         let mut key = LockKey::new(client, &self.key, self.ttl);
         // A signal must not leave the key behind without the command having run.
         signals.end_at_once(false);
-        let taken = key.try_take(timeout, signals);
+        let taken = key.try_take(signals);
         let is_first = matches!(taken, Ok(true));
         if signals.is_pending() || !is_first {
             if is_first {

@@ -1,7 +1,5 @@
 //! `keva remove`.
 
-use std::time::Duration;
-
 use clap::Args;
 
 use crate::cli::client::Client;
@@ -9,9 +7,6 @@ use crate::cli::failure::Failure;
 use crate::cli::output::print_line;
 use crate::cli::request::Request;
 use crate::cli::status::{MemberJson, fetch_cluster};
-
-/// Timeout for listing the remaining members. The list is only informative.
-const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The arguments of `keva remove`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -26,7 +21,6 @@ impl Remove {
         let path = format!("/v1/cluster/members/{}", self.node);
         client.execute(&Request::delete(&path))?;
         // The removed node may be the only one that this client can reach.
-        client.timeout = client.timeout.min(LIST_TIMEOUT);
         let rest = fetch_cluster(&mut client).map(|(it, _)| format!("; {}", describe_rest(&it.members)));
         print_line(format!("removed {}{}", self.node, rest.unwrap_or_default()))
     }

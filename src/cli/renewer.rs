@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::cli::boot_time::{BootTime, wait_readable};
 use crate::cli::failure::Failure;
-use crate::cli::lock_key::{LockKey, RELEASE_TIMEOUT};
+use crate::cli::lock_key::LockKey;
 use crate::cli::output::warn;
 use crate::cli::signals::Signals;
 
@@ -34,8 +34,8 @@ struct SharedState {
     /// The deadlines that follow from the last renewal.
     give_up_at: BootTime,
     kill_at: BootTime,
-    /// The main thread wants the lock released.
-    is_done: bool,
+    /// Set when the main thread wants the lock released: the timeout for that.
+    release_within: Option<Duration>,
     /// The thread's result. `Ok(true)`: the lock was released. `Ok(false)`: another client deleted or overwrote the key. An
     /// error: no node replied in time.
     end: Option<Result<bool, Failure>>,
@@ -49,7 +49,8 @@ impl Renewer {
         let (pause, paused) = UnixStream::pair()
             .map_err(|error| Failure::failed(format!("cannot create a socket pair: {error}")))?;
         let (give_up_at, kill_at) = (lock.give_up_at(), lock.kill_at());
-        let state = Arc::new(Mutex::new(SharedState { give_up_at, kill_at, is_done: false, end: None }));
+        let state =
+            Arc::new(Mutex::new(SharedState { give_up_at, kill_at, release_within: None, end: None }));
         let (key, own) = (lock.key.clone(), Arc::clone(&state));
         thread::spawn(move || renew_loop(lock, &own, &paused, waker));
         Ok(Renewer { key, state, pause })
@@ -84,11 +85,11 @@ impl Renewer {
     }
 
     /// Releases the lock. Fails if the lock was already lost.
-    pub(super) fn release(self, signals: &Signals) -> Result<(), Failure> {
+    pub(super) fn release(self, timeout: Duration, signals: &Signals) -> Result<(), Failure> {
         let begun = BootTime::now();
         // A renewal in progress may retry for much longer than this.
-        let end = begun + 2 * RELEASE_TIMEOUT;
-        lock_state(&self.state).is_done = true;
+        let end = begun + 2 * timeout;
+        lock_state(&self.state).release_within = Some(timeout);
         drop(self.pause);
         loop {
             // After `kill_at` the lock is about to expire anyway.
@@ -121,8 +122,9 @@ fn renew_loop(mut lock: LockKey, state: &Mutex<SharedState>, paused: &UnixStream
     let end = loop {
         // The shared state tells why the wait ended.
         wait_readable(paused, lock.until_renewal().max(PAUSE));
-        if lock_state(state).is_done {
-            break lock.release(RELEASE_TIMEOUT);
+        let release_within = lock_state(state).release_within;
+        if let Some(timeout) = release_within {
+            break lock.release(timeout);
         }
         match lock.renew(lock.give_up_at().time_left()) {
             Ok(true) => {

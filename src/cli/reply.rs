@@ -10,6 +10,10 @@ const TEXT_BYTES_MAX: usize = 500;
 
 /// Error codes for an unknown path or parameter. A node of the same version knows all that these commands send.
 const UNKNOWN: [&str; 2] = ["no-such-path", "unknown-parameter"];
+/// Error codes that another node, or the same one a moment earlier, may not have given.
+const PASSING: [&str; 4] = ["is-needed", "nodes-too-old", "authentication-off", "unknown-parameter"];
+/// The status for a missing or unknown token.
+pub(super) const UNAUTHORIZED: u16 = 401;
 const OTHER_VERSION: &str =
     "the node runs another version of Keva: update the nodes, or use the keva command of their version";
 
@@ -63,6 +67,16 @@ impl Reply {
         })
     }
 
+    /// The status and the error code, without the node's sentence about what was changed.
+    pub(super) fn short_reason(&self) -> String {
+        let code = self.code().map_or(String::new(), |code| format!(" ({})", code.escape_debug()));
+        format!("status {}{code}", self.head.status)
+    }
+
+    fn code(&self) -> Option<String> {
+        serde_json::from_slice::<ProblemJson>(&self.body).ok()?.code
+    }
+
     /// The `detail` field, which every error from Keva has.
     fn detail(&self) -> Option<String> {
         let problem: ProblemJson = serde_json::from_slice(&self.body).ok()?;
@@ -84,6 +98,9 @@ impl Reply {
     pub(super) fn retry_class(&self) -> RetryClass {
         match self.head.status {
             400 if self.detail().is_none() => RetryClass::NotHere,
+            400 | 409 if self.code().is_some_and(|code| PASSING.contains(&code.as_str())) => {
+                RetryClass::NotNow
+            }
             408 | 429 | 503 => RetryClass::NotDone,
             500 | 502 | 504 => RetryClass::Unknown,
             // A full disk, a lower limit, a proxy, or another program or version on that port.
@@ -97,6 +114,8 @@ impl Reply {
 pub(super) enum RetryClass {
     /// Every node would give this reply.
     Final,
+    /// Final, unless another attempt may have taken effect: this refusal knows nothing about that one.
+    NotNow,
     /// This node refused the request and will refuse it again. Another node may accept it.
     NotHere,
     /// The request had no effect. A retry may succeed.

@@ -20,6 +20,7 @@ use crate::cli::boot_time::BootTime;
 use crate::cli::failure::{EXIT_NOT_FOUND, EXIT_NOT_STARTED, EXIT_SIGNAL, Failure};
 use crate::cli::output::warn;
 use crate::cli::signals::{Signals, end_by, signal_text};
+use crate::cli::system_signals::{KillSwitch, signal_of};
 
 /// Interval between rounds of SIGKILL, which catch processes that were forked in the meantime.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -99,11 +100,19 @@ impl RunningCommand {
         Ok(command)
     }
 
+    /// Makes Linux kill the command if this process dies, for as long as the result exists. That includes its process
+    /// group, except in a terminal: there the group also holds the user's shell script or pipeline.
+    pub(super) fn kill_switch(&self) -> Option<KillSwitch> {
+        let pid = self.pid.as_raw_nonzero().get();
+        // This is only a last resort, and some sandboxes do not offer it.
+        KillSwitch::new(if self.terminal.is_some() { pid } else { -pid }).ok()
+    }
+
     /// Waits for the command and forwards signals. `watch` returns the time until it must be called again, or `None` to
     /// stop waiting. Returns whether the command has exited.
     pub(super) fn wait(&mut self, signals: &Signals, mut watch: impl FnMut() -> Option<Duration>) -> bool {
         loop {
-            if let Some(signal) = signals.take() {
+            while let Some(signal) = signals.take() {
                 self.forward(signal);
             }
             let has_more = self.has_more();
@@ -128,7 +137,7 @@ impl RunningCommand {
         let mut is_refused = false;
         while self.has_more() {
             // Further signals change nothing.
-            signals.take();
+            while signals.take().is_some() {}
             let left = kill_at.time_left();
             if !left.is_zero() {
                 signals.pause(left);
@@ -158,7 +167,7 @@ impl RunningCommand {
             (Some(number), _) => Err(Failure { code: code(number), reason: String::new() }),
             (None, number) => {
                 let number = number.unwrap_or_default();
-                let signal = Signal::from_named_raw(number);
+                let signal = signal_of(number);
                 let is_typed = signal == Some(Signal::INT) && self.is_in_foreground();
                 // Die from the same signal. Then a shell stops its script after Ctrl-C, and a service manager sees a clean
                 // stop.

@@ -3,6 +3,7 @@
 //! A separate thread receives the signals, whatever the main thread is doing. Default actions are not used, because process
 //! 1 (as in a container) has none.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -16,8 +17,14 @@ use signal_hook::{iterator, low_level};
 
 use crate::cli::boot_time::wait_readable;
 use crate::cli::failure::Failure;
+use crate::cli::system_signals::{FAULTS, catch_if_sent, real_time_signals, signal_of, take_sent_fault};
 use crate::logging::write_final_message;
-use crate::util::signals::{ENDING, is_ignored};
+use crate::util::signals::{ENDING, IgnoredSignals};
+
+/// Signals that end a process by default. They usually report a defect, but any process can send them.
+const DEFECTS: [Signal; 3] = [Signal::ABORT, Signal::TRAP, Signal::SYS];
+/// Signals that suspend a process by default, and can be caught.
+const SUSPENDING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
 /// The handle to the signal thread.
 #[derive(Debug)]
@@ -30,8 +37,8 @@ pub struct Signals {
 
 #[derive(Debug)]
 struct SignalState {
-    /// The last signal that has not been handled yet.
-    last: Option<Signal>,
+    /// The signals that have not been handled yet, oldest first, each once.
+    pending: VecDeque<Signal>,
     /// Whether a signal ends the process immediately, because only the temporary file needs cleanup.
     ends_at_once: bool,
     /// A temporary file to remove in that case.
@@ -53,18 +60,34 @@ impl Signals {
         // The signal thread must not block on a full socket, and a pause must not outlast its time.
         waker.set_nonblocking(true)?;
         wakes.set_nonblocking(true)?;
-        let state = Arc::new(Mutex::new(SignalState { last: None, ends_at_once: true, temp: None }));
+        let state =
+            Arc::new(Mutex::new(SignalState { pending: VecDeque::new(), ends_at_once: true, temp: None }));
         Ok(Signals { state, wakes, waker })
     }
 
     fn register() -> io::Result<Signals> {
-        let ending = ENDING.into_iter().filter(|signal| !is_ignored(*signal));
-        let mut incoming = iterator::Signals::new(ending.chain([Signal::CHILD]).map(Signal::as_raw))?;
+        let ignored = IgnoredSignals::read();
+        let is_wanted = |signal: &Signal| !ignored.contains(*signal);
+        let mut caught = [&ENDING[..], &DEFECTS].concat();
+        // In a terminal, Ctrl-Z suspends the whole job. Elsewhere the user's command would run on while its lock expires.
+        if File::open("/dev/tty").is_err() {
+            caught.extend(SUSPENDING);
+        }
+        let mut incoming = iterator::Signals::new(caught.into_iter().filter(is_wanted).map(Signal::as_raw))?;
+        for signal in real_time_signals().filter(is_wanted) {
+            // Valgrind and emulators reserve some of these signals.
+            let _ = incoming.add_signal(signal.as_raw());
+        }
+        incoming.add_signal(Signal::CHILD.as_raw())?;
+        FAULTS.into_iter().filter(is_wanted).try_for_each(catch_if_sent)?;
+
         let signals = Signals::new()?;
         let (state, waker) = (Arc::clone(&signals.state), signals.waker.try_clone()?);
         thread::spawn(move || {
-            for signal in incoming.forever().filter_map(Signal::from_named_raw) {
-                lock(&state).receive(signal);
+            for signal in incoming.forever().filter_map(signal_of) {
+                for signal in take_sent_fault().into_iter().chain([signal]) {
+                    lock(&state).receive(signal);
+                }
                 let _ = (&waker).write(&[0]);
             }
         });
@@ -98,12 +121,12 @@ impl Signals {
 
     /// Whether a signal is pending.
     pub(super) fn is_pending(&self) -> bool {
-        lock(&self.state).last.is_some()
+        !lock(&self.state).pending.is_empty()
     }
 
-    /// Takes the pending signal.
+    /// Takes the oldest pending signal.
     pub(super) fn take(&self) -> Option<Signal> {
-        lock(&self.state).last.take()
+        lock(&self.state).pending.pop_front()
     }
 
     /// A socket for other threads: writing a byte to it interrupts the pause.
@@ -121,22 +144,26 @@ impl Signals {
 
 impl SignalState {
     fn receive(&mut self, signal: Signal) {
-        if signal != Signal::CHILD {
-            self.last = Some(signal);
+        if signal == Signal::CHILD {
+            // If no command is running, these are orphans that this process inherited as process 1.
+            while self.ends_at_once && matches!(wait(WaitOptions::NOHANG), Ok(Some(_))) {}
+        } else if SUSPENDING.contains(&signal) {
+            if self.ends_at_once {
+                let _ = low_level::emulate_default_handler(signal.as_raw());
+            }
+        } else if !self.pending.contains(&signal) {
+            self.pending.push_back(signal);
             self.maybe_end();
-        } else if self.ends_at_once {
-            // No command is running, so these are orphans that this process inherited as process 1.
-            while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
         }
     }
 
     /// Ends the process if a signal is pending and may take effect immediately.
     fn maybe_end(&mut self) {
-        // SIGXFSZ is skipped, because the write that caused it returns an error.
-        let Some(signal) = self.last.take_if(|_| self.ends_at_once).filter(|signal| *signal != Signal::XFSZ)
-        else {
+        if !self.ends_at_once {
             return;
-        };
+        }
+        // SIGXFSZ is skipped, because the write that caused it returns an error.
+        let Some(signal) = self.pending.drain(..).find(|signal| *signal != Signal::XFSZ) else { return };
         if let Some(temp) = &self.temp {
             // A partial file is useless.
             let _ = fs::remove_file(temp);

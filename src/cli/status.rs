@@ -9,16 +9,20 @@ use clap::Args;
 use clap::builder::styling::{AnsiColor, Style};
 use serde::Deserialize;
 
+use crate::cli::boot_time::BootTime;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::output::{has_colours, print, print_json};
 use crate::cli::request::Request;
 use crate::config::host_and_port;
 
-/// Timeout of the readiness check.
+/// Timeout of the first readiness check, so that a cluster without a majority is reported soon.
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for fetching a node's view of the cluster.
-const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
+/// The leader gets this time for its view, and [`ROUND_TRIPS`] times what the first node took. Its address may be unreachable
+/// from this host, and its view only adds details.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The round trips of a request on a new connection, with one to spare.
+const ROUND_TRIPS: u32 = 4;
 
 const GOOD: Style = AnsiColor::Green.on_default();
 const WARNING: Style = AnsiColor::Yellow.on_default();
@@ -32,7 +36,7 @@ In a terminal, the output has colours, unless NO_COLOR is set.
 
 Exit codes:
   0  the cluster has a leader, and reads and writes work
-  1  they did not work within 3 seconds (or --timeout, if shorter); with --strict: any problem")]
+  1  they do not work, or did not within --timeout; with --strict: any problem")]
 pub struct Status {
     /// Also fail if a node is down, frozen or behind, or if its disk is full or hangs
     #[arg(long)]
@@ -108,12 +112,22 @@ pub(super) struct MemberJson {
 impl Status {
     /// Prints the state of the cluster. Fails if the cluster does not work.
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        client.timeout = READY_TIMEOUT.min(client.timeout);
-        let ready = client.fetch(&Request::get("/readyz").flag("verbose"));
-        client.timeout = VIEW_TIMEOUT;
+        let timeout = client.timeout;
+        let readiness = Request::get("/readyz").flag("verbose");
+        client.timeout = READY_TIMEOUT.min(timeout);
+        let mut ready = client.fetch(&readiness);
+
+        client.timeout = timeout.max(LEADER_TIMEOUT);
+        let asked_at = BootTime::now();
         let own = fetch_cluster(&mut client)?;
+        let leader_timeout = (LEADER_TIMEOUT + ROUND_TRIPS * asked_at.elapsed()).min(client.timeout);
+        if ready.is_err() && own.0.works && timeout > READY_TIMEOUT {
+            // The cluster may only be slow.
+            ready = client.fetch(&readiness);
+        }
+
         let (own_problems, own_notes) = (own.0.problems.clone(), own.0.notes.clone());
-        let (mut cluster, json) = ask_leader(&client, &own.0).unwrap_or(own);
+        let (mut cluster, json) = ask_leader(&client, &own.0, leader_timeout).unwrap_or(own);
         cluster.notes = own_notes;
         cluster.add_problems(own_problems);
         // A closed output must not hide a failure of the cluster.
@@ -141,18 +155,19 @@ impl Status {
     }
 }
 
-/// Fetches one node's view of the cluster, parsed and as raw JSON.
+/// Fetches one node's view of the cluster, parsed and as raw JSON. Any node that runs can answer, so each is asked once.
 pub(super) fn fetch_cluster(client: &mut Client) -> Result<(ClusterJson, Vec<u8>), Failure> {
+    client.is_single_round = true;
     let reply = client.execute(&Request::get("/v1/cluster"))?;
     Ok((reply.parse()?, reply.body))
 }
 
 /// The leader's view, if the leader is another node and reachable.
-fn ask_leader(client: &Client, cluster: &ClusterJson) -> Option<(ClusterJson, Vec<u8>)> {
+fn ask_leader(client: &Client, cluster: &ClusterJson, timeout: Duration) -> Option<(ClusterJson, Vec<u8>)> {
     let leader = cluster.leader.as_ref().filter(|leader| **leader != cluster.node)?;
     let member = cluster.members.iter().find(|member| member.identity == *leader)?;
     let address = host_and_port(&member.address, member.user_port);
-    let (view, json) = fetch_cluster(&mut client.for_node(&address, VIEW_TIMEOUT).ok()?).ok()?;
+    let (view, json) = fetch_cluster(&mut client.for_node(&address, timeout).ok()?).ok()?;
     // From this host, the address may lead to a different node.
     (view.node == *leader && view.leader.as_ref() == Some(leader)).then_some((view, json))
 }

@@ -30,6 +30,8 @@ Each change is one line of JSON. Changes arrive in order, without gaps or duplic
 \"more\":true means that more changes of the same revision follow. After \"reset\", forget what you knew: all current keys \
 follow, up to \"sync\".
 
+If the access file stops working, keva reads it again, and waits for a new one for --timeout.
+
 keva exits when its output is closed, or with code 1 when no node could continue the watch for --timeout.
 
 With a command, keva runs it for the current value and then for each new value, one at a time, so the latest value is never \

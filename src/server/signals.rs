@@ -13,7 +13,7 @@ use mio::{Interest, Registry, Token};
 use rustix::process::{Signal, WaitOptions, wait};
 use signal_hook::low_level::signal_name;
 
-use crate::util::signals::{ENDING, is_ignored};
+use crate::util::signals::{ENDING, IgnoredSignals};
 
 /// The Linux real-time signals that the C library leaves to programs.
 const REAL_TIME: std::ops::RangeInclusive<i32> = if cfg!(target_env = "musl") { 35..=64 } else { 34..=64 };
@@ -35,7 +35,7 @@ impl Signals {
     /// If a system call fails.
     pub fn take_over() -> io::Result<Signals> {
         // Under `nohup`, the node keeps running when its terminal closes.
-        let is_wanted = |signal: &Signal| *signal != Signal::HUP || !is_ignored(*signal);
+        let is_wanted = |signal: &Signal| *signal != Signal::HUP || !IgnoredSignals::read().contains(*signal);
         let mut signals: Vec<i32> = ENDING.into_iter().filter(is_wanted).map(Signal::as_raw).collect();
         if std::process::id() == 1 {
             signals.push(Signal::CHILD.as_raw());

@@ -21,11 +21,22 @@ pub const ENDING: [Signal; 14] = [
     Signal::STKFLT,
 ];
 
-/// Whether this process was started with a signal ignored, as `nohup` does with SIGHUP.
-#[must_use]
-pub fn is_ignored(signal: Signal) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    ignored_signals(&status) >> (signal.as_raw() - 1) & 1 != 0
+/// The signals that this process was started with ignored, as `nohup` does with SIGHUP.
+#[derive(Clone, Copy, Debug)]
+pub struct IgnoredSignals(u64);
+
+impl IgnoredSignals {
+    /// Asks the system. Without `/proc`, no signal counts as ignored.
+    #[must_use]
+    pub fn read() -> IgnoredSignals {
+        IgnoredSignals(ignored_signals(&std::fs::read_to_string("/proc/self/status").unwrap_or_default()))
+    }
+
+    /// Whether `signal` is ignored.
+    #[must_use]
+    pub fn contains(self, signal: Signal) -> bool {
+        self.0 >> (signal.as_raw() - 1) & 1 != 0
+    }
 }
 
 /// Parses the mask of ignored signals from `/proc/self/status`.

@@ -7,8 +7,9 @@ use crate::paths::{Mention, mentions};
 
 /// The maximum number of lines in a source file, without the tests at its end.
 const LINES_MAX: usize = 550;
-/// The only files with unsafe code: one maps files, and one gives free memory back.
-const UNSAFE_FILES: [&str; 2] = ["src/storage/region.rs", "src/server/memory.rs"];
+/// The only files with unsafe code: one maps files, one gives free memory back, and one handles rare signals.
+const UNSAFE_FILES: [&str; 3] =
+    ["src/storage/region.rs", "src/server/memory.rs", "src/cli/system_signals.rs"];
 /// Modules that must give the same results for the same calls.
 const CORE: &[&str] = &["raft", "kv", "replica"];
 /// Packages that the core may use: they compute, and do nothing else.

@@ -20,6 +20,7 @@ mod file_systems;
 mod input;
 mod jobs;
 mod lock;
+mod long_commands;
 mod lost_disks;
 mod members;
 mod memory;
