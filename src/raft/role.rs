@@ -12,6 +12,7 @@ use crate::util::time::Millis;
 
 /// This node's role in its current term.
 #[derive(Clone, Debug, Hash)]
+#[allow(clippy::large_enum_variant, reason = "a node has only one role")]
 pub(super) enum Role {
     Follower(Follower),
     /// Holds the pre-vote responses received so far.
