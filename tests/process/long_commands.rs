@@ -127,7 +127,7 @@ fn no_signal_that_can_be_caught_leaves_the_command() {
     let place = Place::new(&cluster, "rare");
     for name in ["ABRT", "TRAP", "SYS", "ILL", "FPE", "SEGV", "BUS", "40", "64"] {
         let script =
-            format!("trap 'echo caught; exit 0' {name}; echo x > {name}; while :; do sleep 0.01; done");
+            format!("trap 'echo caught; exit 0' {name}; echo x > {name}; while test -e {name}; do sleep 0.01; done");
         let child = place.start(&["hold", name, "x", "--ttl", "10m", "--", "sh", "-c", &script]);
         place.wait_file(name);
         // A suspended wrapper would let its key expire.
@@ -152,7 +152,7 @@ fn a_killed_lock_takes_its_command_along() {
 
     // The wrapper passes a signal on only when it has finished starting the command.
     let (child, inner) =
-        start("killed", "trap 'echo x > ready' USR1; echo x > set; while :; do sleep 0.01; done");
+        start("killed", "trap 'echo x > ready' USR1; echo x > set; while test -e set; do sleep 0.01; done");
     place.wait_file("set");
     child.send(Signal::USR1);
     place.wait_file("ready");
