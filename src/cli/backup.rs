@@ -206,16 +206,20 @@ fn save<R: BufRead>(
     if !has_name(&file, temp) {
         return Err(failure(busy()));
     }
-    let saved = written.and_then(|(path, keys)| {
-        replace(temp, &path).map_err(|error| Failure::cannot_write(&path, &error))?;
-        Ok((path, keys))
-    });
-
-    if saved.is_err() && has_name(&file, temp) {
+    let (path, keys) = written.inspect_err(|_| {
         // A partial backup is useless.
         let _ = fs::remove_file(temp);
-    }
-    saved
+    })?;
+
+    // A failed overwrite may have damaged the old backup, so the new one stays.
+    replace(temp, &path).map_err(|error| {
+        let mut failure = Failure::cannot_write(&path, &error);
+        if has_name(&file, temp) {
+            failure.reason += &format!("; the complete backup is in {}: move it yourself", temp.display());
+        }
+        failure
+    })?;
+    Ok((path, keys))
 }
 
 /// Copies the snapshot line by line, and verifies it. Escapes would break the checksum, so only a terminal gets them.

@@ -160,7 +160,9 @@ fn replace_private(path: &Path, text: &[u8]) -> io::Result<()> {
     };
 
     // Leave no second copy of the secrets, unless a failed overwrite has made it the only one.
-    if replaced.is_err() && fs::metadata(&path).is_ok_and(|now| now.modified().ok() == old.modified().ok()) {
+    let is_unchanged =
+        |now: fs::Metadata| now.len() == old.len() && now.modified().ok() == old.modified().ok();
+    if replaced.is_err() && fs::metadata(&path).is_ok_and(is_unchanged) {
         let _ = fs::remove_file(&temporary);
     }
     replaced
