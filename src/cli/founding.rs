@@ -1,5 +1,5 @@
-//! Waits for a cluster that is being founded. `keva access add` is the first command after the nodes were started, and a
-//! founding takes as long as the default timeout.
+//! Waits for a cluster that is being founded. `keva access add` or `keva restore` is the first command after the nodes were
+//! started, and a founding takes as long as the default timeout.
 
 use std::io::{IsTerminal as _, stderr};
 use std::thread;
@@ -15,7 +15,9 @@ use crate::cli::reply::Reply;
 use crate::cli::request::Request;
 
 /// How long a request may take before the client asks whether there is a cluster at all.
-const FIRST_TRY_MAX: Duration = Duration::from_secs(3);
+const FIRST_TRY_MAX: Duration = Duration::from_secs(10);
+/// How long the nodes have to answer that question. They need no disk and no other node for it.
+const STATUS_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// A founding may take this many times the timeout. One that is stuck must not stop the command permanently.
 const TIMEOUTS_MAX: u32 = 4;
 /// Pause between two looks at the founding.
@@ -36,6 +38,7 @@ pub(super) fn fetch_after_founding(client: &mut Client, request: &Request) -> Re
     client.timeout = timeout.min(FIRST_TRY_MAX);
     let mut reply = client.fetch(request);
     if reply.is_err() {
+        client.timeout = timeout.min(STATUS_TIMEOUT_MAX);
         if wait_for_founding(client, timeout * TIMEOUTS_MAX) {
             deadline = BootTime::now() + timeout;
         }

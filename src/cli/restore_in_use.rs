@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
+use crate::cli::founding::fetch_after_founding;
 use crate::cli::keys::each_page;
 use crate::cli::request::{KEYS_PATH, Request, key_path};
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
@@ -109,7 +110,11 @@ impl InUse {
 
 /// Whether the cluster has a key with this prefix, and its revision.
 pub(super) fn has_keys(client: &mut Client, prefix: &str) -> Result<(bool, u64), Failure> {
-    let reply = client.execute(&first_key(prefix))?;
+    // A restore often follows the start of a new cluster at once.
+    let reply = fetch_after_founding(client, &first_key(prefix))?;
+    if !reply.is_success() {
+        return Err(reply.into_failure());
+    }
     Ok((!reply.body.is_empty(), reply.head.number("keva-revision").unwrap_or(0)))
 }
 

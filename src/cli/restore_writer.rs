@@ -9,6 +9,7 @@ use crate::cli::client::Client;
 use crate::cli::duration::ttl;
 use crate::cli::failure::Failure;
 use crate::cli::output::{print_line, warn};
+use crate::cli::reply::Reply;
 use crate::cli::request::{Request, TXN_PATH, key_path};
 use crate::cli::restore_in_use::{InUse, Skip};
 use crate::cli::snapshot_file::decode_value;
@@ -166,7 +167,7 @@ impl KeyWriter<'_> {
             [line] if line.json.len() > LINE_BYTES_MAX => write_alone(line, is_guarded)?,
             _ => write_together(lines, is_guarded),
         };
-        let reply = self.client.fetch(&request).and_then(|reply| reply.condition_held());
+        let reply = self.client.fetch(&request).and_then(Reply::condition_held);
         let is_written = reply.map_err(|reason| unfinished(&reason))?;
 
         if is_written {

@@ -118,6 +118,6 @@ fn keva_access_waits_while_a_founding_goes_on() {
 
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let (code, output, errors) =
-        outcome(keva(scratch.path()).args(["access", "list", "--endpoint", &endpoint]));
+        outcome(keva(scratch.path()).args(["access", "list", "--timeout", "5s", "--endpoint", &endpoint]));
     assert!(code == 0 && output.starts_with("NAME"), "{errors}");
 }
