@@ -126,8 +126,9 @@ fn no_signal_that_can_be_caught_leaves_the_command() {
     let cluster = Cluster::start(1);
     let place = Place::new(&cluster, "rare");
     for name in ["ABRT", "TRAP", "SYS", "ILL", "FPE", "SEGV", "BUS", "40", "64"] {
-        let script =
-            format!("trap 'echo caught; exit 0' {name}; echo x > {name}; while test -e {name}; do sleep 0.01; done");
+        let script = format!(
+            "trap 'echo caught; exit 0' {name}; echo x > {name}; while test -e {name}; do sleep 0.01; done"
+        );
         let child = place.start(&["hold", name, "x", "--ttl", "10m", "--", "sh", "-c", &script]);
         place.wait_file(name);
         // A suspended wrapper would let its key expire.

@@ -94,7 +94,7 @@ pub(super) fn founders(
     // One lost disk must never be enough to create a second cluster.
     if members.len() == 1 {
         return Err(
-            "--join names only this host so far; list all hosts, or omit --join if this node is to run alone"
+            "--join names only this host, or its other addresses do not answer; list all hosts, and start them"
                 .into(),
         );
     }
