@@ -85,6 +85,7 @@
 //! | logical time | the leader's time, recorded in the log; keys expire by it |
 //! | time to live, TTL | how long a key exists after its last write |
 //! | subscription | the keys that a watch or a waiting request follows |
+//! | denial | a refusal because of a stored token; it is sent only after a read barrier |
 //! | read barrier | a linearizable read without a key: it proves that this node has missed no change |
 //! | hard state | the term, the vote and the commit index, as stored on disk |
 //! | helper | a thread that writes and syncs files for the poll loop |

@@ -49,6 +49,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full: keva help disks"
+      - alert: KevaMemoryFillsUp
+        expr: keva_data_memory_bytes{job="keva"} / keva_data_memory_limit_bytes{job="keva"} > 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: "The keys use {{ $value | humanizePercentage }} of the memory that {{ $labels.instance }} has for them: delete keys, or give it more"
       # Lower this threshold of three days if certificates are renewed daily.
       - alert: KevaCertificateExpires
         expr: keva_certificate_expiry_timestamp_seconds{job="keva"} - time() < 3 * 86400

@@ -63,3 +63,15 @@ tests:
         exp_samples:
           - {labels: '{alertname="KevaDoesNotWork"}', value: 1}
           - {labels: '{alertname="KevaNeedsAttention"}', value: 1}
+  # The alert comes before writes are refused.
+  - interval: 1m
+    input_series:
+      - {series: 'keva_data_memory_bytes{job="keva", instance="host1"}', values: "70 90"}
+      - {series: 'keva_data_memory_limit_bytes{job="keva", instance="host1"}', values: "100 100"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: KevaMemoryFillsUp}
+      - eval_time: 1m
+        alertname: KevaMemoryFillsUp
+        exp_alerts:
+          - exp_labels: {job: keva, instance: host1, severity: warning}
+            exp_annotations: {summary: "The keys use 90% of the memory that host1 has for them: delete keys, or give it more"}

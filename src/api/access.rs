@@ -6,21 +6,25 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::rc::Rc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::api::action::{Action, Render, StatusPage};
-use crate::api::failure::tokens_unconfirmed;
+use crate::api::action::{Action, Denial, Render, StatusPage};
 use crate::config::{ROOT, Rights};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::status::Status;
 use crate::kv::command::{Command, Operation, Transaction};
 use crate::raft::types::Index;
-use crate::replica::io::{Request, StoredToken, Tokens};
+use crate::replica::io::{AddedToken, Request, StoredToken, Tokens};
 use crate::secrets::TokenHash;
+
+/// The codes of the two refusals that a change of the stored tokens can lift.
+const TOKEN_UNKNOWN: &str = "token-unknown";
+const NOT_ALLOWED: &str = "not-allowed";
 
 /// The tokens that a node accepts, and the rights of clients without one.
 #[derive(Clone, Debug)]
@@ -33,8 +37,8 @@ pub struct Access {
     anonymous: Rc<Grant>,
     /// The grant of plaintext requests from other hosts. `None`: tokens are accepted in plaintext too.
     plaintext: Option<Rc<Grant>>,
-    /// The cluster may store tokens that this node is about to learn of.
-    pub is_behind: Cell<bool>,
+    /// The stored tokens that `grants` was made from.
+    stored: RefCell<Tokens>,
 }
 
 /// The rights of one client. The default grants nothing.
@@ -50,7 +54,7 @@ pub struct Grant {
     token: Option<KnownToken>,
     /// The client may list and change the stored tokens.
     is_administrator: bool,
-    /// The stored tokens have changed since this grant was made: see `Access::current`.
+    /// The token was changed or removed since this grant was made: see `Access::current`.
     is_outdated: Cell<bool>,
 }
 
@@ -85,7 +89,7 @@ impl Default for Access {
             grants: RefCell::default(),
             anonymous,
             plaintext: None,
-            is_behind: Cell::new(false),
+            stored: RefCell::default(),
         }
     }
 }
@@ -103,18 +107,17 @@ impl Access {
         let anonymous = Grant { name: Some(String::new()), rights: anonymous, ..Grant::default() };
         let plaintext =
             https_address.map(|address| Rc::new(Grant { https_address: Some(address), ..anonymous.clone() }));
-        let access = Access { anonymous: Rc::new(anonymous), plaintext, ..Access::default() };
+        let mut access =
+            Access { local: Some(Vec::new()), anonymous: Rc::new(anonymous), plaintext, ..Access::default() };
         let tokens: Vec<_> = tokens.into_iter().collect();
         let has_root = tokens.iter().any(|(_, name, _)| name == ROOT);
-        let grant = |(hash, name, rights): (TokenHash, String, Rights)| {
+        for (hash, name, rights) in tokens {
             let source = if name == ROOT { Source::DerivedRoot } else { Source::File };
             let stands_for_root = !has_root && rights.may_write("");
             let mut grant = access.grant(name, KnownToken { hash, source, rights });
             grant.is_administrator |= stands_for_root;
-            Rc::new(grant)
-        };
-        let access = Access { local: Some(tokens.into_iter().map(grant).collect()), ..access };
-        access.set_stored(&Tokens::default());
+            access.add_local(hash, grant);
+        }
         access
     }
 
@@ -124,10 +127,15 @@ impl Access {
         for hash in hashes {
             let grant =
                 self.grant(ROOT.into(), KnownToken { hash, source: Source::Secret, rights: Rights::all() });
-            self.local.as_mut().expect("authentication is on").push(Rc::new(grant));
+            self.add_local(hash, grant);
         }
-        self.set_stored(&Tokens::default());
         self
+    }
+
+    fn add_local(&mut self, hash: TokenHash, grant: Grant) {
+        let grant = Rc::new(grant);
+        self.grants.get_mut().insert(hash, Rc::clone(&grant));
+        self.local.as_mut().expect("authentication is on").push(grant);
     }
 
     fn grant(&self, name: String, token: KnownToken) -> Grant {
@@ -145,21 +153,41 @@ impl Access {
         }
     }
 
-    /// Sets the tokens that the cluster stores.
-    pub fn set_stored(&self, stored: &Tokens) {
-        let Some(local) = &self.local else { return };
-        let of_stored = |(added, token): &(Index, StoredToken)| {
-            let StoredToken { name, sha256, read, write } = token.clone();
-            let rights = if name == ROOT { Rights::all() } else { Rights { read, write } };
-            self.grant(name, KnownToken { hash: TokenHash(sha256), source: Source::Cluster(*added), rights })
-        };
-        let is_valid =
-            |grant: &Grant| grant.source() != Some(Source::DerivedRoot) || stored.get(ROOT).is_none();
-        // Of two grants with one hash, the later one counts: no stored token can limit one of keva.toml or the secret.
-        let grants = stored.iter().map(of_stored).chain(local.iter().map(|grant| Grant::clone(grant)));
-        let grants =
-            grants.filter(is_valid).filter_map(|grant| Some((grant.token.as_ref()?.hash, Rc::new(grant))));
-        self.grants.replace(grants.collect()).values().for_each(|old| old.is_outdated.set(true));
+    /// Sets the tokens that the cluster stores. Returns whether they have changed. Only changed tokens get a new grant.
+    pub fn set_stored(&self, stored: &Tokens) -> bool {
+        if !self.asks_for_tokens() || self.stored.borrow().is_clone_of(stored) {
+            return false;
+        }
+        let old = self.stored.replace(stored.clone());
+        for (added, token) in old.missing_from(stored) {
+            self.revoke(TokenHash(token.sha256), Source::Cluster(*added));
+        }
+        if stored.get(ROOT).is_some() {
+            for (_, token) in self.local().into_iter().flatten() {
+                self.revoke(token.hash, Source::DerivedRoot);
+            }
+        }
+        for added in stored.missing_from(&old) {
+            // No stored token can limit one of keva.toml or the secret.
+            let hash = TokenHash(added.1.sha256);
+            self.grants.borrow_mut().entry(hash).or_insert_with(|| Rc::new(self.stored_grant(added)));
+        }
+        true
+    }
+
+    fn stored_grant(&self, (added, token): &AddedToken) -> Grant {
+        let StoredToken { name, sha256, read, write } = token.clone();
+        let rights = if name == ROOT { Rights::all() } else { Rights { read, write } };
+        self.grant(name, KnownToken { hash: TokenHash(sha256), source: Source::Cluster(*added), rights })
+    }
+
+    /// Ends the grant of this token, if it comes from `source`.
+    fn revoke(&self, hash: TokenHash, source: Source) {
+        if let Entry::Occupied(entry) = self.grants.borrow_mut().entry(hash)
+            && entry.get().source() == Some(source)
+        {
+            entry.remove().is_outdated.set(true);
+        }
     }
 
     /// The tokens from keva.toml and the secret, with their names. `None`: authentication is off.
@@ -184,12 +212,12 @@ impl Access {
         self.plaintext.is_some()
     }
 
-    /// Checks an action again that was allowed under `grant`, in case the stored tokens have changed since.
+    /// Checks an action against the rights that the token of `grant` has now.
     ///
     /// # Errors
-    /// The token was removed or replaced, or has lost a right that the action needs.
-    pub fn check_again(&self, grant: &Grant, action: &Action) -> Result<(), Problem> {
-        self.current(grant)?.map_or(Ok(()), |current| current.check(action))
+    /// The token was removed or replaced, or lacks a right that the action needs.
+    pub fn check(&self, grant: &Grant, action: &Action) -> Result<(), Problem> {
+        self.current(grant)?.as_deref().unwrap_or(grant).check(action)
     }
 
     /// Checks that the token of `grant` is still valid and has lost none of its rights.
@@ -204,13 +232,10 @@ impl Access {
 
     /// The grant that has replaced `grant`. `None` if it is not outdated.
     fn current(&self, grant: &Grant) -> Result<Option<Rc<Grant>>, Problem> {
-        let Some(token) = grant.token.as_ref().filter(|_| grant.is_outdated.get()) else { return Ok(None) };
-        self.grants
-            .borrow()
-            .get(&token.hash)
-            .cloned()
-            .map(Some)
-            .ok_or_else(|| self.refusal(token.hash, false))
+        match grant.token() {
+            Some(hash) if grant.is_outdated.get() => self.grant_of(hash).map(Some),
+            _ => Ok(None),
+        }
     }
 
     /// Authenticates a request. `is_private`: the connection cannot be read by others on the network.
@@ -222,34 +247,67 @@ impl Access {
             return Ok(Rc::clone(&self.anonymous));
         }
         let plaintext = self.plaintext.as_ref().filter(|_| !is_private);
-        let Some(credentials) = head.single("authorization")? else {
+        if head.single("authorization")?.is_none() {
             return Ok(Rc::clone(plaintext.unwrap_or(&self.anonymous)));
-        };
+        }
         if plaintext.is_some() {
             let detail = "this token was sent unencrypted and may have been read: replace it (keva access add NAME --replace), and use https://";
             return Err(Problem::new(Status::FORBIDDEN, "https-needed", detail));
         }
-        let hash = TokenHash::of(&token_in(credentials).ok_or_else(token_unknown)?);
-        self.grants.borrow().get(&hash).cloned().ok_or_else(|| self.refusal(hash, self.is_behind.get()))
+        self.grant_of(token_of(head).ok_or_else(token_unknown)?)
     }
 
-    /// The answer to a token that has no grant. `may_be_new`: it may just have been added.
-    fn refusal(&self, hash: TokenHash, may_be_new: bool) -> Problem {
+    fn grant_of(&self, hash: TokenHash) -> Result<Rc<Grant>, Problem> {
+        if let Some(grant) = self.grants.borrow().get(&hash) {
+            return Ok(Rc::clone(grant));
+        }
         // Of the local tokens, only the derived root can lose its grant.
-        if self.local().into_iter().flatten().any(|(_, token)| token.hash == hash) {
+        if self.is_local(hash) {
             let detail = "this root token comes from the secret, and has been replaced; use the newer access file, or \
                           replace the token again: keva access add root --replace --secret-file FILE";
-            return Problem::new(Status::UNAUTHORIZED, "token-unknown", detail);
+            return Err(Problem::new(Status::UNAUTHORIZED, TOKEN_UNKNOWN, detail));
         }
-        if may_be_new { tokens_unconfirmed() } else { token_unknown() }
+        Err(token_unknown())
     }
+
+    fn is_local(&self, hash: TokenHash) -> bool {
+        self.local().into_iter().flatten().any(|(_, token)| token.hash == hash)
+    }
+
+    /// How to refuse a request that has this token: at once, unless newer stored tokens could allow it.
+    #[must_use]
+    pub fn refusal(&self, token: Option<TokenHash>, problem: Problem) -> Action {
+        match token {
+            Some(token) if [TOKEN_UNKNOWN, NOT_ALLOWED].contains(&problem.code) && !self.is_local(token) => {
+                Action::Deny(Box::new(Denial { problem, token, rights: self.rights_of(token) }))
+            }
+            _ => Action::Answer(problem.to_response()),
+        }
+    }
+
+    /// Whether the token is still what it was when it was refused.
+    #[must_use]
+    pub fn upholds(&self, denial: &Denial) -> bool {
+        self.rights_of(denial.token) == denial.rights
+    }
+
+    fn rights_of(&self, hash: TokenHash) -> Option<Rights> {
+        self.grants.borrow().get(&hash)?.rights.clone()
+    }
+}
+
+/// The hash of the request's token, if it has one in a valid form.
+#[must_use]
+pub fn token_of(head: &RequestHead<'_, '_>) -> Option<TokenHash> {
+    let credentials = head.single("authorization").ok()??;
+    Some(TokenHash::of(&token_in(credentials)?))
 }
 
 fn token_unknown() -> Problem {
     let detail = "this node does not know the token; it was removed or replaced, or belongs to another cluster; an \
                   administrator can create a new one: keva access add NAME --replace --secret-file FILE (a token from \
                   a configuration file works only on nodes that were started with it)";
-    Problem::new(Status::UNAUTHORIZED, "token-unknown", detail)
+    Problem::new(Status::UNAUTHORIZED, TOKEN_UNKNOWN, detail)
 }
 
 /// Extracts the token from `Bearer TOKEN` (RFC 6750), or from the password of `Basic` with any user name (RFC 7617).
@@ -269,6 +327,12 @@ impl Grant {
     #[must_use]
     pub fn has_token(&self) -> bool {
         self.name.as_ref().is_some_and(|name| !name.is_empty())
+    }
+
+    /// The hash of the token, if there is one.
+    #[must_use]
+    pub fn token(&self) -> Option<TokenHash> {
+        self.token.as_ref().map(|token| token.hash)
     }
 
     fn source(&self) -> Option<Source> {
@@ -322,7 +386,7 @@ impl Grant {
     /// 401 or 403 if a right is missing.
     pub fn check(&self, action: &Action) -> Result<(), Problem> {
         match action {
-            Action::Answer(_) => Ok(()),
+            Action::Answer(_) | Action::Deny(_) => Ok(()),
             Action::Describe(_) => self.check_known(),
             Action::TransferLeader { .. } => self.may_write(""),
             Action::Submit { request, render, .. } => {
@@ -399,7 +463,7 @@ impl Grant {
                 let detail = format!(
                     "the token {name} may not list or change tokens; use the root token, or keva access --secret-file FILE"
                 );
-                Err(Problem::new(Status::FORBIDDEN, "not-allowed", detail))
+                Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail))
             }
         }
     }
@@ -414,7 +478,7 @@ impl Grant {
         self.may("read", prefix, Rights::may_read)
     }
 
-    fn may_write(&self, prefix: &str) -> Result<(), Problem> {
+    pub(super) fn may_write(&self, prefix: &str) -> Result<(), Problem> {
         self.may("write", prefix, Rights::may_write)
     }
 
@@ -435,7 +499,7 @@ impl Grant {
             list(&rights.write),
             list(&rights.read)
         );
-        Err(Problem::new(Status::FORBIDDEN, "not-allowed", detail))
+        Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail))
     }
 
     /// 401 makes browsers prompt for a password and scripts send one. Plaintext would expose it, so that gets 403.

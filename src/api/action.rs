@@ -2,12 +2,14 @@
 
 use crate::config::Rights;
 use crate::http::head::RequestHead;
+use crate::http::problem::Problem;
 use crate::http::response::{Body, Response, SANDBOX, StreamOptions};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Condition, Operation, Requirement};
 use crate::metrics::Work;
 use crate::raft::types::Index;
 use crate::replica::io::{Listing, Request};
+use crate::secrets::TokenHash;
 use crate::watch::Subscription;
 
 /// The response body for a successful write. It is the same as in the first version of Keva, byte for byte.
@@ -38,6 +40,18 @@ pub enum Action {
     },
     /// Send this response. It does not depend on the node's state.
     Answer(Response),
+    /// Refuse the request because of its token, but only if this node's tokens prove to be up to date.
+    Deny(Box<Denial>),
+}
+
+/// A refusal that rests on the stored tokens. The token may just have been added, or have been given more rights.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Denial {
+    /// The response, if the refusal holds.
+    pub problem: Problem,
+    pub(super) token: TokenHash,
+    /// The rights that the token had when it was refused. `None`: it was unknown.
+    pub(super) rights: Option<Rights>,
 }
 
 /// What a connection needs to know about a request in progress.
@@ -99,7 +113,7 @@ impl Action {
                 Render::Write { .. } | Render::TransferLeader | Render::Remove { .. } | Render::Tokens => {}
             },
             Action::Describe(_) => options.is_probe = true,
-            Action::TransferLeader { .. } | Action::Answer(_) => {}
+            Action::TransferLeader { .. } | Action::Answer(_) | Action::Deny(_) => {}
         }
         options
     }
@@ -181,6 +195,10 @@ pub struct TerraformWrite {
     pub(super) prefix: String,
     /// The ID of the client's lock. Empty if it names none.
     pub(super) id: String,
+    /// The head looks like that of a `force-unlock` that names no lock.
+    pub(super) may_be_forced: bool,
+    /// The prefix of another state, if the address may stand for that state's lock.
+    pub(super) parent: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -189,7 +207,7 @@ pub(super) enum TerraformVerb {
     Delete,
     Lock,
     Unlock,
-    /// An `UNLOCK` with an ID that the user has typed.
+    /// An unlock with an ID that the user has typed.
     ForceUnlock,
 }
 

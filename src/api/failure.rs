@@ -64,15 +64,22 @@ pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
 
 /// This node may have missed a change to the stored tokens.
 pub(crate) fn tokens_unconfirmed() -> Problem {
-    let detail = "this node is catching up with the cluster and cannot tell yet whether the token is valid, so the request \
-                  had no effect; try again, or use another node";
+    let detail = "this node is behind or has no leader, and cannot tell whether the token allows this, so the request had \
+                  no effect; try again, or use another node";
     Problem::new(Status::SERVICE_UNAVAILABLE, "tokens-unconfirmed", detail)
 }
 
 /// The request may have had an effect.
 pub(crate) fn outcome_unknown() -> Problem {
-    let detail = "the write was sent to a leader, but not confirmed in time: it may have taken effect or may still do so; \
-                  repeat it with the same Idempotency-Key, or, if it had none, read the key before you repeat it";
+    let detail = "the write, or an earlier attempt of it, was not confirmed in time: it may have taken effect or may still \
+                  do so; repeat it with the same Idempotency-Key, or, if it had none, read the key before you repeat it";
+    Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+}
+
+/// The outcome may hold data that the client may no longer see.
+pub(crate) fn outcome_withheld() -> Problem {
+    let detail = "the token was removed, replaced or lost a right while the write was waiting, so its outcome is not shown: \
+                  it may have taken effect; with a valid token, read the key before you repeat the write";
     Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 

@@ -67,6 +67,15 @@ fn describe_node(page: &mut Page, view: &NodeView<'_>) {
     page.gauge("keva_term", "The current Raft term.", status.term);
     page.gauge("keva_keys", "Keys in the store.", status.keys);
     page.gauge("keva_data_bytes", "Total size of all keys and values.", status.data_bytes);
+    let help = "Memory that the keys and values need. It is computed, and the same on all nodes.";
+    page.gauge("keva_data_memory_bytes", help, status.data_memory_bytes);
+    if let Some(memory) = status.memory {
+        let help =
+            "Memory that the keys and values may use on this node. Above it, writes that add data get 507.";
+        page.gauge("keva_data_memory_limit_bytes", help, memory.data_bytes_max);
+        let help = "The lowest of memory_max and the system's limits for this process.";
+        page.gauge("keva_memory_limit_bytes", help, memory.process_bytes_max);
+    }
 }
 
 fn describe_log(page: &mut Page, view: &NodeView<'_>) {

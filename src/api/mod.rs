@@ -39,7 +39,8 @@
 //!
 //! - Document the operation in `api/openapi.json`, `api/root.txt` and `help/api.md`.
 //! - Add one test: to `tests/http/api.rs` for a read, to `tests/http/writes.rs` for a write. These tests use no sockets.
-//!   A new path or method also needs a line in `ROWS` in `tests/http/rights.rs`, which is compared with `openapi.json`.
+//!   A new path or method also needs a line in `ROWS` in `tests/http/rights.rs`, and one in
+//!   `tests/replica/availability/requests.rs`. Both are compared with `openapi.json`.
 //! - For a new command, add samples of the new level as `tests/decoders/formats.rs` describes. `cargo check --all-targets` shows
 //!   the models in the tests that must learn the command.
 
@@ -70,7 +71,7 @@ pub mod transaction_json;
 mod view;
 mod waiting;
 
-pub use access::{Access, Grant};
+pub use access::{Access, Grant, token_of};
 pub use action::{Action, ListingForm, Render, StatusPage, WaitTarget};
 pub use cluster::{no_such_node, render_remove, render_transfer};
 pub use health::{health_text, render_ready};

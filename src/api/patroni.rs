@@ -9,6 +9,7 @@ use crate::api::action::{
     Action, PatroniRead, PatroniWrite, Precondition, Render, StatusPage, Stream, Wait, WaitTarget,
 };
 use crate::api::condition::refuse_conditions;
+use crate::api::failure::not_applied;
 use crate::api::headers::check_body;
 use crate::api::key::ttl_s;
 use crate::api::query::{Query, bad_parameter, shortened};
@@ -22,9 +23,11 @@ use crate::http::problem::{PROBLEM_JSON, Problem};
 use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Condition, Operation, Requirement, Transaction};
-use crate::limits::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_KEYS_MAX, TTL_MS_MAX, WAIT_MS_MAX};
+use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, TTL_MS_MAX, WAIT_MS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::raft::types::Index;
-use crate::replica::io::{Applied, Consistency, Item, KeyRange, Listing, Page, Request};
+use crate::replica::io::{
+    Applied, Consistency, Item, KeyRange, Listing, MemberStatus, NotApplied, Page, Request,
+};
 use crate::util::time::LogicalTime;
 use crate::watch::{Subscription, WaitFor, WatchKind};
 
@@ -131,8 +134,8 @@ fn read(
     if !is_recursive {
         return Ok((Request::Read { key, consistency }, render));
     }
-    let listing = Listing::Page { limit: PAGE_KEYS_MAX, with_values: true };
-    Ok((Request::List { range: KeyRange::prefix(&(key + "/")), listing, consistency }, render))
+    let range = KeyRange::prefix(&(key + "/"));
+    Ok((Request::List { range, listing: Listing::Whole, consistency }, render))
 }
 
 fn write(command: Command, write: PatroniWrite) -> (Request, Render) {
@@ -230,8 +233,8 @@ pub(super) fn directory(read: &PatroniRead, page: &Page, time: LogicalTime) -> R
     if page.has_more {
         // Patroni would take the keys that are left out for deleted.
         let message = format!(
-            "the directory has more than the {PAGE_BYTES_MAX} bytes that fit in one response; delete its key history, and \
-             set max_timelines_history in Patroni"
+            "the directory has more than {PAGE_KEYS_MAX} keys or {WHOLE_RANGE_BYTES_MAX} bytes; list it with keva keys --long, \
+             and delete the keys that Patroni does not need"
         );
         return error(Status::CONTENT_TOO_LARGE, INVALID, &message, &read.key);
     }
@@ -244,13 +247,28 @@ pub(super) fn directory(read: &PatroniRead, page: &Page, time: LogicalTime) -> R
 
 /// The addresses that replace those in Patroni's configuration. See [`StatusPage::Machines`].
 pub(super) fn machines(asked: &str, is_tls: bool, is_local: bool, view: &NodeView<'_>) -> Response {
+    // Patroni would forget all other nodes.
+    if view.status.member_status == MemberStatus::New {
+        return not_applied(NotApplied::NotReady).to_response();
+    }
     let scheme = if is_tls { "https" } else { "http" };
-    let members = view.members.iter().map(|member| host_and_port(member.address, member.user_port));
-    // A single node may be behind a forwarded port, so the address that has worked is better than its own.
-    let is_alone = (is_local || view.members.len() == 1) && !asked.is_empty();
-    let addresses = if is_alone { vec![asked.to_owned()] } else { members.collect() };
-    let urls: Vec<String> = addresses.iter().map(|address| format!("{scheme}://{address}")).collect();
+    let mut urls = Vec::new();
+    for member in &view.members {
+        // The address that has just worked is better than this node's own: it may be a forwarded port, or the name in
+        // the certificate.
+        if member.number == view.status.id && !asked.is_empty() {
+            urls.push(format!("{scheme}://{asked}"));
+        } else if !is_local || asked.is_empty() {
+            urls.push(format!("{scheme}://{}", host_and_port(member.address, member.user_port)));
+        }
+    }
     Response { policy: Some(SANDBOX), ..Response::new(Status::OK, TEXT, urls.join(", ")) }
+}
+
+/// Adds a hint to the error for a path that Patroni requests from a store of the type `etcd3`.
+pub(super) fn no_version_3(problem: Problem) -> Problem {
+    let hint = "Keva does not have etcd's API v3: in Patroni's configuration, write etcd: instead of etcd3:";
+    Problem { detail: format!("{}. {hint}", problem.detail).into(), ..problem }
 }
 
 /// Gives Keva's own errors the form that the client understands.
@@ -265,7 +283,10 @@ pub(super) fn reword(response: Response) -> Response {
         _ => INVALID,
     };
     let body = json!({"errorCode": code, "message": problem["detail"], "cause": problem["code"]});
-    if response.status != Status::SERVICE_UNAVAILABLE {
+    // A lack of memory binds all nodes, and an unknown outcome must not look like a refusal.
+    let is_for_another_node =
+        response.status == Status::SERVICE_UNAVAILABLE || problem["code"] == "disk-full";
+    if !is_for_another_node {
         return respond(response.status, &body);
     }
     // After any error status Patroni asks the same node again, even if only that node is cut off. It moves to the next

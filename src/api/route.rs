@@ -15,7 +15,7 @@ use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::Command;
 use crate::limits::{READY_TIMEOUT_MS_DEFAULT, TOKEN_BODY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN};
-use crate::replica::io::Request;
+use crate::replica::io::{Request, Store};
 
 /// The media types of `/` and the help pages. The default comes first.
 const PAGE_TYPES: [&str; 2] = ["text/plain", "text/html"];
@@ -51,6 +51,11 @@ impl Action {
     /// The body is invalid. The request had no effect.
     pub fn set_body(&mut self, body: Vec<u8>, value_bytes_max: usize) -> Result<(), Problem> {
         let Action::Submit { request: Request::Write(write), render, .. } = self else { return Ok(()) };
+        if let Render::Write { wanted: Some(wanted), .. } = render
+            && let Precondition::Terraform(wanted) = &mut **wanted
+        {
+            return terraform::set_body(wanted, write, body);
+        }
         match &mut write.command {
             Command::Put { value, content_type, .. } => {
                 refuse_form(content_type.as_deref(), &body)?;
@@ -63,7 +68,6 @@ impl Action {
             command @ Command::Transaction(_) => {
                 let Render::Write { wanted, .. } = render else { unreachable!("a transaction is a write") };
                 match wanted.as_deref_mut() {
-                    Some(Precondition::Terraform(wanted)) => *command = terraform::parse(wanted, body)?,
                     Some(Precondition::Patroni(wanted)) => {
                         patroni::set_body(wanted, command, &body, value_bytes_max)?;
                     }
@@ -74,6 +78,25 @@ impl Action {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Whether the request means different things, depending on which keys exist: see [`Action::resolve`].
+    #[must_use]
+    pub fn depends_on_keys(&self) -> bool {
+        let Action::Submit { render: Render::Write { wanted: Some(wanted), .. }, .. } = self else {
+            return false;
+        };
+        matches!(&**wanted, Precondition::Terraform(wanted) if terraform::is_ambiguous(wanted))
+    }
+
+    /// Decides what such a request means. `store` must have passed a read barrier since the request arrived.
+    pub fn resolve(&mut self, store: &Store) {
+        if let Action::Submit { request: Request::Write(write), render, .. } = self
+            && let Render::Write { wanted: Some(wanted), .. } = render
+            && let Precondition::Terraform(wanted) = &mut **wanted
+        {
+            terraform::resolve(wanted, write, store);
+        }
     }
 }
 
@@ -88,7 +111,7 @@ pub fn route(
     hosts: &HostNames,
     grant: &Grant,
 ) -> Result<Action, Problem> {
-    let action = find(head, length, hosts);
+    let action = find(head, length, hosts, grant);
     // A page of another web site cannot make a browser send a token, so a request with one is safe from DNS rebinding.
     if !grant.has_token() && !action.as_ref().is_ok_and(Action::is_public) {
         hosts.check(head)?;
@@ -110,7 +133,9 @@ pub fn route(
 pub fn rewording(head: &RequestHead<'_, '_>) -> Option<Reword> {
     match head.target {
         target if target.starts_with("/v2/") => Some(patroni::reword),
-        target if target.starts_with("/v1/terraform/") && head.method == "POST" => Some(terraform::reword),
+        target if target.starts_with("/v1/terraform/") && matches!(head.method, "POST" | "PUT") => {
+            Some(terraform::reword)
+        }
         _ => None,
     }
 }
@@ -130,11 +155,17 @@ fn https_location(
     let allowed = if is_help { grant.check_known() } else { grant.check(action) };
     if is_page && allowed.is_err() { hosts.https_location(head, own) } else { None }
 }
+
 fn prefers_html(head: &RequestHead<'_, '_>) -> bool {
     preferred(head, &PAGE_TYPES) == 1
 }
 
-fn find(head: &RequestHead<'_, '_>, length: BodyLength, hosts: &HostNames) -> Result<Action, Problem> {
+fn find(
+    head: &RequestHead<'_, '_>,
+    length: BodyLength,
+    hosts: &HostNames,
+    grant: &Grant,
+) -> Result<Action, Problem> {
     if head.target == "*" && head.method == "OPTIONS" || head.method == "CONNECT" {
         return Err(method_not_allowed(head.method, key::ALLOW));
     }
@@ -175,9 +206,10 @@ fn find(head: &RequestHead<'_, '_>, length: BodyLength, hosts: &HostNames) -> Re
             tokens::route_change(head, name, query, length)
         }
         _ if let Some(name) = path.strip_prefix("/v1/terraform/") => {
-            terraform::route(head, name, query, length)
+            terraform::route(head, name, query, length, grant)
         }
         _ if let Some(path) = path.strip_prefix("/v2/") => patroni::route(head, path, query, length),
+        _ if path == "/version" || path.starts_with("/v3") => Err(patroni::no_version_3(not_found(path))),
         _ => Err(not_found(path)),
     }
 }

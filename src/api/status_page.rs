@@ -122,12 +122,19 @@ fn cluster(view: &NodeView<'_>) -> String {
 fn figures(status: &ReplicaStatus) -> String {
     let memory = status.memory.map_or_else(
         || String::from("?"),
-        |(used, most)| {
+        |memory| {
+            let used = status.data_memory_bytes;
+            let most = memory.data_bytes_max;
             let meter = format!(
                 "<meter aria-hidden=\"true\" value=\"{used}\" high=\"{}\" max=\"{most}\"></meter>",
                 most / 10 * 9
             );
-            format!("{} of {} {meter}", size(used), size(most))
+            format!(
+                "{} of {} for keys {meter}, {} in all",
+                size(used),
+                size(most),
+                size(memory.process_bytes)
+            )
         },
     );
     format!(

@@ -5,10 +5,14 @@
 //!
 //! The tools repeat a request whose answer was lost, so every request must be safe to repeat. The exception is
 //! Terraform's `force-unlock`, which names no lock: a repetition may release the next holder's lock.
+//!
+//! The user chooses the methods and addresses for locking. So the body tells a lock from a state, not the method. And
+//! `NAME/lock` and `NAME/unlock` are addresses of NAME's lock, unless they name a state themselves.
 
 use serde::Deserialize;
 
-use crate::api::action::{Action, DONE, Precondition, Render, TerraformVerb, TerraformWrite};
+use crate::api::access::Grant;
+use crate::api::action::{Action, DONE, Precondition, Render, TerraformVerb as Verb, TerraformWrite};
 use crate::api::condition::refuse_conditions;
 use crate::api::headers::{check_body, check_method};
 use crate::api::query::{Query, bad_parameter, shortened};
@@ -21,7 +25,7 @@ use crate::http::response::{JSON, Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Condition, Operation, Requirement, Transaction, Write};
 use crate::limits::{TERRAFORM_LOCK_BYTES_MAX, TERRAFORM_NAME_BYTES_MAX};
-use crate::replica::io::{Consistency, OperationResult, Request, TransactionResult};
+use crate::replica::io::{Consistency, OperationResult, Request, Store, TransactionResult};
 use crate::secrets::TokenHash;
 
 /// The fields of a lock's JSON that Keva reads.
@@ -40,16 +44,18 @@ pub(super) fn route(
     name: &str,
     query: &str,
     length: BodyLength,
+    grant: &Grant,
 ) -> Result<Action, Problem> {
-    check_method(head, "GET, HEAD, POST, DELETE, LOCK, UNLOCK")?;
-    let takes_id = matches!(head.method, "POST" | "DELETE");
+    check_method(head, "GET, HEAD, POST, PUT, DELETE, LOCK, UNLOCK")?;
+    let takes_id = matches!(head.method, "POST" | "PUT" | "DELETE");
     let query = Query::parse(query, if takes_id { "ID, timeout" } else { "timeout" })?;
-    let (prefix, timeout_ms) = (prefix(name)?, query.timeout_ms()?);
+    let prefix = prefix(name)?;
+    let timeout_ms = query.timeout_ms()?;
     let verb = match head.method {
-        "POST" => TerraformVerb::Store,
-        "DELETE" => TerraformVerb::Delete,
-        "LOCK" => TerraformVerb::Lock,
-        "UNLOCK" => TerraformVerb::Unlock,
+        "POST" | "PUT" => Verb::Store,
+        "DELETE" => Verb::Delete,
+        "LOCK" => Verb::Lock,
+        "UNLOCK" => Verb::Unlock,
         _ => {
             let request = Request::Read { key: prefix + "state", consistency: Consistency::Linearizable };
             let render = Render::Read { missing_is_error: None, condition: Condition::default() };
@@ -57,20 +63,44 @@ pub(super) fn route(
         }
     };
     refuse_conditions(head, "a state is protected by its lock")?;
-    if verb == TerraformVerb::Store {
+    if verb == Verb::Store {
         check_body(head, length, "send the state as the body")?;
     }
+
     let id = query.get("ID").unwrap_or_default().to_owned();
-    // The tools send the state's checksum, and never return to an earlier state under one lock. So an attempt that
-    // arrives after its repetition is recognized, and cannot overwrite a newer state of the same holder.
-    let checksum = head.single("content-md5")?.filter(|_| verb == TerraformVerb::Store && !id.is_empty());
-    let idempotency_key =
-        checksum.map(|sum| TokenHash::of(format!("{prefix:?}{id:?}{sum:?}").as_bytes()).to_string());
-    let write = TerraformWrite { verb, prefix, id };
+    let checksum = head.single("content-md5")?;
+    // The tools never return to an earlier state under one lock. So an attempt that arrives after its repetition is
+    // recognized by its checksum, and cannot overwrite a newer state of the same holder.
+    let mut idempotency_key = None;
+    if let Some(sum) = checksum
+        && verb == Verb::Store
+        && !id.is_empty()
+    {
+        idempotency_key = Some(TokenHash::of(format!("{prefix:?}{id:?}{sum:?}").as_bytes()).to_string());
+    }
+
+    // The tools never delete a state. Terraform sends a checksum even with an empty lock. OpenTofu 1.9 sends nothing that
+    // tells its `force-unlock` from a deletion, except the name of its HTTP library.
+    let is_go = head
+        .single("user-agent")
+        .unwrap_or_default()
+        .is_some_and(|agent| agent.starts_with(b"Go-http-client/"));
+    let may_be_forced = query.get("ID").is_none() && (checksum.is_some() || is_go);
+    let parent = parent(&prefix, grant);
+    let write = TerraformWrite { verb, prefix, id, may_be_forced, parent };
     // The command has all its keys already, so a client without the right is refused before it sends the body.
     let request = Request::Write(Write { command: command(&write, Vec::new()), idempotency_key });
     let render = Render::Write { is_put: false, wanted: Some(Box::new(Precondition::Terraform(write))) };
     Ok(Action::Submit { request, timeout_ms, render })
+}
+
+/// The prefix of NAME, if `prefix` is that of `NAME/lock` or `NAME/unlock` and the client may lock NAME.
+fn parent(prefix: &str, grant: &Grant) -> Option<String> {
+    let parent = prefix.strip_suffix("/lock/").or_else(|| prefix.strip_suffix("/unlock/"))?;
+    if parent == "terraform" || grant.may_write(&format!("{parent}/lock")).is_err() {
+        return None;
+    }
+    Some(format!("{parent}/"))
 }
 
 fn prefix(name: &str) -> Result<String, Problem> {
@@ -87,6 +117,10 @@ fn prefix(name: &str) -> Result<String, Problem> {
 }
 
 fn command(write: &TerraformWrite, body: Vec<u8>) -> Command {
+    Command::Transaction(transaction(write, body))
+}
+
+fn transaction(write: &TerraformWrite, body: Vec<u8>) -> Transaction {
     let key = |name: &str| format!("{}{name}", write.prefix);
     let put = |name, value, content_type: Option<&str>| Operation::Put {
         key: key(name),
@@ -98,50 +132,124 @@ fn command(write: &TerraformWrite, body: Vec<u8>) -> Command {
     let id = write.id.as_bytes();
     let conditions = match write.verb {
         // Terraform's `force-unlock` names no lock.
-        TerraformVerb::Unlock | TerraformVerb::ForceUnlock if id.is_empty() => Vec::new(),
-        verb if verb == TerraformVerb::Lock || id.is_empty() => vec![(key("lock"), Requirement::Absent)],
+        Verb::Unlock | Verb::ForceUnlock if id.is_empty() => Vec::new(),
+        verb if verb == Verb::Lock || id.is_empty() => vec![(key("lock"), Requirement::Absent)],
         _ => vec![(key("lock"), Requirement::Exists), (key("lock-id"), Requirement::Value(id.into()))],
     };
     let then = match write.verb {
-        TerraformVerb::Store => vec![put("state", body, None)],
-        TerraformVerb::Delete => vec![delete("state")],
-        TerraformVerb::Lock => vec![put("lock", body, Some(JSON)), put("lock-id", id.into(), None)],
-        TerraformVerb::Unlock | TerraformVerb::ForceUnlock => vec![delete("lock"), delete("lock-id")],
+        Verb::Store => vec![put("state", body, None)],
+        Verb::Delete => vec![delete("state")],
+        Verb::Lock => vec![put("lock", body, Some(JSON)), put("lock-id", id.into(), None)],
+        Verb::Unlock | Verb::ForceUnlock => vec![delete("lock"), delete("lock-id")],
     };
     let otherwise = Some(vec![Operation::Get { key: key("lock") }]);
-    Command::Transaction(Transaction { conditions, then, otherwise })
+    Transaction { conditions, then, otherwise }
 }
 
 /// The maximum size of the request's body, in bytes.
 pub(super) fn body_bytes_max(write: &TerraformWrite, value_bytes_max: usize) -> usize {
     match write.verb {
-        TerraformVerb::Store => value_bytes_max,
+        Verb::Store => value_bytes_max,
         _ => value_bytes_max.min(TERRAFORM_LOCK_BYTES_MAX),
     }
 }
 
-/// The command for the request with its body.
-pub(super) fn parse(write: &mut TerraformWrite, body: Vec<u8>) -> Result<Command, Problem> {
-    match write.verb {
-        TerraformVerb::Store if body.is_empty() => {
+/// Completes the request with its body.
+pub(super) fn set_body(
+    write: &mut TerraformWrite,
+    request: &mut Write,
+    body: Vec<u8>,
+) -> Result<(), Problem> {
+    let lock = lock_in(&body);
+    let is_for_unlock = write.parent.is_some() && write.prefix.ends_with("/unlock/");
+    let is_forced = body.is_empty() && write.may_be_forced;
+    write.verb = match write.verb {
+        Verb::Store | Verb::Delete if is_forced => Verb::Unlock,
+        Verb::Store if lock.is_some() && is_for_unlock => Verb::Unlock,
+        Verb::Store if lock.is_some() => Verb::Lock,
+        Verb::Store if body.is_empty() => {
             return Err(bad_parameter("the state is empty; to remove a state, use DELETE"));
         }
-        TerraformVerb::Lock | TerraformVerb::Unlock
-            if write.verb == TerraformVerb::Lock || !body.is_empty() =>
-        {
-            let lock = serde_json::from_slice(&body).ok().filter(|lock: &Lock| !lock.id.is_empty());
+        Verb::Delete if lock.is_some() => Verb::Unlock,
+        verb => verb,
+    };
+
+    if write.verb == Verb::Lock || write.verb == Verb::Unlock && !body.is_empty() {
+        let lock = lock.unwrap_or_default();
+        if lock.id.is_empty() {
             let detail =
                 "the body must be a JSON object with the lock's ID, like {\"ID\":\"1\",\"Who\":\"me\"}";
-            let lock = lock.ok_or_else(|| Problem::bad_request("bad-lock", detail))?;
-            if write.verb == TerraformVerb::Unlock && lock.who.is_empty() {
-                write.verb = TerraformVerb::ForceUnlock;
-            }
-            write.id = lock.id;
+            return Err(Problem::bad_request("bad-lock", detail));
         }
-        _ => {}
+        if write.verb == Verb::Unlock && lock.who.is_empty() {
+            write.verb = Verb::ForceUnlock;
+        }
+        write.id = lock.id;
     }
-    let command = command(write, body);
-    check_transaction(&command).map(|()| command)
+    if write.verb != Verb::Store {
+        request.idempotency_key = None;
+    }
+    request.command = command(write, body);
+    check_transaction(&request.command)
+}
+
+/// The lock, if the body is one. No state has the field `ID`.
+fn lock_in(body: &[u8]) -> Option<Lock> {
+    // serde would take a list for a struct, too.
+    if body.len() > TERRAFORM_LOCK_BYTES_MAX || !body.trim_ascii_start().starts_with(b"{") {
+        return None;
+    }
+    serde_json::from_slice(body).ok()
+}
+
+/// Whether the meaning of the request depends on which states exist: see [`resolve`].
+pub(super) fn is_ambiguous(write: &TerraformWrite) -> bool {
+    write.parent.is_some()
+}
+
+/// Turns a request for `NAME/lock` into one for NAME's lock, unless that address is in use for a state of its own.
+///
+/// `store` may be outdated before the command is applied. That is safe: a state changes only under its own lock.
+pub(super) fn resolve(write: &mut TerraformWrite, request: &mut Write, store: &Store) {
+    let Some(parent) = write.parent.take() else { return };
+    let has_own = |name: &str| store.get(&format!("{}{name}", write.prefix)).is_some();
+    if has_own("state") || has_own("lock") {
+        return;
+    }
+    let Command::Transaction(transaction) = &mut request.command else { unreachable!("see `command`") };
+    let body = match transaction.then.first_mut() {
+        Some(Operation::Put { value, .. }) => std::mem::take(value),
+        _ => Vec::new(),
+    };
+
+    if write.verb != Verb::Store {
+        if write.verb == Verb::Delete {
+            write.verb = Verb::Unlock;
+        }
+        write.prefix = parent;
+        request.command = command(write, body);
+        return;
+    }
+    request.command = command(write, body);
+    let holder = store.get(&format!("{parent}lock")).map(|item| item.value.to_vec());
+    if let Some(holder) = holder
+        && lock_in(&holder).is_some_and(|lock| lock.id == write.id)
+    {
+        take_over_lock(write, request, parent, holder);
+    }
+}
+
+/// The first save shows that the address names a state after all. Its run has locked the parent, so that lock moves here.
+fn take_over_lock(write: &TerraformWrite, request: &mut Write, parent: String, holder: Vec<u8>) {
+    let release =
+        transaction(&TerraformWrite { verb: Verb::Unlock, prefix: parent, ..write.clone() }, Vec::new());
+    let take = transaction(&TerraformWrite { verb: Verb::Lock, ..write.clone() }, holder);
+    let Command::Transaction(save) = &mut request.command else { unreachable!("see `command`") };
+    save.conditions = [release.conditions, take.conditions].concat();
+    save.then.extend(release.then);
+    save.then.extend(take.then);
+    // A repetition finds the state, and so is a different command.
+    request.idempotency_key = None;
 }
 
 /// The response to a write.
@@ -154,10 +262,10 @@ pub(super) fn done(write: &TerraformWrite, result: &TransactionResult) -> Respon
     let name_holder =
         |status, json: &[u8]| Response { policy: Some(SANDBOX), ..Response::new(status, JSON, json) };
     match (write.verb, json) {
-        (TerraformVerb::Lock, Some(json)) if holder.id != write.id => name_holder(Status::LOCKED, json),
+        (Verb::Lock, Some(json)) if holder.id != write.id => name_holder(Status::LOCKED, json),
         // A wrong ID is the user's mistake. But a holder that repeats its `UNLOCK` may find the next holder's lock.
-        (TerraformVerb::ForceUnlock, Some(json)) => name_holder(Status::CONFLICT, json),
-        (TerraformVerb::Store | TerraformVerb::Delete, _) if !result.succeeded => {
+        (Verb::ForceUnlock, Some(json)) => name_holder(Status::CONFLICT, json),
+        (Verb::Store | Verb::Delete, _) if !result.succeeded => {
             let (who, id) = (shortened(&holder.who), shortened(&holder.id));
             let detail = match json {
                 Some(_) => format!(
@@ -177,6 +285,6 @@ pub(super) fn reword(response: Response) -> Response {
         return response;
     }
     let detail = "the state is larger than max_value_size, so it was not stored; raise max_value_size in keva.toml and \
-                  restart the nodes, or split the configuration";
+                  restart the nodes (a node that runs with --join needs --config-file for that), or split the configuration";
     Problem::new(response.status, "value-too-large", detail).to_response()
 }

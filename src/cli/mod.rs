@@ -60,6 +60,7 @@ mod watch_progress;
 pub use self::arguments::{Arguments, Command};
 pub use self::failure::Failure;
 pub use self::manual::{print_completions, print_manual};
+pub use self::reply::RetryClass;
 pub use self::restore_tokens::warn_of_recovered_tokens;
 pub use self::signals::Signals;
 pub use self::stopped_node::{Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};

@@ -101,17 +101,14 @@ impl Reply {
             400 | 409 if self.code().is_some_and(|code| PASSING.contains(&code.as_str())) => {
                 RetryClass::NotNow
             }
-            408 | 429 | 503 => RetryClass::NotDone,
-            500 | 502 | 504 => RetryClass::Unknown,
-            // A full disk, a lower limit, a proxy, or another program or version on that port.
-            401 | 403 | 404 | 405 | 413 | 421 | 501 | 505 | 507 => RetryClass::NotHere,
-            _ => RetryClass::Final,
+            status => RetryClass::of(status),
         }
     }
 }
 
 /// What a reply means for the retry loop.
-pub(super) enum RetryClass {
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RetryClass {
     /// Every node would give this reply.
     Final,
     /// Final, unless another attempt may have taken effect: this refusal knows nothing about that one.
@@ -122,4 +119,18 @@ pub(super) enum RetryClass {
     NotDone,
     /// The request may have taken effect, or may still do so.
     Unknown,
+}
+
+impl RetryClass {
+    /// What a status means, whatever the body says.
+    #[must_use]
+    pub fn of(status: u16) -> RetryClass {
+        match status {
+            408 | 429 | 503 => RetryClass::NotDone,
+            500 | 502 | 504 => RetryClass::Unknown,
+            // A full disk, a lower limit, a proxy, or another program or version on that port.
+            401 | 403 | 404 | 405 | 413 | 421 | 501 | 505 | 507 => RetryClass::NotHere,
+            _ => RetryClass::Final,
+        }
+    }
 }

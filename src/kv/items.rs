@@ -11,6 +11,26 @@ use crate::util::time::LogicalTime;
 /// The size of an item in a snapshot, without its key, content type and value, in bytes.
 pub(super) const ITEM_HEADER_BYTES: usize = 24;
 
+// Bytes of memory besides the texts themselves: the allocator's share, and an entry in a tree whose nodes are half full.
+const KEY_OVERHEAD_BYTES: usize = 192;
+const CONTENT_TYPE_OVERHEAD_BYTES: usize = 32;
+const TTL_OVERHEAD_BYTES: usize = 64;
+/// Most bytes of memory that an item needs besides its key, value and content type.
+pub(crate) const ITEM_MEMORY_OVERHEAD_BYTES_MAX: u64 =
+    (KEY_OVERHEAD_BYTES + CONTENT_TYPE_OVERHEAD_BYTES + TTL_OVERHEAD_BYTES) as u64;
+
+/// The approximate memory of an item, in bytes.
+pub(crate) fn memory_bytes(key: &str, value_len: usize, content_type: Option<&str>, has_ttl: bool) -> u64 {
+    let mut bytes = KEY_OVERHEAD_BYTES + key.len() + value_len;
+    if let Some(content_type) = content_type {
+        bytes += CONTENT_TYPE_OVERHEAD_BYTES + content_type.len();
+    }
+    if has_ttl {
+        bytes += TTL_OVERHEAD_BYTES + key.len();
+    }
+    bytes as u64
+}
+
 /// A key's value and metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Item {
@@ -30,6 +50,11 @@ impl Item {
     pub fn bytes(&self) -> usize {
         self.value.len() + self.content_type.as_ref().map_or(0, |name| name.len())
     }
+
+    /// The approximate memory of this item under `key`, in bytes.
+    pub(crate) fn memory_bytes(&self, key: &str) -> u64 {
+        memory_bytes(key, self.value.len(), self.content_type.as_deref(), self.expires_at.is_some())
+    }
 }
 
 /// The size of an item in a snapshot, in bytes.
@@ -47,6 +72,7 @@ pub(super) struct Items {
 #[derive(Clone, PartialEq, Default, Debug)]
 struct Derived {
     bytes: u64,
+    memory_bytes: u64,
     /// The keys that have a time to live, sorted by expiry time.
     by_expiry: BTreeSet<(LogicalTime, Box<str>)>,
 }
@@ -54,11 +80,13 @@ struct Derived {
 impl Derived {
     fn add(&mut self, key: &str, item: &Item) {
         self.bytes += item_bytes(key, item);
+        self.memory_bytes += item.memory_bytes(key);
         self.by_expiry.extend(item.expires_at.map(|end| (end, key.into())));
     }
 
     fn remove(&mut self, key: &str, item: &Item) {
         self.bytes -= item_bytes(key, item);
+        self.memory_bytes -= item.memory_bytes(key);
         if let Some(end) = item.expires_at {
             self.by_expiry.remove(&(end, key.into()));
         }
@@ -97,6 +125,11 @@ impl Items {
     /// The size of all items in a snapshot, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.derived.bytes
+    }
+
+    /// The approximate memory of all items, in bytes.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.derived.memory_bytes
     }
 
     /// Iterates in key order, starting at `first`.

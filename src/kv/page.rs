@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::kv::items::Item;
-use crate::limits::{LISTED_OVERHEAD_BYTES, PAGE_BYTES_MAX};
+use crate::limits::LISTED_OVERHEAD_BYTES;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
@@ -46,24 +46,34 @@ struct PageEntry {
 }
 
 impl Page {
-    /// Appends a key. Returns `false` if the page already has `limit` keys or would exceed `PAGE_BYTES_MAX`. The first
-    /// key is always accepted.
-    pub(super) fn push(&mut self, key: &str, item: &Item, limit: usize, with_value: bool) -> bool {
-        let value_len = if with_value { item.value.len() } else { 0 };
-        let bytes = self.bytes + LISTED_OVERHEAD_BYTES + key.len() + value_len;
-        if !self.is_empty() && (self.len() >= limit || bytes > PAGE_BYTES_MAX) {
-            return false;
+    /// The first of `items` that fit within `keys_max` and `bytes_max`. The first key always fits.
+    pub(super) fn of<'a>(
+        items: impl Iterator<Item = (&'a str, &'a Item)>,
+        keys_max: usize,
+        bytes_max: usize,
+        with_values: bool,
+    ) -> Page {
+        let mut page = Page::default();
+        for (key, item) in items {
+            let value = if with_values { Some(Arc::clone(&item.value)) } else { None };
+            let value_len = value.as_ref().map_or(0, |value| value.len());
+            let bytes = page.bytes + LISTED_OVERHEAD_BYTES + key.len() + value_len;
+            if !page.is_empty() && (page.len() >= keys_max || bytes > bytes_max) {
+                page.has_more = true;
+                break;
+            }
+
+            page.bytes = bytes;
+            page.names.push_str(key);
+            page.entries.push(PageEntry {
+                end: page.names.len(),
+                revision: item.revision,
+                size: item.value.len() as u64,
+                expires_at: item.expires_at,
+                value,
+            });
         }
-        self.bytes = bytes;
-        self.names.push_str(key);
-        self.entries.push(PageEntry {
-            end: self.names.len(),
-            revision: item.revision,
-            size: item.value.len() as u64,
-            expires_at: item.expires_at,
-            value: with_value.then(|| item.value.clone()),
-        });
-        true
+        page
     }
 
     /// The number of keys.

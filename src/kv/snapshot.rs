@@ -75,7 +75,7 @@ impl Header {
             self.records,
         ];
         let numbers = numbers.into_iter().chain(sessions.numbers()).chain(tokens_length(tokens));
-        numbers.flat_map(u64::to_le_bytes).chain(tokens.encoded().iter().copied()).collect()
+        numbers.flat_map(u64::to_le_bytes).chain(tokens.encode()).collect()
     }
 
     /// Starts the state hash with the header, the sessions and the tokens.
@@ -84,14 +84,14 @@ impl Header {
             [self.applied_index.0, self.logical_time.0, self.sessions.into(), self.records, self.items];
         let mut hash = StateHash::new();
         hash.numbers(numbers.into_iter().chain(sessions.numbers()).chain(tokens_length(tokens)));
-        hash.bytes(tokens.encoded());
+        hash.bytes(&tokens.encode());
         hash
     }
 }
 
 /// The field `length`. `None` if there are no tokens.
 fn tokens_length(tokens: &Tokens) -> Option<u64> {
-    Some(tokens.encoded().len() as u64).filter(|length| *length > 0)
+    Some(tokens.encoded_len() as u64).filter(|length| *length > 0)
 }
 
 /// The size of the header, the sessions, the tokens and the trailer, in bytes.

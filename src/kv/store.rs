@@ -17,6 +17,7 @@ use crate::kv::session::{Sessions, WriteId};
 use crate::kv::snapshot::{Header, frame_bytes, hash_item, hash_record};
 use crate::kv::tokens::Tokens;
 use crate::kv::views::Views;
+use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
@@ -141,9 +142,13 @@ impl Store {
     /// page has at least one key unless the range is empty.
     #[must_use]
     pub fn page(&self, range: &KeyRange, limit: usize, with_values: bool) -> Page {
-        let mut page = Page::default();
-        page.has_more = !self.range(range).all(|(key, item)| page.push(key, item, limit, with_values));
-        page
+        Page::of(self.range(range), limit, PAGE_BYTES_MAX, with_values)
+    }
+
+    /// A whole range with its values, unless it has more than `PAGE_KEYS_MAX` keys or `WHOLE_RANGE_BYTES_MAX` bytes.
+    #[must_use]
+    pub fn whole(&self, range: &KeyRange) -> Page {
+        Page::of(self.range(range), PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX, true)
     }
 
     /// Continues to count the keys of a range, or restarts if `request` differs from the last call. Counts at most
@@ -206,6 +211,12 @@ impl Store {
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
         self.items.bytes() - ITEM_HEADER_BYTES as u64 * self.key_count()
+    }
+
+    /// The approximate memory of all keys and values, in bytes. It is computed, and so is the same on all nodes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        self.items.memory_bytes()
     }
 
     /// The newest applied write of each origin.

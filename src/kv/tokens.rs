@@ -46,16 +46,33 @@ pub enum TokenChange {
     },
 }
 
-/// All stored tokens. A clone is cheap, and later changes do not affect it.
+/// A token with the index of the entry that added its name, which tells it from an earlier token that had this name and
+/// was removed.
+pub type AddedToken = (Index, StoredToken);
+
+/// All stored tokens. A clone is cheap, and later changes do not affect it. Clones share the tokens that did not change.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Tokens(Arc<Table>);
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Table {
-    /// Each token with the index of the entry that added its name.
-    by_name: BTreeMap<String, (Index, StoredToken)>,
-    /// The values of `by_name` as a MessagePack list. Empty if there are none.
-    encoded: Vec<u8>,
+    by_name: BTreeMap<String, Arc<AddedToken>>,
+    /// The encoded size of all values of `by_name`.
+    bytes: usize,
+}
+
+impl Table {
+    fn insert(&mut self, added: AddedToken) {
+        self.remove(&added.1.name);
+        self.bytes += pack(&added).len();
+        self.by_name.insert(added.1.name.clone(), Arc::new(added));
+    }
+
+    fn remove(&mut self, name: &str) {
+        if let Some(old) = self.by_name.remove(name) {
+            self.bytes -= pack(&*old).len();
+        }
+    }
 }
 
 fn is_valid_name(name: &str) -> bool {
@@ -82,16 +99,23 @@ impl TokenChange {
 }
 
 impl Tokens {
-    /// The tokens, sorted by name. Each comes with the index of the entry that added its name, which tells it from an
-    /// earlier token that had this name and was removed.
-    pub fn iter(&self) -> impl Iterator<Item = &(Index, StoredToken)> {
-        self.0.by_name.values()
+    /// The tokens, sorted by name.
+    pub fn iter(&self) -> impl Iterator<Item = &AddedToken> {
+        self.0.by_name.values().map(Arc::as_ref)
     }
 
     /// The token with this name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&StoredToken> {
-        self.0.by_name.get(name).map(|(_, token)| token)
+        self.0.by_name.get(name).map(|added| &added.1)
+    }
+
+    /// The tokens that `other` lacks, or has in another form.
+    pub fn missing_from<'a>(&'a self, other: &'a Tokens) -> impl Iterator<Item = &'a AddedToken> {
+        // `Arc` compares the pointers first.
+        let differs =
+            |(name, added): &(&String, &Arc<AddedToken>)| other.0.by_name.get(*name) != Some(*added);
+        self.0.by_name.iter().filter(differs).map(|(_, added)| added.as_ref())
     }
 
     /// Whether one is an unchanged clone of the other. Takes constant time.
@@ -136,36 +160,52 @@ impl Tokens {
         let table = Arc::make_mut(&mut self.0);
         match change {
             TokenChange::Put { token, .. } => {
-                let added = table.by_name.get(&token.name).map_or(index, |(added, _)| *added);
-                table.by_name.insert(token.name.clone(), (added, token));
+                let added = table.by_name.get(&token.name).map_or(index, |old| old.0);
+                table.insert((added, token));
             }
-            TokenChange::Remove { name } => drop(table.by_name.remove(&name)),
+            TokenChange::Remove { name } => table.remove(&name),
         }
-        table.encoded = encode(&table.by_name);
         Ok(())
     }
 
-    /// The tokens as a snapshot holds them. Empty if there are none.
-    pub(super) fn encoded(&self) -> &[u8] {
-        &self.0.encoded
+    /// The tokens as a snapshot holds them: a MessagePack list. Empty if there are none.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        if self.0.by_name.is_empty() {
+            return Vec::new();
+        }
+        pack(&self.iter().collect::<Vec<&AddedToken>>())
+    }
+
+    /// The length of [`Tokens::encode`].
+    pub(super) fn encoded_len(&self) -> usize {
+        // MessagePack has the length of a short list in its first byte, and otherwise in the two bytes after it.
+        match self.0.by_name.len() {
+            0 => 0,
+            1..16 => 1 + self.0.bytes,
+            _ => 3 + self.0.bytes,
+        }
     }
 
     /// Decodes the tokens of a snapshot up to `applied`. `None` unless applying entries can result in these bytes.
     pub(super) fn decode(bytes: &[u8], applied: Index) -> Option<Tokens> {
-        let list: Vec<(Index, StoredToken)> = unpack(bytes).ok()??;
+        let list: Vec<AddedToken> = unpack(bytes).ok()??;
         let mut hashes = BTreeSet::new();
         let is_valid = list.iter().all(|(added, token)| {
             (Index(1)..=applied).contains(added) && token.is_valid() && hashes.insert(token.sha256)
         });
-        let by_name = list.into_iter().map(|(added, token)| (token.name.clone(), (added, token))).collect();
-        let tokens = Tokens(Arc::new(Table { encoded: encode(&by_name), by_name }));
-        (is_valid && tokens.encoded() == bytes && tokens.count_without_root() <= TOKENS_MAX).then_some(tokens)
+        let mut table = Table::default();
+        for added in list {
+            table.insert(added);
+        }
+
+        let tokens = Tokens(Arc::new(table));
+        if !is_valid || tokens.count_without_root() > TOKENS_MAX || tokens.encode() != bytes {
+            return None;
+        }
+        Some(tokens)
     }
 }
 
-fn encode(by_name: &BTreeMap<String, (Index, StoredToken)>) -> Vec<u8> {
-    if by_name.is_empty() {
-        return Vec::new();
-    }
-    rmp_serde::to_vec(&by_name.values().collect::<Vec<_>>()).expect("encoding into memory cannot fail")
+fn pack(value: &impl Serialize) -> Vec<u8> {
+    rmp_serde::to_vec(value).expect("encoding into memory cannot fail")
 }

@@ -79,6 +79,8 @@ pub const PAGE_KEYS_MAX: usize = 10_000;
 /// Most bytes in one page of a listing: keys, values if requested, and [`LISTED_OVERHEAD_BYTES`] for each key. A page
 /// should take about as long as a disk sync. It always has at least one key, and 1,000 keys of 100 bytes fit.
 pub const PAGE_BYTES_MAX: usize = 160 << 10;
+/// Most bytes of a range that must be read at one revision, counted as for a page. The largest value fits twice.
+pub const WHOLE_RANGE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 /// Estimated bytes of metadata for each listed key.
 pub const LISTED_OVERHEAD_BYTES: usize = 64;
 /// Default of `history_size`: bytes of past changes that a node keeps for watches.
@@ -92,13 +94,6 @@ pub const HISTORY_BYTES_MAX: usize = 1 << 30;
 pub const MEMORY_BYTES_MIN: u64 = 16 << 20;
 /// Largest `memory_max`, in bytes: 16 TiB, which only catches typing errors.
 pub const MEMORY_BYTES_MAX: u64 = 1 << 44;
-/// Bytes of `memory_max` that are not available for data, plus a sixteenth of it, but at most half in total. The reserve
-/// covers the program, recently read file pages, and requests that arrive between two measurements.
-pub const MEMORY_RESERVE_BYTES: u64 = 24 << 20;
-/// Writes that grow the data are refused when a voter has fewer free bytes of memory than this.
-pub const MEMORY_ROOM_BYTES_MIN: u64 = 1 << 20;
-/// Most bytes of memory that a key needs besides its name, value and type: its entries in the key tree and the expiry tree.
-pub const KEY_MEMORY_BYTES: u64 = 256;
 /// After returning free memory to the system, the node pauses for this multiple of the time that it took, within 1 to 10
 /// seconds. So trimming normally uses at most 0.5 % of the time.
 pub const MEMORY_TRIM_PAUSE_FACTOR: u64 = 200;

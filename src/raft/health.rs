@@ -33,6 +33,13 @@ impl<S: Storage> Raft<S> {
         self.peers().map(of_peer).chain([own]).filter(|it| *it != Trouble::none(it.id)).collect()
     }
 
+    /// On the leader: whether this peer has not answered for an election timeout.
+    #[must_use]
+    pub fn is_silent(&self, now: Millis, peer: NodeId) -> bool {
+        let progress = self.peers().find(|(id, _)| *id == peer);
+        progress.is_none_or(|(_, progress)| now - progress.last_contact >= self.config.election_timeout_ms)
+    }
+
     /// On the leader: the latest time since which a majority of the voters has responded.
     #[must_use]
     pub fn majority_heard_at(&self, now: Millis) -> Option<Millis> {

@@ -92,6 +92,8 @@ pub struct Raft<S: Storage> {
     /// The highest index known to be committed. It never decreases, and lies between the start and the end of the log. It
     /// may be ahead of what is durable on this node, and of the copy in `hard_state`.
     pub(super) commit_index: Index,
+    /// The copy in `hard_state` is brought up to this index as soon as possible: see [`Raft::keep_committed`].
+    commit_index_to_keep: Index,
     /// On a follower: this process has verified that its log matches the current leader's up to this index. Reset to 0
     /// in each new term. A heartbeat cannot advance `commit_index` beyond it.
     pub(super) verified_index: Index,
@@ -142,6 +144,7 @@ impl<S: Storage> Raft<S> {
             storage,
             hard_state,
             commit_index: hard_state.commit_index.max(snapshot.index),
+            commit_index_to_keep: Index(0),
             verified_index: Index(0),
             role: Role::Follower(Follower::of(None)),
             members: MemberTracker::default(),
@@ -358,6 +361,7 @@ impl<S: Storage> Raft<S> {
             self.count_own_vote(now)?;
         }
         self.maybe_commit();
+        self.keep_committed(self.commit_index_to_keep)?;
         self.check_invariants();
         let reads = std::mem::take(&mut self.confirmed_reads);
         Ok(Synced { messages, reads, restore: self.restored.take() })
@@ -370,6 +374,19 @@ impl<S: Storage> Raft<S> {
     pub fn checkpoint(&mut self) -> Result<()> {
         self.set_hard_state(self.term(), self.hard_state.vote)?;
         self.storage.sync()
+    }
+
+    /// Like [`checkpoint`](Raft::checkpoint) for the committed entry at `index`, but in the background, once that entry is
+    /// durable here.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn keep_committed(&mut self, index: Index) -> Result<()> {
+        self.commit_index_to_keep = index;
+        if self.hard_state.commit_index < index && index <= self.durability.index() {
+            self.set_hard_state(self.term(), self.hard_state.vote)?;
+        }
+        Ok(())
     }
 
     // ---- internals ------------------------------------------------------------------------------

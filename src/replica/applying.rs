@@ -1,5 +1,6 @@
 //! Applies committed entries and installed snapshots to the state machine, and answers the writes that wait for them.
 
+use crate::kv::command::Command;
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
 use crate::kv::store::Store;
@@ -45,6 +46,7 @@ impl<S: NodeStorage> Replica<S> {
             ))
         })?;
         let id = payload.id;
+        let is_token_change = matches!(payload.write.command, Command::Token(_));
         let Some(applied) = self.store.apply_some(index, payload, self.keys_per_turn) else {
             return Ok(None);
         };
@@ -62,6 +64,10 @@ impl<S: NodeStorage> Replica<S> {
         }
         if let Some(seq) = self.writes.own_seq(id) {
             self.writes.on_applied(seq, entry.payload(), outcome, revision, &mut self.replies);
+        }
+        // After a restart without a majority, this node serves stale reads and its status by the tokens that it has applied.
+        if is_token_change {
+            self.raft.keep_committed(index)?;
         }
         Ok(Some(work))
     }

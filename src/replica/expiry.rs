@@ -45,7 +45,7 @@ impl<S: NodeStorage> Replica<S> {
     pub(super) fn complete_heartbeats(&self, now: Millis, messages: &mut [Envelope]) {
         for envelope in messages {
             if let Message::HeartbeatResponse { state_max, .. } = &mut envelope.message {
-                *state_max = self.state_bytes_max;
+                *state_max = self.memory.map(|memory| memory.data_bytes_max);
             }
             let Message::Heartbeat { time, troubles, .. } = &mut envelope.message else { continue };
             *troubles = self.troubles(now);

@@ -7,7 +7,7 @@ pub use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResul
 pub use crate::kv::page::{Listed, Page};
 pub use crate::kv::range::KeyRange;
 pub use crate::kv::store::Store;
-pub use crate::kv::tokens::{StoredToken, TOKENS_LEVEL, TokenChange, Tokens};
+pub use crate::kv::tokens::{AddedToken, StoredToken, TOKENS_LEVEL, TokenChange, Tokens};
 use crate::raft::message::{Envelope, JoinError};
 pub use crate::raft::message::{RemoveError, TransferError};
 pub use crate::raft::raft::Config as RaftConfig;
@@ -82,6 +82,8 @@ pub enum Listing {
         /// Whether values are returned too. They then count towards the size of the page.
         with_values: bool,
     },
+    /// All keys with their values, in one page of up to `WHOLE_RANGE_BYTES_MAX`.
+    Whole,
     /// The number of keys.
     Count,
 }
@@ -234,10 +236,23 @@ pub struct ReplicaStatus {
     pub keys: u64,
     /// The size of all keys and values in bytes.
     pub data_bytes: u64,
-    /// The bytes of memory that the process uses, and the use at which the data may not grow. `None` until measured.
-    pub memory: Option<(u64, u64)>,
+    /// The memory that they need, in bytes.
+    pub data_memory_bytes: u64,
+    /// This node's memory and its limit. `None` until measured.
+    pub memory: Option<MemoryUse>,
     /// On the leader: what it knows of each peer. Empty elsewhere.
     pub peers: Vec<PeerStatus>,
+}
+
+/// A node's memory and its limit, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MemoryUse {
+    /// What the process uses.
+    pub process_bytes: u64,
+    /// What the process may use: the lowest of `memory_max` and the limits of the system.
+    pub process_bytes_max: u64,
+    /// The part of that which keys and values may use.
+    pub data_bytes_max: u64,
 }
 
 /// What a leader knows of a peer.

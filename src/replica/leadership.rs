@@ -24,6 +24,9 @@ pub(crate) struct Leadership {
     pub(super) refused: BTreeMap<NodeId, WriteId>,
     /// The largest state that each peer has memory for, in bytes, from its last heartbeat response.
     pub(super) state_bytes_max: BTreeMap<NodeId, u64>,
+    /// The bytes of memory that were left when a write was refused close to the limit. Smaller writes are refused too,
+    /// until there is more room than that.
+    pub(super) refused_at_room: Option<u64>,
     /// Entries proposed in this leadership and not yet committed, with their payload bytes.
     pub(super) uncommitted: InFlight,
     /// The index and idempotency key of each proposed entry that has one and is not applied yet, oldest first.
@@ -78,6 +81,11 @@ impl Leadership {
         let payload = self.held.pop_front()?;
         self.held_bytes -= payload.len();
         Some(payload)
+    }
+
+    /// Whether a forwarded write waits.
+    pub(crate) fn has_held(&self) -> bool {
+        !self.held.is_empty()
     }
 
     /// Returns the write from [`Leadership::take_held`] to the front of the queue.

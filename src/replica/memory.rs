@@ -1,45 +1,95 @@
-//! Refuses writes before any voter runs out of memory.
+//! Refuses writes before a live voter runs out of memory.
 //!
-//! The event loop periodically measures how much memory the process has left. From that, a node computes how large its
-//! state may become, and reports this limit in its heartbeat responses. The leader compares the smallest limit with its
-//! own state plus the writes in flight. The measurements need not be fresh, because all nodes have the same state a
-//! moment later.
+//! The rule: **a write is refused by what the keys need, never by what a process happens to use.** The memory of keys and
+//! values is computed, so it is the same on all nodes, and deleting keys always frees it. Each node derives from its memory
+//! limit how much the keys may have, and reports that in its heartbeat responses. The rest of its limit is a reserve for
+//! requests, the history and stored outcomes.
 
-use crate::limits::{KEY_MEMORY_BYTES, MEMORY_ROOM_BYTES_MIN};
+use crate::kv::command::Command;
+use crate::kv::items::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
+use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::NodeId;
+use crate::replica::io::MemoryUse;
+use crate::replica::needs_space::memory_growth;
 use crate::replica::replica::Replica;
+use crate::util::time::Millis;
+
+/// A voter with less room than this has reached its limit, in bytes.
+const ROOM_BYTES_MIN: u64 = 1 << 20;
+/// Most bytes of memory that one byte of a payload can need, as a part of the shortest operation.
+const MEMORY_BYTES_PER_PAYLOAD_BYTE: u64 = 32;
+
+/// Whether the voters have memory for a write.
+pub(super) enum Fit {
+    Yes,
+    No,
+    /// That depends on entries that are not applied yet.
+    Undecided,
+}
+
+/// The most memory that this many entries with this many payload bytes can add. A key with a TTL is held twice.
+fn growth_max(entries: u64, bytes: u64) -> u64 {
+    let overhead = entries * TRANSACTION_OPERATIONS_MAX as u64 * ITEM_MEMORY_OVERHEAD_BYTES_MAX;
+    (2 * bytes + overhead).min(bytes * MEMORY_BYTES_PER_PAYLOAD_BYTE)
+}
 
 impl<S: NodeStorage> Replica<S> {
-    /// Records that the process uses `used` bytes of memory, and may use `most`.
-    pub fn set_memory_use(&mut self, used: u64, most: u64) {
-        self.memory = Some((used, most));
-        // While one state replaces another, both are in memory but only one is counted, so the limit would be wrong.
-        if self.restoring.is_none() && !self.store.has_discarded() {
-            self.state_bytes_max = Some((self.state_bytes() + most).saturating_sub(used));
-        }
+    /// Records this node's memory limit, and how much its process uses.
+    pub fn set_memory_use(&mut self, memory: MemoryUse) {
+        self.memory = Some(memory);
     }
 
     /// The approximate memory of keys and values in bytes, including old ones that are still being freed.
     #[must_use]
     pub fn held_bytes(&self) -> u64 {
-        self.state_bytes() + KEY_MEMORY_BYTES * self.store.discarded_count()
+        self.store.memory_bytes() + ITEM_MEMORY_OVERHEAD_BYTES_MAX * self.store.discarded_count()
     }
 
-    /// The approximate memory of the current keys and values in bytes. The same on all nodes.
-    fn state_bytes(&self) -> u64 {
-        self.store.data_bytes() + KEY_MEMORY_BYTES * self.store.key_count()
+    /// On the leader: for each live voter, by how many bytes the keys may still grow.
+    fn rooms(&self, now: Millis) -> impl Iterator<Item = (NodeId, u64)> {
+        let own = self.memory.map(|memory| (self.raft.id(), memory.data_bytes_max));
+        let reported = self.leadership.state_bytes_max.iter().map(|(id, most)| (*id, *most));
+        let live = reported.filter(move |(id, _)| !self.raft.is_silent(now, *id));
+        let voters = live.chain(own).filter(|(id, _)| self.raft.configuration().is_voter(*id));
+        voters.map(|(id, most)| (id, most.saturating_sub(self.store.memory_bytes())))
     }
 
-    /// On the leader: the voters that have no memory for one more write of this size. Close to the limit all growth is
-    /// refused, however small, so that the status can say clearly whether writes work.
-    pub(super) fn out_of_memory(&self, bytes: usize) -> impl Iterator<Item = NodeId> {
-        let unapplied = self.raft.last_index().0 - self.store.applied_index().0;
-        let coming = self.leadership.uncommitted.bytes() as u64 + KEY_MEMORY_BYTES * unapplied;
-        let needed = self.state_bytes() + coming + MEMORY_ROOM_BYTES_MIN.max(bytes as u64);
-        let own = self.state_bytes_max.map(|most| (self.raft.id(), most));
-        let bounds = self.leadership.state_bytes_max.iter().map(|(id, most)| (*id, *most)).chain(own);
-        let members = self.raft.configuration();
-        bounds.filter(move |(id, most)| needed > *most && members.is_voter(*id)).map(|(id, _)| id)
+    fn room(&self, now: Millis) -> u64 {
+        self.rooms(now).map(|(_, room)| room).min().unwrap_or(u64::MAX)
+    }
+
+    /// The most memory that the entries which are not applied yet can add.
+    fn pending_growth_max(&self) -> u64 {
+        let entries = self.raft.last_index().0 - self.store.applied_index().0;
+        growth_max(entries, self.leadership.uncommitted.bytes() as u64)
+    }
+
+    /// On the leader: the live voters that have reached their limit.
+    pub(super) fn out_of_memory(&self, now: Millis) -> impl Iterator<Item = NodeId> {
+        self.rooms(now).filter(|(_, room)| *room < ROOM_BYTES_MIN).map(|(id, _)| id)
+    }
+
+    /// On the leader: whether a payload of this size needs [`Replica::find_memory`]. This check does not decode it.
+    pub(super) fn is_near_memory_limit(&mut self, now: Millis, bytes: usize) -> bool {
+        let room = self.room(now);
+        self.leadership.refused_at_room.take_if(|refused_at| room > *refused_at);
+        self.leadership.refused_at_room.is_some()
+            || room < self.pending_growth_max() + growth_max(1, bytes as u64)
+    }
+
+    /// On the leader: whether a command that grows the data fits.
+    ///
+    /// Only the result counts, not the order of the writes, so the backup of a full cluster fits into a new one.
+    pub(super) fn find_memory(&mut self, now: Millis, command: &Command) -> Fit {
+        let room = self.room(now);
+        let growth = memory_growth(&self.store, command);
+        if self.leadership.refused_at_room.is_some() || growth > room {
+            if room < ROOM_BYTES_MIN {
+                self.leadership.refused_at_room = Some(room);
+            }
+            return Fit::No;
+        }
+        if growth + self.pending_growth_max() > room { Fit::Undecided } else { Fit::Yes }
     }
 }

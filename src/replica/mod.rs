@@ -30,6 +30,7 @@ pub mod recover;
 #[allow(clippy::module_inception)]
 pub mod replica;
 mod restore;
+mod retries;
 mod snapshots;
 mod status;
 mod writes;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::kv::command::{Command, Operation, Transaction, Write};
+use crate::kv::items::memory_bytes;
 use crate::kv::store::Store;
 
 /// Bytes assumed for a new counter: the length of the longest number.
@@ -32,6 +33,52 @@ fn command_grows(store: &Store, command: &Command) -> bool {
             false
         }
     }
+}
+
+/// The most memory that the command adds. What it deletes is not subtracted.
+pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
+    match command {
+        Command::Put { key, value, content_type, ttl_ms, .. } => {
+            item_growth(store, key, value.len(), content_type.as_deref(), *ttl_ms)
+        }
+        Command::Append { key, value, content_type, ttl_ms, .. } => {
+            let current = store.get(key);
+            let value_len = current.map_or(0, |item| item.value.len()) + value.len();
+            let content_type = content_type.as_deref().or_else(|| current?.content_type.as_deref());
+            item_growth(store, key, value_len, content_type, *ttl_ms)
+        }
+        Command::Add { key, ttl_ms, .. } => item_growth(store, key, NUMBER_BYTES, None, *ttl_ms),
+        Command::Transaction(Transaction { then, otherwise, .. }) => {
+            branch_growth(store, then).max(branch_growth(store, otherwise.as_deref().unwrap_or_default()))
+        }
+        Command::Token(_)
+        | Command::Delete { .. }
+        | Command::DeletePrefix { .. }
+        | Command::Expire { .. }
+        | Command::Tick => 0,
+    }
+}
+
+fn branch_growth(store: &Store, operations: &[Operation]) -> u64 {
+    let growth = |operation: &Operation| match operation {
+        Operation::Put { key, value, content_type, ttl_ms } => {
+            item_growth(store, key, value.len(), content_type.as_deref(), *ttl_ms)
+        }
+        Operation::Add { key, ttl_ms, .. } => item_growth(store, key, NUMBER_BYTES, None, *ttl_ms),
+        Operation::Delete { .. } | Operation::Get { .. } => 0,
+    };
+    operations.iter().map(growth).sum()
+}
+
+fn item_growth(
+    store: &Store,
+    key: &str,
+    value_len: usize,
+    content_type: Option<&str>,
+    ttl_ms: Option<u64>,
+) -> u64 {
+    let before = store.get(key).map_or(0, |item| item.memory_bytes(key));
+    memory_bytes(key, value_len, content_type, ttl_ms.is_some()).saturating_sub(before)
 }
 
 /// The size of a key with this value and content type. Never 0.

@@ -8,6 +8,7 @@ use crate::raft::raft::ProposeError;
 use crate::raft::storage::{NodeStorage, Purpose, StorageError};
 use crate::raft::types::{EntryId, Index, NodeId};
 use crate::replica::io::{NotApplied, Outcome};
+use crate::replica::memory::Fit;
 use crate::replica::needs_space::grows;
 use crate::replica::replica::Replica;
 use crate::replica::writes::placeholder;
@@ -56,8 +57,12 @@ impl<S: NodeStorage> Replica<S> {
         while self.is_leading() && !self.raft.is_transferring() {
             self.propose_placeholders(now, time)?;
             let forwarded = self.propose_forwarded(now, time)?;
+            // A write that waits for the log to be applied must not be overtaken without end.
+            if !forwarded && self.leadership.has_held() {
+                break;
+            }
             let own = self.propose_own(now, time)?;
-            if !forwarded && !own {
+            if !own && (!forwarded || self.writes.next_to_offer(now).is_some()) {
                 break;
             }
         }
@@ -115,12 +120,18 @@ impl<S: NodeStorage> Replica<S> {
         if level_of(payload) > self.raft.configuration().level {
             return self.propose_at_new_level(now, payload, time);
         }
-        if self.out_of_memory(payload.len()).next().is_some()
+        if self.is_near_memory_limit(now, payload.len())
             && let Ok(Payload { id, write, .. }) = Payload::decode(payload)
             && self.grows(&write)
         {
-            let write = placeholder(NotApplied::OutOfMemory).into();
-            return self.propose(&mut Payload { id, time, write }.encode(), time);
+            match self.find_memory(now, &write.command) {
+                Fit::Yes => {}
+                Fit::Undecided => return Ok(Proposal::NotNow),
+                Fit::No => {
+                    let write = placeholder(NotApplied::OutOfMemory).into();
+                    return self.propose(&mut Payload { id, time, write }.encode(), time);
+                }
+            }
         }
         self.propose(payload, time)
     }
@@ -198,10 +209,18 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Whether the write grows the data while the leader's disk or this node's disk is full. This node's disk matters
-    /// because the node learns the outcome only by storing and applying the entry.
-    pub(super) fn has_no_space_for(&self, write: &Write) -> bool {
-        (self.raft.leader_is_full() || self.raft.storage().is_full()) && self.grows(write)
+    /// Whether the write grows the data while this node's disk is full, or that of a leader without a successor. This
+    /// node's disk matters because the node learns the outcome only by storing and applying the entry.
+    pub(super) fn has_no_space_for(&self, now: Millis, write: &Write) -> bool {
+        let is_full = self.raft.storage().is_full() || self.raft.leader_is_full() && !self.has_successor(now);
+        is_full && self.grows(write)
+    }
+
+    /// Whether a healthy voter can take over from the leader.
+    fn has_successor(&self, now: Millis) -> bool {
+        let troubles = self.troubles(now);
+        let mut others = self.raft.configuration().voters().filter(|id| Some(*id) != self.raft.leader());
+        others.any(|id| troubles.iter().all(|trouble| trouble.id != id))
     }
 
     /// See [`grows`]. A retry with the same idempotency key does not count as growth if this node has applied the first

@@ -37,6 +37,11 @@ impl<S: NodeStorage> Replica<S> {
                 let bytes = page.bytes();
                 (Outcome::Page(page), bytes)
             }
+            Request::List { range, listing: Listing::Whole, .. } => {
+                let page = self.store.whole(&range);
+                let bytes = page.bytes();
+                (Outcome::Page(page), bytes)
+            }
             Request::TransferLeader { to } => {
                 self.await_transfer(read.ticket, to, read.deadline);
                 return ANSWER_OVERHEAD_BYTES;

@@ -14,7 +14,7 @@ use crate::replica::clock::Clock;
 use crate::replica::cluster::bootstrap::{Bootstrap, BootstrapConfig, check_cluster};
 use crate::replica::cluster::membership::MembershipState;
 use crate::replica::cluster::requests::ClusterRequests;
-use crate::replica::io::{Item, NotApplied, Outcome, Reply, Request, Ticket, TurnOutput};
+use crate::replica::io::{Item, MemoryUse, NotApplied, Outcome, Reply, Request, Ticket, TurnOutput};
 use crate::replica::leadership::Leadership;
 use crate::replica::level::Levels;
 use crate::replica::reads::{Reads, before_first_context};
@@ -58,10 +58,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) snapshots: Snapshots,
     /// See [`ReplicaConfig::keys_per_turn`].
     pub(super) keys_per_turn: usize,
-    /// The largest state that this node has memory for, in bytes. `None` until memory was measured.
-    pub(super) state_bytes_max: Option<u64>,
-    /// See [`ReplicaStatus::memory`](crate::replica::io::ReplicaStatus::memory).
-    pub(super) memory: Option<(u64, u64)>,
+    /// This node's memory limit. `None` until it is set.
+    pub(super) memory: Option<MemoryUse>,
 
     /// Client writes that wait for their entry to be applied.
     pub(super) writes: Writes,
@@ -138,7 +136,6 @@ impl<S: NodeStorage> Replica<S> {
             term_and_leader: (raft.term(), raft.leader()),
             leader_troubles: Vec::new(),
             leader_heard_at: None,
-            state_bytes_max: None,
             memory: None,
             snapshots: Snapshots::new(config.snapshot_log_bytes),
             replies: Vec::new(),
@@ -245,7 +242,10 @@ impl<S: NodeStorage> Replica<S> {
         let waits = waits || self.cluster_requests.tickets().any(|other| other == ticket);
         assert!(!waits, "{ticket:?} is waiting already; each request needs its own ticket");
         if let Some(reason) = self.refusal(now, &request, deadline) {
-            return self.answer(ticket, Outcome::NotApplied(reason));
+            return match &request {
+                Request::Write(write) => self.refuse_write(ticket, write, reason),
+                _ => self.answer(ticket, Outcome::NotApplied(reason)),
+            };
         }
         if let Request::Write(write) = &request
             && let Some(outcome) = self.level_refusal(write)
@@ -273,7 +273,9 @@ impl<S: NodeStorage> Replica<S> {
             _ if !request.is_stale() && !is_about_members && self.is_cluster_given_up() => {
                 Some(NotApplied::GivenUp)
             }
-            Request::Write(write) if self.has_no_space_for(write) => Some(NotApplied::DiskFull),
+            // A node that is behind cannot tell what a write would add, or whether it repeats an earlier one.
+            Request::Write(_) if self.raft.falls_behind() => Some(NotApplied::Behind),
+            Request::Write(write) if self.has_no_space_for(now, write) => Some(NotApplied::DiskFull),
             _ => None,
         }
     }
@@ -380,6 +382,7 @@ impl<S: NodeStorage> Replica<S> {
         let revision = self.store.applied_index();
         self.writes.expire(now, revision, &mut self.replies);
         self.reads.expire(now, revision, &mut self.replies);
+        self.doubt_refusals()?;
         Ok(TurnOutput { messages: synced.messages, replies: std::mem::take(&mut self.replies) })
     }
 

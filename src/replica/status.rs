@@ -41,6 +41,7 @@ impl<S: NodeStorage> Replica<S> {
             leader_is_full: self.raft.leader_is_full(),
             keys: self.store.key_count(),
             data_bytes: self.store.data_bytes(),
+            data_memory_bytes: self.store.memory_bytes(),
             memory: self.memory,
             peers: self.raft.peers().map(peer).collect(),
         }
@@ -53,7 +54,7 @@ impl<S: NodeStorage> Replica<S> {
             return self.leader_troubles.clone();
         }
         let mut troubles = self.raft.troubles(now);
-        for id in self.out_of_memory(0) {
+        for id in self.out_of_memory(now) {
             let known = troubles.extract_if(.., |trouble| trouble.id == id).next();
             troubles.push(Trouble { is_out_of_memory: true, ..known.unwrap_or(Trouble::none(id)) });
         }

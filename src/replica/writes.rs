@@ -6,15 +6,18 @@
 //! once write 7 is applied, no waiting write below 7 can ever take effect.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::kv::command::{Command, Operation, Requirement, Transaction, Write};
-use crate::kv::payload::{Payload, is_same_write, stamp_deadline};
+use crate::kv::payload::{Payload, idempotency_key_of, is_same_write, stamp_deadline};
 use crate::kv::session::WriteId;
 use crate::limits::{FORWARD_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX};
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::replica::io::{NotApplied, Outcome, Reply, Ticket};
 use crate::util::time::{LogicalTime, Millis};
+
+/// How many writes with an unknown outcome a node remembers, to recognize their retries.
+const UNKNOWN_KEYS_MAX: usize = 4_096;
 
 /// The waiting writes of one process.
 #[derive(Debug)]
@@ -35,6 +38,10 @@ pub(crate) struct Writes {
     by_ticket: BTreeMap<Ticket, u64>,
     /// The payload bytes of `waiting`. At most [`WRITES_IN_FLIGHT_BYTES_MAX`].
     bytes: usize,
+    /// The idempotency keys of the latest writes that ended with an unknown outcome. At most [`UNKNOWN_KEYS_MAX`].
+    unknown_keys: VecDeque<Box<[u8]>>,
+    /// The idempotency keys of the writes that were refused in this turn: see `retries.rs`.
+    pub(super) refused_keys: BTreeMap<Ticket, Box<[u8]>>,
 }
 
 #[derive(Debug)]
@@ -84,6 +91,8 @@ impl Writes {
             by_deadline: BTreeSet::new(),
             by_ticket: BTreeMap::new(),
             bytes: 0,
+            unknown_keys: VecDeque::new(),
+            refused_keys: BTreeMap::new(),
         }
     }
 
@@ -92,15 +101,17 @@ impl Writes {
     /// If two writes have the same idempotency key, both go into the log. The second gets the outcome of the first when
     /// it is applied.
     pub(crate) fn add(&mut self, ticket: Ticket, write: Write, deadline: Millis) -> Result<(), NotApplied> {
-        let seq = self.last_seq + 1;
-        let id = WriteId { origin: self.origin, incarnation: self.incarnation, seq };
         // Check before encoding, because refusing must be cheap.
         let bytes_at_least = self.bytes + write.command.value_len();
         if self.waiting.len() >= WRITES_IN_FLIGHT_MAX || bytes_at_least > WRITES_IN_FLIGHT_BYTES_MAX {
+            self.note_refusal(Some(ticket), write.idempotency_key.unwrap_or_default().as_bytes());
             return Err(NotApplied::Overloaded);
         }
+        let seq = self.last_seq + 1;
+        let id = WriteId { origin: self.origin, incarnation: self.incarnation, seq };
         let payload = Payload { id, time: LogicalTime::default(), write }.encode();
         if self.bytes + payload.len() > WRITES_IN_FLIGHT_BYTES_MAX {
+            self.note_refusal(Some(ticket), idempotency_key_of(&payload));
             return Err(NotApplied::Overloaded);
         }
         self.by_ticket.insert(ticket, seq);
@@ -143,7 +154,28 @@ impl Writes {
     /// here and its ticket is returned. Otherwise it may be in some log, and keeps waiting.
     pub(crate) fn refuse_offer(&mut self, seq: u64) -> Option<Ticket> {
         self.offered_seq = seq;
-        if self.waiting[&seq].may_be_in_log { None } else { self.remove(seq).ticket }
+        if self.waiting[&seq].may_be_in_log {
+            return None;
+        }
+        let write = self.remove(seq);
+        self.note_refusal(write.ticket, idempotency_key_of(&write.payload));
+        write.ticket
+    }
+
+    /// `key` is the write's idempotency key, or empty.
+    fn note_refusal(&mut self, ticket: Option<Ticket>, key: &[u8]) {
+        if let Some(ticket) = ticket
+            && !key.is_empty()
+        {
+            self.refused_keys.insert(ticket, key.into());
+        }
+    }
+
+    /// The idempotency keys of the writes that have left this node, and whose outcome it has not seen.
+    pub(crate) fn offered_keys(&self) -> impl Iterator<Item = &[u8]> {
+        let offered = self.waiting.values().filter(|write| write.may_be_in_log);
+        let waiting = offered.map(|write| idempotency_key_of(&write.payload));
+        waiting.chain(self.unknown_keys.iter().map(|key| &**key))
     }
 
     /// Whether the write may be in some log.
@@ -204,7 +236,11 @@ impl Writes {
             let is_applied = oldest == seq && is_same_write(&write.payload, payload);
             // The outcome may hold megabytes, so it is moved, not cloned.
             let outcome = outcome.take_if(|_| is_applied).unwrap_or_else(|| overtaken(oldest == seq));
-            replies.extend(self.remove(oldest).ticket.map(|ticket| Reply { ticket, revision, outcome }));
+            let write = self.remove(oldest);
+            if matches!(outcome, Outcome::NotApplied(_)) {
+                self.note_refusal(write.ticket, idempotency_key_of(&write.payload));
+            }
+            replies.extend(write.ticket.map(|ticket| Reply { ticket, revision, outcome }));
         }
     }
 
@@ -245,7 +281,17 @@ impl Writes {
 
     /// Ends a write without its result. `reason` is reported only if the write is certainly in no log.
     fn end(&mut self, seq: u64, reason: NotApplied, revision: Index, replies: &mut Vec<Reply>) {
-        let PendingWrite { ticket, may_be_in_log, .. } = self.remove(seq);
+        let PendingWrite { ticket, may_be_in_log, payload, .. } = self.remove(seq);
+        let key = idempotency_key_of(&payload);
+        if !may_be_in_log {
+            self.note_refusal(ticket, key);
+        } else if !key.is_empty() {
+            if self.unknown_keys.len() == UNKNOWN_KEYS_MAX {
+                self.unknown_keys.pop_front();
+            }
+            self.unknown_keys.push_back(key.into());
+        }
+
         let outcome = if may_be_in_log { Outcome::OutcomeUnknown } else { Outcome::NotApplied(reason) };
         replies.extend(ticket.map(|ticket| Reply { ticket, revision, outcome }));
     }

@@ -260,6 +260,12 @@ impl Clients {
         self.waiting.iter().filter_map(|(ticket, waiting)| Some((*ticket, waiting.render.as_ref()?)))
     }
 
+    /// The number of requests without a complete response.
+    #[must_use]
+    pub fn pending_count(&self) -> usize {
+        self.waiting.len()
+    }
+
     /// Queues the response to a request. [`Clients::write`] sends it.
     pub fn respond(&mut self, now: Millis, ticket: Ticket, response: Response) {
         let Some(PendingRequest { client: key, call, .. }) = self.waiting.remove(&ticket) else { return };

@@ -1,22 +1,50 @@
-//! The process's memory: returns free memory to the operating system, and measures the rest against the limit.
+//! The process's memory: returns free memory to the operating system, and keeps track of the limit.
 
 use std::fs;
-use std::path::Path;
 
 use rustix::param::page_size;
 
+use crate::config::LimitSettings;
 use crate::limits::{
-    MAINTENANCE_PAUSE_MS, MEMORY_RESERVE_BYTES, MEMORY_TRIM_PAUSE_FACTOR, MEMORY_TRIM_STEP_BYTES,
+    HISTORY_BYTES_DEFAULT, MAINTENANCE_PAUSE_MS, MEMORY_TRIM_PAUSE_FACTOR, MEMORY_TRIM_STEP_BYTES,
     MEMORY_TRIM_STEP_PAUSE_FACTOR,
 };
+use crate::replica::io::MemoryUse;
 use crate::server::clock::Clock;
+use crate::server::system_memory::SystemMemory;
 use crate::util::time::Millis;
+
+/// Bytes of the limit that are not available for data, plus a sixteenth of it, but at most half in total. The reserve covers
+/// the program, requests in progress, stored outcomes, and a history of the default size.
+const RESERVE_BYTES: u64 = 24 << 20;
+/// The history may use one in this many bytes of the limit.
+const HISTORY_SHARE: u64 = 8;
+/// Milliseconds between two looks at the limits of the system, which can change at any time.
+const SYSTEM_PAUSE_MS: u64 = 5_000;
+
+/// The size of the history: `history_size`, but no more than its share of the limit. Deleting keys does not shrink it.
+pub(super) fn history_bytes(limits: &LimitSettings) -> usize {
+    let share = limits.memory_bytes_max.and_then(|bytes| usize::try_from(bytes / HISTORY_SHARE).ok());
+    limits.history_bytes.min(share.unwrap_or(usize::MAX))
+}
+
+/// The part of `limit` that keys and values may use.
+fn data_bytes_max(limit: u64, history_bytes: usize) -> u64 {
+    let large_history = history_bytes.saturating_sub(HISTORY_BYTES_DEFAULT) as u64;
+    limit - (RESERVE_BYTES + limit / 16 + large_history).min(limit / 2)
+}
 
 /// Decides when to trim and measure the memory.
 #[derive(Debug)]
 pub(super) struct Memory {
-    /// The data may not grow while this many bytes are in use.
-    pub(super) bytes_max: u64,
+    /// The settings, as the operator gave them.
+    settings: LimitSettings,
+    system: SystemMemory,
+    /// The lowest limit of the system, and when to read it again.
+    system_limit: u64,
+    system_due_at: Millis,
+    /// The size of the history, which is fixed at the start.
+    history_bytes: usize,
     due_at: Millis,
     /// The earliest time at which a large deletion can cause an extra trim.
     early_trim_at: Millis,
@@ -25,17 +53,61 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// `setting` is `memory_max` from the configuration.
-    pub(super) fn new(setting: Option<u64>) -> Memory {
-        // The setting covers the whole process, so keep a reserve for the program and for requests in progress.
-        let with_reserve = |most: u64| most - (MEMORY_RESERVE_BYTES + most / 16).min(most / 2);
-        let bytes_max = setting.map_or_else(|| available() / 10 * 9, with_reserve);
-        Memory { bytes_max, due_at: Millis(0), early_trim_at: Millis(0), held_max: 0 }
+    pub(super) fn new(settings: LimitSettings, system: SystemMemory) -> Memory {
+        let mut memory = Memory {
+            settings,
+            system_limit: system.limit(),
+            system,
+            system_due_at: Millis(SYSTEM_PAUSE_MS),
+            history_bytes: 0,
+            due_at: Millis(0),
+            early_trim_at: Millis(0),
+            held_max: 0,
+        };
+        memory.history_bytes =
+            history_bytes(&LimitSettings { memory_bytes_max: Some(memory.limit()), ..settings });
+        memory.warn_of_setting();
+        memory
     }
 
-    /// If a trim is due, returns free memory to the system and reports the bytes still in use. `held` is the approximate
+    /// The lowest of `memory_max` and the limits of the system.
+    pub(super) fn limit(&self) -> u64 {
+        self.system_limit.min(self.settings.memory_bytes_max.unwrap_or(u64::MAX))
+    }
+
+    fn warn_of_setting(&self) {
+        if self.settings.memory_bytes_max.is_some_and(|setting| setting > self.system_limit) {
+            log::warn!(
+                "the system allows this node only {} MiB of memory, so that limit applies instead of memory_max",
+                self.system_limit >> 20
+            );
+        }
+    }
+
+    fn read_system_limit(&mut self, now: Millis) {
+        if now < self.system_due_at {
+            return;
+        }
+        self.system_due_at = now.after(SYSTEM_PAUSE_MS);
+        let before = self.limit();
+        self.system_limit = self.system.limit();
+        if self.limit() != before {
+            log::info!("the memory limit has changed from {} to {} MiB", before >> 20, self.limit() >> 20);
+        }
+    }
+
+    fn data_bytes_max(&self) -> u64 {
+        let bytes = data_bytes_max(self.limit(), self.history_bytes);
+        match self.settings.memory_bytes_max {
+            Some(setting) if setting <= self.system_limit => bytes,
+            // The system needs memory, too.
+            _ => bytes.min(self.system_limit / 10 * 9),
+        }
+    }
+
+    /// If a trim is due, returns free memory to the system and reports what is still in use. `held` is the approximate
     /// size of all keys and values, in bytes.
-    pub(super) fn measure(&mut self, clock: Clock, now: Millis, held: u64) -> Option<u64> {
+    pub(super) fn measure(&mut self, clock: Clock, now: Millis, held: u64) -> Option<MemoryUse> {
         self.held_max = self.held_max.max(held);
         let is_early_trim = self.held_max - held >= MEMORY_TRIM_STEP_BYTES && now >= self.early_trim_at;
         if now < self.due_at && !is_early_trim {
@@ -49,7 +121,14 @@ impl Memory {
         // `now` was read before the trim.
         self.early_trim_at = now.after(took + took * MEMORY_TRIM_STEP_PAUSE_FACTOR);
         self.due_at = now.after(pause.clamp(MAINTENANCE_PAUSE_MS, 10 * MAINTENANCE_PAUSE_MS));
-        Some(anonymous_pages(&fs::read_to_string("/proc/self/statm").ok()?)? * page_size() as u64)
+
+        self.read_system_limit(now);
+        let pages = anonymous_pages(&fs::read_to_string("/proc/self/statm").unwrap_or_default());
+        Some(MemoryUse {
+            process_bytes: pages.unwrap_or(0) * page_size() as u64,
+            process_bytes_max: self.limit(),
+            data_bytes_max: self.data_bytes_max(),
+        })
     }
 }
 
@@ -73,72 +152,58 @@ fn anonymous_pages(statm: &str) -> Option<u64> {
     numbers.next()?.ok()?.checked_sub(numbers.next()?.ok()?)
 }
 
-/// The host's memory in bytes, or the limit of the container or service if that is lower.
-fn available() -> u64 {
-    let system = rustix::system::sysinfo();
-    #[allow(clippy::useless_conversion, reason = "it has 32 bits on some hosts")]
-    let host = u64::from(system.totalram) * u64::from(system.mem_unit);
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    group_limit(&groups, Path::new("/sys/fs/cgroup")).map_or(host, |limit| limit.min(host))
-}
-
-/// The lowest limit of these control groups and their ancestors: see cgroups(7).
-fn group_limit(groups: &str, mount: &Path) -> Option<u64> {
-    let limit = |line: &str| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-        let (mount, file) = match controllers {
-            "" => (mount.to_owned(), "memory.max"),
-            "memory" => (mount.join("memory"), "memory.limit_in_bytes"),
-            _ => return None,
-        };
-        let read =
-            |group: &Path| fs::read_to_string(mount.join(group).join(file)).ok()?.trim().parse::<u64>().ok();
-        Path::new(group).ancestors().filter_map(read).min()
-    };
-    groups.lines().filter_map(limit).min()
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use super::*;
 
-    #[test]
-    fn the_lowest_limit_of_the_control_groups_counts() {
-        let mount = tempfile::tempdir().unwrap();
-        for (file, text) in [
-            ("a/memory.max", "900\n"),
-            ("a/b/memory.max", "max\n"),
-            ("a/c/memory.max", "700\n"),
-            ("memory/memory.limit_in_bytes", "500\n"),
-        ] {
-            let path = mount.path().join(file);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        }
-        for (groups, limit) in [
-            ("0::/a/b\n", Some(900)),
-            ("0::/a/c\n", Some(700)),
-            ("0::/\n", None),
-            ("5:cpu:/a\n4:memory:/docker/7\n0::/a\n", Some(500)),
-        ] {
-            assert_eq!(group_limit(groups, mount.path()), limit, "{groups}");
-        }
+    const MIB: u64 = 1 << 20;
+
+    fn clock() -> Clock {
+        Clock::reading(|| Duration::ZERO)
     }
 
     #[test]
     fn a_long_deletion_gives_memory_back_in_steps() {
-        let (mut memory, clock) = (Memory::new(None), Clock::reading(|| Duration::ZERO));
-        let mut is_trimmed =
-            |quarters: u64| memory.measure(clock, Millis(0), quarters * MEMORY_TRIM_STEP_BYTES / 4).is_some();
+        let mut memory = Memory::new(LimitSettings::default(), SystemMemory::default());
+        let mut is_trimmed = |quarters: u64| {
+            memory.measure(clock(), Millis(0), quarters * MEMORY_TRIM_STEP_BYTES / 4).is_some()
+        };
         assert_eq!([0, 20, 17, 16, 13, 12].map(&mut is_trimmed), [true, false, false, true, false, true]);
     }
 
     #[test]
-    fn without_the_setting_a_tenth_stays_free() {
-        assert_eq!(Memory::new(None).bytes_max, available() / 10 * 9);
-        assert_eq!(Memory::new(Some(256 << 20)).bytes_max, 216 << 20);
+    fn the_lowest_limit_counts_and_is_read_again() {
+        let root = tempfile::tempdir().unwrap();
+        let set_host =
+            |mib: u64| fs::write(root.path().join("proc/meminfo"), format!("MemTotal: {} kB\n", mib << 10));
+        fs::create_dir(root.path().join("proc")).unwrap();
+        for (setting, host, data) in [
+            (None, 1_000, 900),
+            (None, 256, 216),
+            (Some(256), 1_000, 216),
+            (Some(256), 64, 36),
+            (Some(32), 64, 16),
+        ] {
+            set_host(512).unwrap();
+            let memory_bytes_max = setting.map(|mib| mib * MIB);
+            let settings = LimitSettings { memory_bytes_max, ..LimitSettings::default() };
+            let mut memory = Memory::new(settings, SystemMemory::below(root.path()));
+            set_host(host).unwrap();
+            let measured = memory.measure(clock(), Millis(SYSTEM_PAUSE_MS), 0).unwrap();
+            assert_eq!(measured.data_bytes_max, data * MIB, "{setting:?} {host}");
+            assert_eq!(measured.process_bytes_max, setting.unwrap_or(host).min(host) * MIB);
+        }
+    }
+
+    #[test]
+    fn a_large_history_is_taken_from_the_data() {
+        assert_eq!(data_bytes_max(256 * MIB, 32 << 20), 192 * MIB);
+    }
+
+    #[test]
+    fn mapped_files_do_not_count() {
         assert_eq!(anonymous_pages("900 70 20 5 0 300 0\n"), Some(50));
     }
 }

@@ -13,11 +13,11 @@ pub mod signals;
 
 mod client_socket;
 mod memory;
-
 mod requests;
 mod revocation;
 mod setup;
 mod status_tracker;
+mod system_memory;
 mod systemd;
 #[cfg(feature = "tls")]
 pub mod tls_acceptor;
@@ -40,6 +40,7 @@ use crate::server::memory::Memory;
 use crate::server::node::{Node, Step};
 use crate::server::setup::reserve_descriptors;
 use crate::server::signals::Signals;
+use crate::server::system_memory::SystemMemory;
 use crate::server::systemd::notify_ready;
 use crate::util::time::Millis;
 
@@ -63,7 +64,10 @@ pub fn run<S: NodeStorage>(
         .map_err(system("create the waker for disk threads"))?;
     let connections_max = reserve_descriptors(setup.config.limits.client_connections_max);
     setup.storage.start_helper(Arc::new(move || waker.wake().expect("the poll can be woken")))?;
-    let memory = Memory::new(setup.config.limits.memory_bytes_max);
+    let memory = Memory::new(setup.config.limits, SystemMemory::default());
+    let mut config = setup.config.clone();
+    config.limits.memory_bytes_max = Some(memory.limit());
+    let setup = NodeSetup { config: &config, ..setup };
     let node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
     listeners.register(poll.registry()).map_err(system("watch sockets"))?;
     notify_ready();
@@ -99,8 +103,8 @@ impl<S: NodeStorage> EventLoop<S> {
             context.responses.time.set(elapsed);
             Clock::millis(elapsed)
         };
-        if let Some(used) = self.memory.measure(clock, self.node.now, self.node.replica.held_bytes()) {
-            self.node.replica.set_memory_use(used, self.memory.bytes_max);
+        if let Some(memory) = self.memory.measure(clock, self.node.now, self.node.replica.held_bytes()) {
+            self.node.replica.set_memory_use(memory);
         }
         self.node.do_step(&read_clock)?;
         while self.node.step() != Step::Read {

@@ -32,6 +32,7 @@ impl<S: NodeStorage> Node<S> {
                 self.transfer_leader(ticket, to.as_deref(), timeout_ms);
             }
             Action::Answer(response) => self.respond(ticket, response),
+            Action::Deny(denial) => self.settle(ticket, &denial, false),
         }
     }
 
@@ -61,9 +62,12 @@ impl<S: NodeStorage> Node<S> {
             _ => None,
         };
         self.clients.expect_reply(ticket, render);
-        match immediate_outcome {
-            Some(outcome) => self.answer(Reply { ticket, revision, outcome }),
-            None => self.replica.submit(self.now, ticket, request, deadline),
+        match (immediate_outcome, request) {
+            (Some(Outcome::NotApplied(reason)), Request::Write(write)) => {
+                self.replica.refuse_write(ticket, &write, reason);
+            }
+            (Some(outcome), _) => self.answer(Reply { ticket, revision, outcome }),
+            (None, request) => self.replica.submit(self.now, ticket, request, deadline),
         }
     }
 
@@ -78,14 +82,7 @@ impl<S: NodeStorage> Node<S> {
         let request = Request::TransferLeader { to: member.map(|node| node.id) };
         match to.filter(|_| member.is_none()) {
             None => self.submit(ticket, request, timeout_ms, Render::TransferLeader),
-            Some(name) if self.replica.membership().is_some() => {
-                self.refuse(ticket, &no_such_node(name, &self.view()));
-            }
-            // A node without a cluster does not know the members.
-            Some(_) => {
-                let outcome = Outcome::NotApplied(NotApplied::NotReady);
-                self.respond(ticket, render_transfer(outcome, &self.view()));
-            }
+            Some(name) => self.refuse(ticket, &no_such_node(name, &self.view())),
         }
     }
 
@@ -123,7 +120,7 @@ impl<S: NodeStorage> Node<S> {
     /// Turns the replica's replies into responses.
     pub(super) fn answer_all(&mut self) {
         for reply in std::mem::take(&mut self.replies) {
-            if let Some(reply) = self.take_barrier_reply(reply) {
+            if let Some(reply) = self.screen_reply(reply) {
                 self.answer(reply);
             }
         }

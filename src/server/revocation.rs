@@ -1,27 +1,36 @@
-//! Makes a node refuse a removed token in time, even if it has not applied the removal yet.
+//! Decides when a node may rely on its copy of the stored tokens.
 //!
-//! A connection checks a token against the state that this node has applied. That state may be old: the node may have
-//! been restarted, suspended or cut off. So it is trusted only for [`TOKENS_TRUSTED_MS`] after the start of a read barrier
-//! that passed. The node renews this trust in the background, and requests normally do not wait.
+//! The rule: **an answer is checked against the tokens of the state that it comes from, and a refusal is final only if
+//! that state is up to date.** So no answer carries data that was written after its token was removed, and a node that
+//! cannot know sends the client on.
 //!
-//! | request | while the trust has lapsed |
-//! |---|---|
-//! | a linearizable read | starts at once: it is answered from an up-to-date state, and is refused if that has the removal |
-//! | a change | is held until a barrier passes, and fails if none does; a change to the tokens is always held |
-//! | a stale read, the status | is held briefly; a node that has no contact with a leader then uses the tokens it knows |
+//! A removed token must also stop working soon. So the applied tokens are trusted only for [`TOKENS_TRUSTED_MS`] after the
+//! start of a read barrier that passed. The node renews this trust in the background, and requests normally do not wait.
+//!
+//! | request | is held for a barrier | if the barrier fails |
+//! |---|---|---|
+//! | a linearizable read | never: it is a barrier itself | |
+//! | a change | while the trust has lapsed; always if it depends on the current tokens, keys or members | 503 |
+//! | a refusal because of a stored token | always | 503 |
+//! | a stale read | while the trust has lapsed | 503, unless the node is stuck |
+//! | the status | while the trust has lapsed | it is answered |
+//!
+//! A node is stuck if it cannot catch up, because it hears no leader or has no space. It then holds only changes.
 //!
 //! A cluster that has never stored a token runs no barriers in the background. There, only the derived root token can be
-//! revoked. Unbroken contact with the leader renews the trust, and only changes are held.
+//! revoked. Unbroken contact with the leader renews the trust.
 
 use std::collections::BTreeMap;
 
-use crate::api::failure::tokens_unconfirmed;
+use crate::api::action::Denial;
+use crate::api::failure::{outcome_withheld, tokens_unconfirmed};
 use crate::api::{Action, Render, check_token_change};
 use crate::http::problem::Problem;
+use crate::http::status::Status;
 use crate::kv::command::{Command, Write};
 use crate::limits::{TOKENS_RENEWAL_MS, TOKENS_TRUSTED_MS};
 use crate::replica::io::{
-    NodeStorage, NotApplied, Outcome, Reply, Request, TOKENS_LEVEL, Ticket, TokenChange, Tokens,
+    Applied, NodeStorage, NotApplied, Outcome, Reply, Request, TOKENS_LEVEL, Ticket, TokenChange,
 };
 use crate::server::node::Node;
 use crate::util::time::Millis;
@@ -29,12 +38,12 @@ use crate::watch::Outlets;
 
 /// The ticket for the barriers in the background. Clients' tickets never get this high.
 pub(super) const RENEWAL_TICKET: Ticket = Ticket(u64::MAX);
+/// How long a refusal or a stale read is held while a leader is heard, in milliseconds. A barrier over slow links fits.
+const HOLD_MS_MAX: u64 = 2_000;
 
 /// How far this node can rely on its copy of the stored tokens, and the requests that wait for that.
 #[derive(Debug, Default)]
 pub(super) struct Revocation {
-    /// The tokens that connections are checked against.
-    tokens: Tokens,
     trusted_until: Millis,
     /// When the barrier in the background started, if one is running.
     renewing_since: Option<Millis>,
@@ -42,7 +51,7 @@ pub(super) struct Revocation {
     renew_at: Millis,
     /// A barrier has failed, and no leader was heard since.
     is_cut_off: bool,
-    /// The held requests, each with the start of its barrier. At most one for each connection.
+    /// The held requests, each with the start of its barrier.
     pub(super) held: BTreeMap<Ticket, (Millis, Action)>,
 }
 
@@ -64,7 +73,7 @@ fn token_change(action: &Action) -> Option<&TokenChange> {
 }
 
 impl<S: NodeStorage> Node<S> {
-    /// Starts a request that has been received completely, unless its token is revoked or must be confirmed first.
+    /// Starts a request that has been received completely, or holds it for a barrier.
     pub(super) fn admit(&mut self, ticket: Ticket, action: Action) {
         let Some(deadline) = self.hold_until(ticket, &action) else {
             return self.start_checked(ticket, action);
@@ -76,71 +85,144 @@ impl<S: NodeStorage> Node<S> {
 
     /// The deadline of the barrier that the request must wait for, if any.
     fn hold_until(&self, ticket: Ticket, action: &Action) -> Option<Millis> {
-        if !self.context.access.asks_for_tokens() {
+        let depends_on_state = self.depends_on_state(action);
+        if !self.context.access.asks_for_tokens() && !depends_on_state {
             return None;
         }
-        let request = &self.clients.waiting[&ticket];
-        let is_in_doubt = request.revocable.is_some() && self.revocation.trusted_until <= self.now;
-        if !is_in_doubt && token_change(action).is_none() {
-            return None;
-        }
-        let applied = self.replica.store().applied_index();
-        let is_local = match action {
+        let pending = &self.clients.waiting[&ticket];
+        let is_in_doubt = pending.revocable.is_some() && !self.trusts_tokens();
+        let may_be_revoked = is_in_doubt && self.stores_tokens();
+        let needs_barrier = match action {
             Action::Submit { timeout_ms, .. } | Action::TransferLeader { timeout_ms, .. }
                 if is_change(action) =>
             {
-                return Some(self.deadline(*timeout_ms, request.standstill_ms));
+                if is_in_doubt || depends_on_state {
+                    return Some(self.deadline(*timeout_ms, pending.standstill_ms));
+                }
+                false
             }
             Action::Submit { request, render, .. } => {
-                request.is_stale() || render.subscription().is_some_and(|it| it.begins_at_once(applied))
+                let applied = self.replica.store().applied_index();
+                let begins_at_once =
+                    render.subscription().is_some_and(|wanted| wanted.begins_at_once(applied));
+                may_be_revoked && (request.is_stale() || begins_at_once)
             }
-            _ => true,
+            Action::Describe(_) => may_be_revoked,
+            Action::Deny(_) => true,
+            Action::TransferLeader { .. } | Action::Answer(_) => false,
         };
-        (is_local && self.stores_tokens() && !self.revocation.is_cut_off)
-            .then(|| self.now.after(TOKENS_TRUSTED_MS))
+        if !needs_barrier || self.is_stuck() {
+            return None;
+        }
+        let is_worth_waiting = self.has_contact() && !matches!(action, Action::Describe(_));
+        Some(self.now.after(if is_worth_waiting { HOLD_MS_MAX } else { TOKENS_TRUSTED_MS }))
     }
 
-    fn start_checked(&mut self, ticket: Ticket, action: Action) {
+    /// Whether this node interprets or refuses the change by its own state, which must then be up to date.
+    fn depends_on_state(&self, action: &Action) -> bool {
+        match action {
+            Action::TransferLeader { to: Some(name), .. } => {
+                self.tracker.members().iter().all(|member| member.name != *name)
+            }
+            _ => action.depends_on_keys() || token_change(action).is_some(),
+        }
+    }
+
+    fn start_checked(&mut self, ticket: Ticket, mut action: Action) {
+        action.resolve(self.replica.store());
         match self.check_against_tokens(ticket, &action) {
             Ok(()) => self.start_request(ticket, action),
-            Err(problem) => self.refuse(ticket, &problem),
+            Err(problem) => self.deny(ticket, problem),
         }
     }
 
     fn check_against_tokens(&self, ticket: Ticket, action: &Action) -> Result<(), Problem> {
         let access = &self.context.access;
-        if !access.asks_for_tokens() {
+        if !access.asks_for_tokens() || matches!(action, Action::Deny(_)) {
             return Ok(());
         }
-        self.clients.waiting[&ticket]
-            .revocable
-            .iter()
-            .try_for_each(|grant| access.check_again(grant, action))?;
-        token_change(action)
-            .map_or(Ok(()), |change| check_token_change(access, &self.revocation.tokens, change))
+        if let Some(grant) = &self.clients.waiting[&ticket].revocable {
+            access.check(grant, action)?;
+        }
+        match token_change(action) {
+            Some(change) => check_token_change(access, self.replica.store().tokens(), change),
+            None => Ok(()),
+        }
     }
 
-    /// Handles the reply if it belongs to a barrier of this module. Otherwise returns it.
-    pub(super) fn take_barrier_reply(&mut self, reply: Reply) -> Option<Reply> {
+    /// Refuses a request that its connection had allowed.
+    fn deny(&mut self, ticket: Ticket, problem: Problem) {
+        let token = self.clients.waiting[&ticket].revocable.as_ref().and_then(|grant| grant.token());
+        match self.context.access.refusal(token, problem) {
+            Action::Answer(response) => self.respond(ticket, response),
+            denial => self.admit(ticket, denial),
+        }
+    }
+
+    /// Answers a denial. `is_current`: a barrier has passed since the request arrived.
+    pub(super) fn settle(&mut self, ticket: Ticket, denial: &Denial, is_current: bool) {
+        if !is_current || !self.context.access.upholds(denial) {
+            return self.refuse(ticket, &tokens_unconfirmed());
+        }
+        if denial.problem.status == Status::UNAUTHORIZED {
+            self.context.warn_of_token(self.now, &denial.problem.detail);
+        }
+        self.refuse(ticket, &denial.problem);
+    }
+
+    /// Handles the reply if it belongs to a barrier of this module, or if its client may no longer see it. Otherwise
+    /// returns it.
+    pub(super) fn screen_reply(&mut self, reply: Reply) -> Option<Reply> {
         let ticket = reply.ticket;
         if ticket == RENEWAL_TICKET {
             let since = self.revocation.renewing_since.take()?;
             self.on_barrier(since, &reply.outcome);
             return None;
         }
-        let Some((since, action)) = self.revocation.held.remove(&ticket) else { return Some(reply) };
+        if let Some((since, action)) = self.revocation.held.remove(&ticket) {
+            self.release(reply, since, action);
+            return None;
+        }
+        // A write is not ended with its token, because it may take effect. Its outcome may hold values.
+        let has_data = matches!(&reply.outcome, Outcome::Applied(applied) if *applied != Applied::Written);
+        if has_data && self.check_undiminished(ticket).is_err() {
+            self.refuse(ticket, &outcome_withheld());
+            return None;
+        }
+        Some(reply)
+    }
+
+    fn check_undiminished(&self, ticket: Ticket) -> Result<(), Problem> {
+        match self.clients.waiting.get(&ticket).and_then(|pending| pending.revocable.as_ref()) {
+            Some(grant) => self.context.access.check_undiminished(grant),
+            None => Ok(()),
+        }
+    }
+
+    /// Continues a held request, whose barrier started at `since` and has ended with `reply`.
+    fn release(&mut self, reply: Reply, since: Millis, action: Action) {
+        let ticket = reply.ticket;
         let is_confirmed = self.on_barrier(since, &reply.outcome);
         self.clients.set_held(ticket, false);
-        // The time in the hold counts towards the request's timeout. The connection may have closed in this turn.
-        self.clients.waiting.get_mut(&ticket)?.standstill_ms += self.now - since;
-        if is_confirmed || self.revocation.is_cut_off && !is_change(&action) {
-            self.start_checked(ticket, action);
-        } else if is_change(&action) {
-            self.respond(ticket, self.render(Render::Write { is_put: false, wanted: None }, reply));
-        } else {
-            self.refuse(ticket, &tokens_unconfirmed());
+        // The connection may have closed in this turn.
+        let Some(pending) = self.clients.waiting.get_mut(&ticket) else { return };
+        // The time in the hold counts towards the request's timeout.
+        pending.standstill_ms += self.now - since;
+
+        match (action, &reply.outcome) {
+            (Action::Deny(denial), outcome) => self.settle(ticket, &denial, *outcome == Outcome::Reached),
+            (action, _) if is_confirmed => self.start_checked(ticket, action),
+            (action @ Action::Describe(_), _) => self.start_checked(ticket, action),
+            (Action::Submit { request: Request::Write(write), render, .. }, Outcome::NotApplied(reason)) => {
+                self.clients.expect_reply(ticket, render);
+                self.replica.refuse_write(ticket, &write, *reason);
+            }
+            (action, _) if is_change(&action) => {
+                self.respond(ticket, self.render(Render::Write { is_put: false, wanted: None }, reply));
+            }
+            (action, _) if self.is_stuck() => self.start_checked(ticket, action),
+            _ => self.refuse(ticket, &tokens_unconfirmed()),
         }
-        None
     }
 
     /// Returns whether the tokens are confirmed as of `since`, when the barrier started.
@@ -162,6 +244,17 @@ impl<S: NodeStorage> Node<S> {
         false
     }
 
+    fn trusts_tokens(&self) -> bool {
+        self.now < self.revocation.trusted_until
+    }
+
+    /// Whether this node has applied all that it can, and will get no more for now.
+    fn is_stuck(&self) -> bool {
+        let raft = self.replica.raft();
+        let has_applied_all = self.replica.store().applied_index() == raft.commit_index();
+        has_applied_all && (self.revocation.is_cut_off || raft.falls_behind())
+    }
+
     /// Whether a leader was heard recently.
     fn has_contact(&self) -> bool {
         self.replica.last_contact(self.now).is_some_and(|at| self.now - at < TOKENS_TRUSTED_MS)
@@ -176,17 +269,15 @@ impl<S: NodeStorage> Node<S> {
         if !self.context.access.asks_for_tokens() {
             return;
         }
-        let (now, stores_tokens) = (self.now, self.stores_tokens());
+        let now = self.now;
         if self.revocation.is_cut_off && self.has_contact() {
             self.revocation.is_cut_off = false;
         }
-        let is_trusted = now < self.revocation.trusted_until;
-        self.context.access.is_behind.set(stores_tokens && !is_trusted && !self.revocation.is_cut_off);
         if self.renewal_deadline().is_some_and(|at| at <= now) {
-            (self.revocation.renewing_since, self.revocation.renew_at) =
-                (Some(now), now.after(TOKENS_RENEWAL_MS));
+            self.revocation.renewing_since = Some(now);
+            self.revocation.renew_at = now.after(TOKENS_RENEWAL_MS);
             self.replica.submit(now, RENEWAL_TICKET, Request::OwnBarrier, now.after(TOKENS_TRUSTED_MS));
-        } else if !stores_tokens && is_trusted && !self.replica.is_catching_up() {
+        } else if !self.stores_tokens() && self.trusts_tokens() && !self.replica.is_catching_up() {
             let until = self.replica.last_contact(now).map_or(now, |at| at.after(TOKENS_TRUSTED_MS));
             self.revocation.trusted_until = self.revocation.trusted_until.max(until);
         }
@@ -196,37 +287,46 @@ impl<S: NodeStorage> Node<S> {
     pub(super) fn renewal_deadline(&self) -> Option<Millis> {
         let is_needed =
             self.context.access.asks_for_tokens() && self.stores_tokens() && self.stop_by.is_none();
-        (is_needed && self.revocation.renewing_since.is_none()).then_some(self.revocation.renew_at)
+        if is_needed && self.revocation.renewing_since.is_none() {
+            return Some(self.revocation.renew_at);
+        }
+        None
     }
 
     /// Passes a change of the stored tokens on to the connections. Ends the reads, waits and streams of each token that
     /// has lost a right. Call it before anything is answered from the state that has the change.
     pub(super) fn adopt_tokens(&mut self) {
-        let (stored, access) = (self.replica.store().tokens(), &self.context.access);
-        if stored.is_clone_of(&self.revocation.tokens) {
+        if !self.context.access.set_stored(self.replica.store().tokens()) {
             return;
         }
-        self.revocation.tokens = stored.clone();
-        access.set_stored(stored);
         let mut ended = BTreeMap::new();
-        for (ticket, request) in &self.clients.waiting {
-            // A change that was admitted may take effect, so its client gets the outcome. A held request is checked later.
-            let goes_on = self.revocation.held.contains_key(ticket)
-                || matches!(
-                    request.render,
-                    Some(Render::Write { .. } | Render::TransferLeader | Render::Remove { .. })
-                );
-            let grant = request.revocable.as_ref().filter(|_| !goes_on);
-            ended.extend(
-                grant.and_then(|it| access.check_undiminished(it).err()).map(|problem| (*ticket, problem)),
+        for (ticket, pending) in &self.clients.waiting {
+            // A change that was admitted may take effect, so it waits for its outcome. A held request is checked later.
+            let is_change = matches!(
+                pending.render,
+                Some(Render::Write { .. } | Render::TransferLeader | Render::Remove { .. })
             );
+            if !is_change
+                && !self.revocation.held.contains_key(ticket)
+                && let Err(problem) = self.check_undiminished(*ticket)
+            {
+                ended.insert(*ticket, problem);
+            }
         }
+
+        self.replies.retain(|reply| !ended.contains_key(&reply.ticket));
         for (ticket, problem) in ended {
-            if self.clients.take_render(ticket).is_some() {
-                self.refuse(ticket, &problem);
-                self.clients.cancelled.push(ticket);
-            } else {
+            let Some(render) = self.clients.take_render(ticket) else {
                 Outlets::close(&mut self.clients, ticket);
+                continue;
+            };
+            self.replica.cancel(ticket);
+            self.hub.remove(ticket);
+            if problem.status == Status::UNAUTHORIZED || matches!(render, Render::Wait(_)) {
+                self.deny(ticket, problem);
+            } else {
+                // The right that the token has lost may be one that this read does not need.
+                self.refuse(ticket, &tokens_unconfirmed());
             }
         }
     }

@@ -21,6 +21,7 @@ use crate::replica::join_list::ListClaim;
 use crate::replica::replica::ReplicaConfig;
 use crate::secrets::Token;
 use crate::server::client::ClientContext;
+use crate::server::memory::history_bytes;
 use crate::util::hash::fnv1a_64;
 use crate::util::rng::Rng;
 
@@ -105,9 +106,6 @@ fn explain(error: &StorageError) -> String {
 impl<S> NodeSetup<'_, S> {
     pub(super) fn replica_config(&self) -> ReplicaConfig {
         let limits = &self.config.limits;
-        // Deleting keys does not shrink the history, so the history alone must not fill the memory.
-        let share = limits.memory_bytes_max.and_then(|bytes| usize::try_from(bytes / 8).ok());
-        let history_bytes = limits.history_bytes.min(share.unwrap_or(usize::MAX));
         ReplicaConfig {
             raft: RaftConfig {
                 id: self.id,
@@ -122,7 +120,7 @@ impl<S> NodeSetup<'_, S> {
             snapshot_log_bytes: self.config.storage.snapshot_log_bytes,
             keys_per_turn: self.batch_sizes.keys,
             // The largest value must fit, or watchers would have to start from scratch after it.
-            history_bytes: history_bytes.max(limits.value_bytes_max + HISTORY_BYTES_MIN),
+            history_bytes: history_bytes(limits).max(limits.value_bytes_max + HISTORY_BYTES_MIN),
         }
     }
 

@@ -84,7 +84,7 @@ impl StatusTracker {
         self.update_role(status)
     }
 
-    /// A write was refused for lack of memory. Near the limit that comes and goes, so the status may not show it later.
+    /// A write was refused for lack of memory. If it was large, the status does not show that.
     pub(super) fn log_out_of_memory(&mut self, now: Millis) {
         if self.memory_warnings.permits(now) {
             log::warn!(

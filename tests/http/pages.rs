@@ -11,8 +11,8 @@ use keva::raft::members;
 use keva::raft::message::Trouble;
 use keva::raft::types::{EntryId, Index, NodeId, Term};
 use keva::replica::io::{
-    MemberStatus, NotApplied, Outcome, PeerStatus, RemoveError, ReplicaStatus, RoleName, SnapshotDraft,
-    SnapshotMeta, TransferError,
+    MemberStatus, MemoryUse, NotApplied, Outcome, PeerStatus, RemoveError, ReplicaStatus, RoleName,
+    SnapshotDraft, SnapshotMeta, TransferError,
 };
 use keva::util::time::Millis;
 
@@ -61,7 +61,12 @@ pub(crate) fn status() -> ReplicaStatus {
         last_index: Index(21),
         keys: 5,
         data_bytes: 50,
-        memory: Some((3 << 19, 2 << 30)),
+        data_memory_bytes: 3 << 19,
+        memory: Some(MemoryUse {
+            process_bytes: 5 << 20,
+            process_bytes_max: 3 << 30,
+            data_bytes_max: 2 << 30,
+        }),
         peers: vec![PeerStatus { id: NodeId(2), match_index: Index(17), last_contact: None }],
         ..TestNode::default().status()
     }
@@ -144,7 +149,7 @@ fn the_html_page_says_how_the_cluster_is_without_its_script() {
         "data-node=\"&lt;script&gt;alert(1)&lt;/script&gt;\" data-question=\"Make &lt;script&gt;",
         "<dt>Keys</dt><dd>5</dd>",
         "<dd>50 B</dd>",
-        "<dd>1.5 MiB of 2.0 GiB ",
+        "<dd>1.5 MiB of 2.0 GiB for keys ",
         "<li><a href=\"/help/members\">",
         ">follower</td><td>voter</td><td>4</td><td>ok</td><td>0.1.0</td>",
         "<b class=\"bad\">down</b></td><td>voter</td><td>?</td><td>?</td><td>0.1.0</td>",

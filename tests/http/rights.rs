@@ -106,6 +106,8 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("GET", STATE, "/v1/terraform/app", "", Needs::Read),
     ("GET", STATE, "/v1/terraform/app2", "", Needs::ReadAll),
     ("POST", STATE, "/v1/terraform/app", "{}", Needs::Write),
+    ("PUT", STATE, "/v1/terraform/app", "{}", Needs::Write),
+    ("POST", STATE, "/v1/terraform/app/lock", r#"{"ID":"a"}"#, Needs::Write),
     ("DELETE", STATE, "/v1/terraform/app", "", Needs::Write),
 ];
 

@@ -40,7 +40,7 @@ fn terraform_writes_only_under_its_lock() {
         ("POST home", "[2]", 409, "ann@pc"),
         ("DELETE home", "", 409, "ann@pc"),
         // Names that resemble the keys of another name.
-        ("LOCK home/lock", BOB, 200, ""),
+        ("LOCK home/lock-id", BOB, 200, ""),
         ("POST home/state", "[9]", 200, ""),
         ("GET home", "", 200, "[1]"),
         ("UNLOCK home", ANN, 200, ""),
@@ -70,6 +70,78 @@ fn terraform_writes_only_under_its_lock() {
     assert_eq!(client.tell("GET", "/v1/storage/key/terraform/home/state/state", "", "").text(), "[9]");
     let foreign = client.tell("UNLOCK", "/v1/terraform/home/lock", "Origin: http://other.example\r\n", "");
     assert_eq!(foreign.problem(), (403, "cross-site".into()));
+}
+
+/// The methods and addresses that GitLab and other servers use.
+#[test]
+fn no_way_of_locking_touches_the_state() {
+    let locks = ["LOCK home", "POST home", "PUT home", "LOCK home/lock", "POST home/lock", "PUT home/lock"];
+    let unlocks = ["UNLOCK home", "DELETE home", "UNLOCK home/lock", "DELETE home/lock", "POST home/unlock"];
+    let mut client = Client::new();
+    client.tell("PUT", "/v1/terraform/home", "", "[0]");
+    for lock in locks {
+        for unlock in unlocks {
+            let rows = [
+                (lock, ANN, 200, ""),
+                (lock, BOB, 423, ANN),
+                ("PUT home?ID=a", "[1]", 200, ""),
+                (unlock, ANN, 200, ""),
+                (lock, BOB, 200, ""),
+                (unlock, r#"{"ID":"a","Who":""}"#, 409, BOB),
+                (unlock, r#"{"ID":""}"#, 400, "bad-lock"),
+            ];
+            play(&mut client, "/v1/terraform/", &rows);
+            // `force-unlock` without an ID: of Terraform, and then of OpenTofu 1.9 when no lock is held.
+            let (method, name) = unlock.split_once(' ').unwrap();
+            for header in ["Content-MD5: 1B2M2Y8AsgTpgAmY7PhCfg==\r\n", "User-Agent: Go-http-client/1.1\r\n"]
+            {
+                assert_eq!(client.tell(method, &format!("/v1/terraform/{name}"), header, "").status, 200);
+            }
+            let keys = client.tell("GET", "/v1/storage/keys", "", "");
+            assert_eq!(keys.text(), "terraform/home/state\n", "{lock}, {unlock}");
+            assert_eq!(client.tell("GET", "/v1/terraform/home", "", "").text(), "[1]");
+        }
+    }
+}
+
+#[test]
+fn a_state_may_still_be_called_lock() {
+    let rows = [
+        // Until the first save, the address stands for the lock of `home`.
+        ("LOCK home/lock", ANN, 200, ""),
+        ("POST home/lock?ID=b", "[0]", 409, ""),
+        ("POST home/lock?ID=a", "[1]", 200, ""),
+        ("LOCK home/lock", BOB, 423, ANN),
+        ("LOCK home", BOB, 200, ""),
+        ("POST home/lock?ID=a", "[2]", 200, ""),
+        ("UNLOCK home/lock", ANN, 200, ""),
+        ("GET home/lock", "", 200, "[2]"),
+        ("DELETE home/lock", "", 200, ""),
+        ("GET home/lock", "", 204, ""),
+        ("LOCK home", ANN, 423, BOB),
+        ("DELETE home/lock", "", 200, ""),
+        ("LOCK home", ANN, 200, ""),
+        ("LOCK lock", BOB, 200, ""),
+    ];
+    play(&mut Client::new(), "/v1/terraform/", &rows);
+
+    let token = Token::random();
+    let narrow = Rights { read: Vec::new(), write: vec!["terraform/home/lock/".into()] };
+    let mut client = rights::client(&[(&token, narrow)], None);
+    assert_eq!(client.tell("LOCK", "/v1/terraform/home/lock", &rights::bearer(&token), ANN).status, 200);
+    assert!(client.node.store.get("terraform/home/lock/lock").is_some());
+}
+
+#[test]
+fn one_holders_save_is_no_repetition_of_anothers() {
+    let mut client = Client::new();
+    for (lock, id, state) in [(ANN, "a", "1"), (BOB, "b", "2"), (r#"{"ID":"c"}"#, "c", "1")] {
+        client.tell("LOCK", "/v1/terraform/home", "", lock);
+        let checksum = format!("Content-MD5: sum{state}\r\n");
+        assert_eq!(client.tell("POST", &format!("/v1/terraform/home?ID={id}"), &checksum, state).status, 200);
+        client.tell("UNLOCK", "/v1/terraform/home", "", lock);
+        assert_eq!(client.tell("GET", "/v1/terraform/home", "", "").text(), state);
+    }
 }
 
 #[test]
@@ -130,7 +202,8 @@ fn patroni_elects_a_leader() {
         ("DELETE /v2/keys/s/pg/?recursive=true", "", 404, r#""errorCode":100"#),
         ("GET /v1/storage/key/s/pg2/sync", "", 200, "other"),
         ("PUT /v2/keys/s/pg2/history", &large, 200, ""),
-        ("GET /v2/keys/s/pg2/?recursive=true", "", 413, "max_timelines_history"),
+        ("GET /v2/keys/s/pg2/?recursive=true", "", 200, r#""key":"/s/pg2/sync""#),
+        ("GET /version", "{}", 404, "write etcd: instead of etcd3:"),
     ];
     play(&mut client, "", &rows);
 }
@@ -177,7 +250,8 @@ fn patroni_tries_again_after_a_failure() {
     let failures = [
         (Outcome::NotApplied(NotApplied::NoLeader), 307, Some("#again")),
         (Outcome::NotApplied(NotApplied::Behind), 307, Some("#again")),
-        (Outcome::NotApplied(NotApplied::DiskFull), 507, None),
+        (Outcome::NotApplied(NotApplied::DiskFull), 307, Some("#again")),
+        (Outcome::NotApplied(NotApplied::OutOfMemory), 507, None),
         (Outcome::OutcomeUnknown, 504, None),
     ];
     for (outcome, status, location) in failures {
@@ -196,12 +270,12 @@ fn patroni_tries_again_after_a_failure() {
 fn patroni_gets_only_addresses_that_take_its_token() {
     let machines = |client: &mut Client, headers: &str| client.tell("GET", "/v2/machines", headers, "");
     let text = |answer: Answer| answer.text().to_owned();
-    assert_eq!(text(machines(&mut Client::new(), "")), "http://10.0.0.1:8000, http://10.0.0.1:8000");
+    assert_eq!(text(machines(&mut Client::new(), "")), "http://h, http://10.0.0.1:8000");
     let token = Token::random();
     let (mut client, bearer) = (rights::client(&[(&token, Rights::all())], None), rights::bearer(&token));
     assert_eq!(text(machines(&mut client, &bearer)), "http://h");
     client.connection.set_tls(true);
-    assert_eq!(text(machines(&mut client, &bearer)), "https://10.0.0.1:8000, https://10.0.0.1:8000");
+    assert_eq!(text(machines(&mut client, &bearer)), "https://h, https://10.0.0.1:8000");
     let stranger = machines(&mut client, "");
     assert_eq!((stranger.status, &stranger.json()["errorCode"]), (401, &json!(110)));
 }

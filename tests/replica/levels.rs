@@ -80,7 +80,7 @@ fn a_write_that_fails_raises_nothing() {
     let token = || once(put_token("web", "token", &[], false));
     // Only the leader's check can see the first use of the idempotency key.
     cluster.submit(leader, once(put("k", "v")), TIMEOUT_MS);
-    assert!(matches!(cluster.ask(leader, token()), Outcome::NotApplied(_)));
+    assert_eq!(cluster.ask(leader, token()), Outcome::OutcomeUnknown, "it looks like a retry");
     assert_eq!(cluster.ask(leader, token()), Outcome::Applied(Applied::KeyReused));
     let missing = Applied::Refused(Refusal::NoSuchToken { name: "web".into() });
     assert_eq!(cluster.ask(leader, write_of(remove_token("web"))), Outcome::Applied(missing));
@@ -93,7 +93,7 @@ fn a_write_that_fails_raises_nothing() {
 fn tokens_change_without_space_or_memory() {
     let (mut cluster, leader) = Cluster::with_leader(1, 5);
     cluster.faults(leader).full.store(true, Ordering::SeqCst);
-    cluster.replica_mut(leader).set_memory_use(1, 1);
+    cluster.limit_memory(leader, 1);
     assert!(matches!(cluster.ask(leader, write_of(put("k", "v"))), Outcome::NotApplied(_)));
     assert_eq!(cluster.ask(leader, add_token()), WRITTEN);
     assert_eq!(cluster.ask(leader, write_of(remove_token("web"))), WRITTEN);

@@ -1,221 +1,33 @@
-//! Three whole nodes without real sockets: how soon a removed token stops working, even on a node that misses the removal.
+//! How soon a removed token stops working, even on a node that misses the removal, and when a refusal is final.
 
-use std::cell::RefCell;
-use std::collections::VecDeque;
-use std::io::{self, ErrorKind, Read};
-use std::net::SocketAddr;
-use std::rc::Rc;
+use keva::raft::message::Message;
 
-use keva::config::{Config, Rights};
-use keva::net::socket::{Network, Readiness, Socket};
-use keva::net::source::Source;
-use keva::peer::PeerEvent;
-use keva::raft::members::Member;
-use keva::raft::message::{Envelope, Message};
-use keva::raft::types::NodeId;
-use keva::replica::replica::Replica;
-use keva::secrets::{Keyring, Secret, Token, TokenHash};
-use keva::server::node::{Node, Step};
-use keva::server::{BatchSizes, NodeSetup};
-use keva::util::time::Millis;
-
-use crate::cluster::{ELECTION_TIMEOUT_MS, config};
-use support::http::request;
-use support::members::{bootstrap, voters};
-use support::memory_storage::MemoryStorage;
-
-/// A client's connection. The test and the node each hold a clone.
-#[derive(Clone, Default, Debug)]
-struct Pipe(Rc<RefCell<Buffers>>);
-
-#[derive(Default, Debug)]
-struct Buffers {
-    source: Option<Source>,
-    input: VecDeque<u8>,
-    output: String,
-}
-
-impl Read for Pipe {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let input = &mut self.0.borrow_mut().input;
-        if input.is_empty() { Err(ErrorKind::WouldBlock.into()) } else { input.read(buffer) }
-    }
-}
-
-impl Socket for Pipe {
-    fn register(&mut self, source: Source, _: u64) -> io::Result<()> {
-        self.0.borrow_mut().source = Some(source);
-        Ok(())
-    }
-
-    fn expect_reader(&self, _: u64) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.borrow_mut().output += &String::from_utf8_lossy(bytes);
-        Ok(bytes.len())
-    }
-
-    fn shut_down_write(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// No link comes up: the test carries the messages itself.
-impl Network for Pipe {
-    fn connect(&self, _: SocketAddr) -> io::Result<Box<dyn Socket>> {
-        Err(ErrorKind::NetworkUnreachable.into())
-    }
-}
-
-impl Pipe {
-    fn statuses(&self) -> Vec<u16> {
-        let output = &self.0.borrow().output;
-        output.split("HTTP/1.1 ").skip(1).map(|response| response[..3].parse().expect("a status")).collect()
-    }
-
-    fn is_open(&self) -> bool {
-        Rc::strong_count(&self.0) > 1
-    }
-}
-
-struct World {
-    nodes: Vec<Node<MemoryStorage>>,
-    now: Millis,
-    in_transit: Vec<Envelope>,
-    /// Chooses the messages from and to `follower` that are lost.
-    lose: fn(&Message) -> bool,
-    barriers: usize,
-    leader: usize,
-    follower: usize,
-    root: String,
-}
-
-fn start(id: NodeId, secret: &Secret) -> Node<MemoryStorage> {
-    let mut settings = Config::one_node(&id.to_string()).expect("a good name");
-    settings.access.anonymous = Some(Rights::default());
-    settings.secrets = Keyring::parse(&secret.to_text()).expect("a secret");
-    let (mut config, founders) = (config(id, 3), voters(3, ELECTION_TIMEOUT_MS));
-    // Addresses that need no name server.
-    let local = |member: &Member| Member { address: format!("127.0.0.{}", member.id.0), ..member.clone() };
-    let founders = founders.with_members(founders.members().iter().map(local).collect());
-    (config.bootstrap, config.raft.founders, config.raft.seed) =
-        (bootstrap(id, &founders), Some(founders), id.0);
-    let setup = NodeSetup {
-        config: &settings,
-        node: &settings.nodes[0],
-        storage: MemoryStorage::default(),
-        id,
-        process_id: config.bootstrap.own.process_id,
-        has_lost_data: false,
-        seed: id.0,
-        batch_sizes: BatchSizes::default(),
-    };
-    let mut node = Node::new(Millis(0), setup, Box::new(Pipe::default()), 100).expect("memory works");
-    node.replica = Replica::new(config, MemoryStorage::default(), Millis(0)).expect("memory works");
-    node
-}
-
-fn with_token(token: &str, line: &str, body: &str) -> String {
-    let (method, target) = line.split_once(' ').expect("a method and a target");
-    request(method, target, &format!("Authorization: Bearer {token}\r\n"), body)
-}
+use crate::whole_nodes::{Pipe, Setup, World, is_entries, with_token};
 
 impl World {
-    fn new() -> World {
-        let secret = Secret::random();
-        let (nodes, root) =
-            ((1..=3).map(|id| start(NodeId(id), &secret)).collect(), Token::root(&secret).as_str().into());
-        let (now, in_transit) = (Millis(0), Vec::new());
-        let mut world =
-            World { nodes, now, in_transit, lose: |_| false, barriers: 0, leader: 0, follower: 0, root };
-        world.run(1_000);
-        world.leader =
-            world.nodes.iter().position(|node| node.replica.raft().is_leader()).expect("one leads");
-        world.follower = (world.leader + 1) % 3;
-        world
-    }
-
     /// A world with the token `web`, which may write `a` and `b`.
     fn with_web() -> World {
-        let mut world = World::new();
+        let mut world = World::new(Setup::default());
         world.store("web", "web", &["a", "b"]);
         world
     }
 
-    fn run(&mut self, millis: u64) {
-        for _ in 0..millis / 5 {
-            self.now = self.now.after(5);
-            let (now, follower) = (self.now, self.nodes[self.follower].replica.raft().id());
-            let mut arrived = std::mem::take(&mut self.in_transit);
-            arrived.retain(|it| !([it.from, it.to].contains(&follower) && (self.lose)(&it.message)));
-            self.barriers +=
-                arrived.iter().filter(|it| matches!(it.message, Message::ReadIndex { .. })).count();
-            for node in &mut self.nodes {
-                let id = node.replica.raft().id();
-                node.do_step(&|| now).expect("memory works");
-                node.peers.events =
-                    arrived.extract_if(.., |it| it.to == id).map(PeerEvent::Message).collect();
-                while node.step() != Step::Read {
-                    node.do_step(&|| now).expect("memory works");
-                    self.in_transit.append(&mut node.messages);
-                }
-            }
-        }
-    }
-
-    fn connect(&mut self, node: usize, text: &str) -> Pipe {
-        let pipe = Pipe::default();
-        self.nodes[node].clients.accept(self.now, Box::new(pipe.clone()));
-        self.send(node, &pipe, text);
-        pipe
-    }
-
-    fn send(&mut self, node: usize, pipe: &Pipe, text: &str) {
-        pipe.0.borrow_mut().input.extend(text.bytes());
-        let source = pipe.0.borrow().source.expect("it was accepted");
-        self.nodes[node].handle_event(
-            self.now,
-            source,
-            Readiness { is_readable: true, ..Readiness::default() },
-        );
-        self.run(50);
-    }
-
-    /// Sends the requests to the follower, each on its own connection, and waits for their statuses.
+    /// Sends the requests to the troubled node, each on its own connection, and waits for their statuses.
     fn ask(&mut self, token: &str, lines: &[&str]) -> Vec<u16> {
-        let connect = |line: &&str| self.connect(self.follower, &with_token(token, line, ""));
-        let pipes: Vec<Pipe> = lines.iter().map(connect).collect();
-        self.run(1_100);
+        let open = |line: &&str| self.open(self.troubled, &with_token(token, line, ""));
+        let pipes: Vec<Pipe> = lines.iter().map(open).collect();
+        self.await_answers(&pipes, 3_000);
         pipes.iter().flat_map(Pipe::statuses).collect()
     }
 
-    fn administer(&mut self, line: &str, body: &str) {
-        assert_eq!(
-            self.connect(self.leader, &with_token(&self.root, line, body)).statuses(),
-            [200],
-            "{line}"
-        );
-    }
-
-    fn store(&mut self, name: &str, token: &str, write: &[&str]) {
-        let body = format!(r#"{{"sha256":"{}","write":{write:?}}}"#, TokenHash::of(token.as_bytes()));
-        self.administer(&format!("PUT /v1/access/{name}?replace"), &body);
-    }
-
     fn has_key(&self) -> bool {
-        self.nodes[self.leader].replica.store().get("a").is_some()
+        self.nodes[self.leader()].replica.store().get("a").is_some()
     }
 }
 
 const WRITE: &str = "PUT /v1/storage/key/a?timeout=1s";
 const REQUESTS: [&str; 4] =
     [WRITE, "GET /v1/storage/key/a?timeout=1s", "GET /v1/storage/key/a?consistency=stale", "GET /v1/cluster"];
-
-fn is_entries(message: &Message) -> bool {
-    matches!(message, Message::AppendEntries { .. })
-}
 
 #[test]
 fn open_requests_end_with_any_right_of_their_token() {
@@ -225,7 +37,7 @@ fn open_requests_end_with_any_right_of_their_token() {
         ("new", &["a", "b"], Some([401, 401])),
     ] {
         let mut world = World::with_web();
-        let (node, late) = (world.follower, with_token("web", "PUT /v1/storage/key/a2", "1"));
+        let (node, late) = (world.troubled, with_token("web", "PUT /v1/storage/key/a2", "1"));
         let [watch, wait] = ["watch", "wait=1m"].map(|query| {
             world.connect(node, &with_token("web", &format!("GET /v1/storage/key/a?{query}"), ""))
         });
@@ -245,14 +57,14 @@ fn open_requests_end_with_any_right_of_their_token() {
 #[test]
 fn a_node_that_lags_does_not_trust_its_tokens() {
     let mut world = World::with_web();
-    world.lose = is_entries;
+    world.lose = Box::new(is_entries);
     world.administer("DELETE /v1/access/web", "");
     world.store("new", "new", &["a"]);
     world.run(900);
-    assert_eq!(world.ask("web", &REQUESTS), [503; 4]);
+    assert_eq!(world.ask("web", &REQUESTS), [503, 503, 503, 200], "only its status can be seen");
     assert_eq!(world.ask("new", &[WRITE]), [503], "it may have been added");
-    let early = REQUESTS.map(|line| world.connect(world.follower, &with_token("web", line, "")));
-    world.lose = |_| false;
+    let early = REQUESTS.map(|line| world.connect(world.troubled, &with_token("web", line, "")));
+    world.lose = Box::new(|_| false);
     world.run(1_000);
     assert_eq!(early.map(|pipe| pipe.statuses()), [[401]; 4]);
     assert!(!world.has_key());
@@ -261,23 +73,105 @@ fn a_node_that_lags_does_not_trust_its_tokens() {
 #[test]
 fn a_node_without_a_majority_serves_only_what_it_has() {
     let mut world = World::with_web();
-    world.lose = |_| true;
+    world.lose = Box::new(|_| true);
     world.run(1_000);
     assert_eq!(world.ask("web", &REQUESTS), [503, 503, 204, 200]);
-    assert_eq!(world.ask("unknown", &[WRITE]), [401]);
+    assert_eq!(world.ask("unknown", &[WRITE]), [503], "it may have been added");
+    assert_eq!(
+        world.ask("web", &["GET /v1/storage/key/c?consistency=stale"]),
+        [503],
+        "it may have got the right"
+    );
+}
+
+#[test]
+fn a_token_is_never_refused_just_after_it_was_stored() {
+    let mut world = World::with_web();
+    world.delay = |message| matches!(message, Message::AppendEntries { .. });
+    world.store("new", "new", &["a"]);
+    world.store("web", "web", &["c"]);
+    let requests = [("new", "a"), ("web", "c"), ("wrong", "a")];
+    let pipes = requests.map(|(token, key)| {
+        world.open(world.troubled, &with_token(token, &format!("PUT /v1/storage/key/{key}"), ""))
+    });
+    world.run(50);
+    world.delay = |_| false;
+    world.run(100);
+    assert_eq!(pipes.map(|pipe| pipe.statuses()), [[503], [503], [401]]);
+    assert_eq!(world.ask("new", &[WRITE, "PUT /v1/storage/key/c"]), [200, 403]);
+}
+
+#[test]
+fn applied_changes_of_tokens_survive_a_power_cut() {
+    let mut world = World::with_web();
+    world.administer("DELETE /v1/access/web", "");
+    world.store("new", "new", &["a"]);
+    world.lose = Box::new(|_| true);
+    world.restart();
+    assert_eq!(world.ask("new", &REQUESTS[2..]), [503, 503], "it has not applied its log yet");
+    assert_eq!(world.ask("new", &REQUESTS[2..]), [204, 200]);
+    assert_eq!(world.ask("web", &REQUESTS[2..]), [503, 503]);
+}
+
+/// The trust counts from the start of a barrier: the leader may have confirmed it long before the answer arrives.
+#[test]
+fn a_late_barrier_does_not_let_a_removed_token_write() {
+    let mut world = World::with_web();
+    world.delay = |message| matches!(message, Message::ReadIndexResponse { .. });
+    world.run(350);
+    world.lose =
+        Box::new(|envelope| is_entries(envelope) || matches!(envelope.message, Message::ReadIndex { .. }));
+    world.administer("DELETE /v1/access/web", "");
+    // Nothing is asked again while no message arrives, so the first answer still counts.
+    world.delay = |_| false;
+    world.run(950);
+    assert_eq!(world.ask("web", &[WRITE]), [503]);
+    assert!(!world.has_key());
+}
+
+#[test]
+fn a_write_that_outlives_its_token_shows_no_data() {
+    let mut world = World::with_web();
+    world.delay = |_| true;
+    let requests = [
+        ("POST /v1/storage/txn", r#"{"then":[{"get":"a"}]}"#),
+        ("POST /v1/storage/key/a?add=1", ""),
+        ("PUT /v1/storage/key/b", "plain"),
+    ];
+    let pipes = requests.map(|(line, body)| world.open(world.troubled, &with_token("web", line, body)));
+    world.administer("DELETE /v1/access/web", "");
+    world.administer("PUT /v1/storage/key/a", "4710");
+    world.delay = |_| false;
+    world.run(500);
+    assert_eq!(pipes.each_ref().map(Pipe::statuses), [[504], [504], [200]]);
+    assert!(pipes.iter().all(|pipe| !pipe.output().contains("471")));
+}
+
+/// The retry is refused before it reaches the replica, because its token cannot be confirmed.
+#[test]
+fn a_held_retry_is_not_called_unapplied() {
+    let mut world = World::with_web();
+    world.lose = Box::new(|_| true);
+    for (key, status) in [("one", 504), ("one", 504), ("two", 503)] {
+        let write =
+            with_token("web", WRITE, "").replacen("\r\n", &format!("\r\nIdempotency-Key: {key}\r\n"), 1);
+        let pipe = world.open(world.troubled, &write);
+        world.run(1_100);
+        assert_eq!(pipe.statuses(), [status], "{key}");
+    }
 }
 
 /// The follower does not even know that the cluster stores tokens.
 #[test]
 fn a_replaced_root_cannot_write_through_a_node_that_was_away() {
-    let mut world = World::new();
+    let mut world = World::new(Setup::default());
     let root = world.root.clone();
     assert_eq!(world.ask(&root, &["PUT /v1/storage/key/b"]), [200]);
-    world.lose = |_| true;
+    world.lose = Box::new(|_| true);
     world.store("root", "new", &[]);
     world.run(950);
-    let write = world.connect(world.follower, &with_token(&root, WRITE, ""));
-    world.lose = |_| false;
+    let write = world.connect(world.troubled, &with_token(&root, WRITE, ""));
+    world.lose = Box::new(|_| false);
     world.run(1_000);
     assert_eq!((write.statuses(), world.has_key()), (vec![401], false));
 }
@@ -285,11 +179,11 @@ fn a_replaced_root_cannot_write_through_a_node_that_was_away() {
 /// Only the first write after a start waits for a barrier, and the writes after it do not overtake it.
 #[test]
 fn a_cluster_without_stored_tokens_needs_no_more_barriers() {
-    let mut world = World::new();
+    let mut world = World::new(Setup::default());
     let writes = ["1", "2", "3"].map(|value| with_token(&world.root, "POST /v1/storage/key/a?append", value));
-    let pipe = world.connect(world.follower, &writes[..2].concat());
+    let pipe = world.connect(world.troubled, &writes[..2].concat());
     world.run(3_000);
-    world.send(world.follower, &pipe, &writes[2]);
+    world.send(world.troubled, &pipe, &writes[2]);
     assert_eq!((pipe.statuses(), world.barriers), (vec![200; 3], 1));
-    assert_eq!(*world.nodes[world.leader].replica.store().get("a").expect("it was written").value, *b"123");
+    assert_eq!(*world.nodes[world.leader()].replica.store().get("a").expect("it was written").value, *b"123");
 }

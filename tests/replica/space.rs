@@ -209,29 +209,6 @@ fn waiting_writes_are_definitely_refused() {
     assert_eq!(cluster.read(other, "seen").or(cluster.read(other, "unseen")), None);
 }
 
-/// One follower has memory for one large value. The repeat of that write arrives before the first one is applied.
-#[test]
-fn the_voter_with_the_least_memory_decides() {
-    let (mut cluster, leader) = Cluster::with_leader(3, 1);
-    cluster.settle();
-    let (ids, small, value) = (cluster.ids(), cluster.others(leader)[0], "v".repeat(1_000_000));
-    cluster.replica_mut(small).set_memory_use(500_000, 2_000_000);
-    cluster.run(ELECTION_TIMEOUT_MS);
-    let named = || Request::Write(Write { command: put("k", &value), idempotency_key: Some("once".into()) });
-    for ticket in [named(), named()].map(|request| cluster.submit(leader, request, TIMEOUT_MS)) {
-        assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
-    }
-    cluster.settle();
-    for id in ids {
-        let ticket = cluster.start_write(id, "other", "v");
-        assert_eq!(cluster.await_reply(ticket).outcome, not_applied(NotApplied::OutOfMemory), "{id}");
-        assert_eq!(cluster.read(id, "other"), None);
-        cluster.write(id, "k", &value);
-    }
-    assert_eq!(cluster.ask(small, delete("k")), WRITTEN);
-    cluster.write(small, "other", "v");
-}
-
 /// A follower with no space at all cannot append. It refuses writes at once, and also linearizable reads after it has
 /// missed a write. It catches up when there is space again.
 #[test]

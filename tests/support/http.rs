@@ -78,7 +78,8 @@ impl TestNode {
         self.store.applied_index().0
     }
 
-    pub fn answer(&mut self, action: Action) -> Response {
+    pub fn answer(&mut self, mut action: Action) -> Response {
+        action.resolve(&self.store);
         let status = self.status();
         let nodes = [node(1, "host1"), node(2, "host2")];
         let members = nodes.iter().map(|node| Member::new(Millis(0), &status, &nodes, node, None)).collect();
@@ -91,6 +92,7 @@ impl TestNode {
                 _ => render_transfer(Outcome::Transferred(NodeId(1)), &view),
             },
             Action::Answer(response) => response,
+            Action::Deny(denial) => denial.problem.to_response(),
         }
     }
 
@@ -143,6 +145,7 @@ impl TestNode {
             leader_is_full: false,
             keys: self.store.key_count(),
             data_bytes: self.store.data_bytes(),
+            data_memory_bytes: self.store.memory_bytes(),
             memory: None,
             peers: Vec::new(),
         }
@@ -162,6 +165,9 @@ impl TestNode {
             }
             Request::List { range, listing: Listing::Page { limit, with_values }, .. } => {
                 (applied, Outcome::Page(self.store.page(&range, limit, with_values)))
+            }
+            Request::List { range, listing: Listing::Whole, .. } => {
+                (applied, Outcome::Page(self.store.whole(&range)))
             }
             Request::Write(write) => self.apply(write),
         }
@@ -239,7 +245,9 @@ impl Client {
     /// Answers every call that the connection makes, and takes no output.
     pub fn answer_calls(&mut self) {
         while let Some(Call { id, action, .. }) = self.connection.next_call(self.now) {
-            self.calls.push(format!("{action:?}"));
+            if !matches!(action, Action::Deny(_)) {
+                self.calls.push(format!("{action:?}"));
+            }
             let response = self.node.answer(action);
             self.context.access.set_stored(self.node.store.tokens());
             self.connection.respond(self.now, id, response);

@@ -8,6 +8,7 @@ use keva::raft::storage::{
     NodeStorage, Purpose, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage, StorageError,
 };
 use keva::raft::types::{EntryId, HardState, Incarnation, Index, Term};
+use keva::replica::io::MemoryUse;
 
 /// The log, snapshot and hard state of one node, once as written and once as durable.
 #[derive(Clone, Default, Debug)]
@@ -68,6 +69,11 @@ struct Draft {
     last: EntryId,
     bytes: u64,
     content: Vec<u8>,
+}
+
+/// A process that uses `process_bytes` of memory, and has `data_bytes_max` for keys.
+pub fn memory_use(process_bytes: u64, data_bytes_max: u64) -> MemoryUse {
+    MemoryUse { process_bytes, process_bytes_max: data_bytes_max.saturating_mul(2), data_bytes_max }
 }
 
 /// The metadata of a snapshot with this content.

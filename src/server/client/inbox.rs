@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::api::action::Reword;
 use crate::api::route::{rewording, route};
-use crate::api::{Action, Grant};
+use crate::api::{Action, Grant, token_of};
 use crate::http::body::BodyDecoder;
 use crate::http::framing::{BodyLength, Framing, is_continue};
 use crate::http::head::{HeadScanner, RequestHead, malformed};
@@ -123,21 +123,21 @@ impl Inbox {
         {
             return Ok(Some(refused));
         }
-        self.read_body(now, context.limits.value_bytes_max)
+        self.read_body(now, context)
     }
 
     /// Stops reading, and returns the error response. Returns `None` if the current request is already answered.
     pub(crate) fn fail(&mut self, problem: &Problem) -> Option<Incoming> {
         let request = self.partial.take().map(|partial| partial.request);
         let is_answered = request.as_ref().is_some_and(|request| request.action.is_none());
-        let answer = self.end_with(problem, request.is_some_and(|request| request.is_head));
+        let answer = self
+            .end_with(Action::Answer(problem.to_response()), request.is_some_and(|request| request.is_head));
         (!is_answered).then_some(answer)
     }
 
-    fn end_with(&mut self, problem: &Problem, is_head: bool) -> Incoming {
+    fn end_with(&mut self, refusal: Action, is_head: bool) -> Incoming {
         self.end();
-        let action = Some(Action::Answer(problem.to_response()));
-        Incoming { action, persistence: Persistence::Close, is_head, revocable: None }
+        Incoming { action: Some(refusal), persistence: Persistence::Close, is_head, revocable: None }
     }
 
     /// Stops reading requests, and discards an incomplete one.
@@ -209,14 +209,20 @@ impl Inbox {
         self.reword = rewording(&head);
         let framing = match Framing::of(&head) {
             Ok(framing) => framing,
-            Err(problem) => return Ok(Some(self.end_with(&problem, is_head))),
+            Err(problem) => return Ok(Some(self.end_with(Action::Answer(problem.to_response()), is_head))),
         };
         let grant = context.access.admit(&head, !self.is_plaintext);
-        match &grant {
-            Ok(grant) => self.has_sent_token |= grant.has_token(),
-            Err(problem) => context.warn_of_token(now, &problem.detail),
-        }
+        let is_admitted = grant.is_ok();
+        self.has_sent_token |= grant.as_ref().is_ok_and(|grant| grant.has_token());
         let prepared = grant.and_then(|grant| Ok((prepare_request(&head, framing, context, &grant)?, grant)));
+        let prepared = prepared.map_err(|problem| {
+            let refusal = context.access.refusal(token_of(&head), problem.clone());
+            // The node logs a denial when it has proved true.
+            if !is_admitted && !matches!(refusal, Action::Deny(_)) {
+                context.warn_of_token(now, &problem.detail);
+            }
+            Box::new(refusal)
+        });
         self.input.consume(end);
         match prepared {
             Ok(((mut action, decoder), grant)) => {
@@ -231,14 +237,14 @@ impl Inbox {
                 self.partial = Some(PartialRequest { request, grant, decoder, pace, expects_continue });
                 Ok(None)
             }
-            Err(problem) => Ok(Some(self.refuse(now, &problem, framing, is_head))),
+            Err(refusal) => Ok(Some(self.refuse(now, *refusal, framing, is_head))),
         }
     }
 
     /// Refuses a request before its body is read. A short body is read and discarded, to keep the connection open; a long
     /// or chunked one closes it. The connection also closes if the client waits for `100 Continue`, because the body may
     /// or may not follow (RFC 9110, section 10.1.1).
-    fn refuse(&mut self, now: Millis, problem: &Problem, framing: Framing, is_head: bool) -> Incoming {
+    fn refuse(&mut self, now: Millis, refusal: Action, framing: Framing, is_head: bool) -> Incoming {
         let is_end_known =
             framing.length.is_empty() || !framing.expects_continue && framing.length != BodyLength::Chunked;
         match BodyDecoder::new(framing.length, DRAIN_BYTES_MAX, false) {
@@ -249,19 +255,14 @@ impl Inbox {
                 let grant = Rc::default();
                 self.partial =
                     Some(PartialRequest { request, grant, decoder, pace, expects_continue: false });
-                Incoming {
-                    action: Some(Action::Answer(problem.to_response())),
-                    persistence,
-                    is_head,
-                    revocable: None,
-                }
+                Incoming { action: Some(refusal), persistence, is_head, revocable: None }
             }
-            _ => self.end_with(problem, is_head),
+            _ => self.end_with(refusal, is_head),
         }
     }
 
     /// Continues reading a body. Returns the request when the body is complete.
-    fn read_body(&mut self, now: Millis, value_bytes_max: usize) -> Result<Option<Incoming>, Problem> {
+    fn read_body(&mut self, now: Millis, context: &ClientContext) -> Result<Option<Incoming>, Problem> {
         let Some(partial) = &mut self.partial else { return Ok(None) };
         let used = partial.decode(now, self.input.as_slice())?;
         self.input.consume(used);
@@ -273,11 +274,11 @@ impl Inbox {
         if request.persistence == Persistence::Close {
             self.end();
         }
-        if let Some(action) = &mut request.action
-            && let Err(problem) =
-                action.set_body(decoder.into_bytes(), value_bytes_max).and_then(|()| grant.check(action))
-        {
-            request.action = Some(Action::Answer(problem.to_response()));
+        if let Some(action) = &mut request.action {
+            let completed = action.set_body(decoder.into_bytes(), context.limits.value_bytes_max);
+            if let Err(problem) = completed.and_then(|()| context.access.check(&grant, action)) {
+                *action = context.access.refusal(grant.token(), problem);
+            }
         }
         request.revocable = Some(grant).filter(|grant| grant.is_revocable());
         Ok(Some(request))

@@ -4,7 +4,7 @@ use keva::raft::message::Envelope;
 use keva::raft::types::NodeId;
 
 use super::Cluster;
-use support::memory_storage::{Faults, Space};
+use support::memory_storage::{Faults, Space, memory_use};
 
 impl Cluster {
     /// The switches that make the disk of a running node fail.
@@ -83,6 +83,11 @@ impl Cluster {
     pub(crate) fn leave_space(&mut self, id: NodeId, bytes: u64) {
         let storage = &mut self.nodes.get_mut(&id).expect("a known node").storage;
         storage.space = Some(Space { bytes: storage.used() + bytes, reserve: 0 });
+    }
+
+    /// Leaves a running node this much memory for keys.
+    pub(crate) fn limit_memory(&mut self, id: NodeId, bytes: u64) {
+        self.replica_mut(id).set_memory_use(memory_use(0, bytes));
     }
 
     /// Limits the link to `rate` bytes per millisecond.

@@ -1,0 +1,66 @@
+//! Keeps a node from telling a client "not applied" about a write whose earlier attempt may take effect.
+//!
+//! The client gives all attempts one idempotency key. Before the refusal of such a write leaves the replica, the key is
+//! looked up in the state, in the unapplied log, and among the writes that this node has sent to a leader. If it is
+//! there, the outcome is unknown. An attempt that has only reached other nodes leaves no sign here.
+
+use std::collections::BTreeSet;
+
+use crate::kv::command::Write;
+use crate::kv::payload::idempotency_key_of;
+use crate::limits::APPLY_BYTES_PER_TURN_MAX;
+use crate::raft::entry::EntryKind;
+use crate::raft::storage::{NodeStorage, StorageError};
+use crate::replica::io::{NotApplied, Outcome, Ticket};
+use crate::replica::replica::Replica;
+
+/// Most bytes of the unapplied log that one turn searches, from its end.
+const SEARCH_BYTES_MAX: usize = APPLY_BYTES_PER_TURN_MAX;
+
+impl<S: NodeStorage> Replica<S> {
+    /// Answers a write without attempting it.
+    pub fn refuse_write(&mut self, ticket: Ticket, write: &Write, reason: NotApplied) {
+        if let Some(key) = &write.idempotency_key {
+            self.writes.refused_keys.insert(ticket, key.as_bytes().into());
+        }
+        self.answer(ticket, Outcome::NotApplied(reason));
+    }
+
+    /// Turns this turn's refusals into unknown outcomes where there is a sign of an earlier attempt.
+    pub(super) fn doubt_refusals(&mut self) -> Result<(), StorageError> {
+        let refused = std::mem::take(&mut self.writes.refused_keys);
+        if refused.is_empty() {
+            return Ok(());
+        }
+        let mut replies = std::mem::take(&mut self.replies);
+        let unsettled = self.unsettled_keys()?;
+        for reply in &mut replies {
+            let Some(key) = refused.get(&reply.ticket) else { continue };
+            let is_applied = std::str::from_utf8(key).is_ok_and(|key| self.store.remembers(key));
+            if is_applied || unsettled.contains(&**key) {
+                reply.outcome = Outcome::OutcomeUnknown;
+            }
+        }
+        self.replies = replies;
+        Ok(())
+    }
+
+    /// The idempotency keys of the writes that may still take effect.
+    fn unsettled_keys(&self) -> Result<BTreeSet<&[u8]>, StorageError> {
+        let mut keys: BTreeSet<&[u8]> = self.writes.offered_keys().collect();
+        let storage = self.raft.storage();
+        // While a snapshot is loaded, the log begins after the applied index.
+        let settled = self.store.applied_index().max(storage.log_start().index);
+        let mut index = storage.last_index();
+        let mut bytes = 0;
+        while index > settled && bytes < SEARCH_BYTES_MAX {
+            let entry = storage.entry(index)?;
+            if entry.kind() == EntryKind::Command {
+                keys.insert(idempotency_key_of(entry.payload()));
+            }
+            bytes += entry.bytes().len();
+            index = index.prev();
+        }
+        Ok(keys)
+    }
+}

@@ -1,0 +1,109 @@
+//! Memory limits: only the keys count, and only the limits of live voters.
+
+use keva::kv::command::{Command, Condition, Write};
+use keva::raft::types::NodeId;
+use keva::replica::io::{NotApplied, Outcome, Request};
+
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, not_applied, put, write_of};
+use support::memory_storage::memory_use;
+
+const MIB: usize = 1 << 20;
+
+fn delete(key: &str) -> Request {
+    write_of(Command::Delete { key: key.into(), condition: Condition::default() })
+}
+
+fn put_bytes(cluster: &mut Cluster, id: NodeId, key: &str, bytes: usize) -> Outcome {
+    cluster.ask(id, write_of(put(key, &"v".repeat(bytes))))
+}
+
+fn limited(size: u64, bytes: usize) -> (Cluster, NodeId) {
+    let (mut cluster, leader) = Cluster::with_leader(size, 1);
+    cluster.limit_memory(leader, bytes as u64);
+    (cluster, leader)
+}
+
+/// One follower has memory for one large value. The repeat of that write arrives before the first one is applied.
+#[test]
+fn the_voter_with_the_least_memory_decides() {
+    let (mut cluster, leader) = Cluster::with_leader(3, 1);
+    cluster.settle();
+    let (ids, small, value) = (cluster.ids(), cluster.others(leader)[0], "v".repeat(1_000_000));
+    cluster.limit_memory(small, 1_000_300);
+    cluster.run(ELECTION_TIMEOUT_MS);
+    let named = || Request::Write(Write { command: put("k", &value), idempotency_key: Some("once".into()) });
+    for ticket in [named(), named()].map(|request| cluster.submit(leader, request, TIMEOUT_MS)) {
+        assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
+    }
+    cluster.settle();
+    for id in ids {
+        let ticket = cluster.start_write(id, "other", "v");
+        assert_eq!(cluster.await_reply(ticket).outcome, not_applied(NotApplied::OutOfMemory), "{id}");
+        assert_eq!(cluster.read(id, "other"), None);
+        cluster.write(id, "k", &value);
+    }
+    assert_eq!(cluster.ask(small, delete("k")), WRITTEN);
+    cluster.write(small, "other", "v");
+}
+
+#[test]
+fn a_dead_voter_does_not_limit_the_others() {
+    let (mut cluster, [leader, small, _]) = Cluster::of_three(2);
+    cluster.limit_memory(small, 0);
+    cluster.run(ELECTION_TIMEOUT_MS);
+    assert_eq!(put_bytes(&mut cluster, leader, "k", 1), not_applied(NotApplied::OutOfMemory));
+    cluster.end(small);
+    cluster.run(2 * ELECTION_TIMEOUT_MS);
+    assert_eq!(put_bytes(&mut cluster, leader, "k", 1), WRITTEN);
+}
+
+/// Neither buffers nor overwrites in flight are a reason to refuse.
+#[test]
+fn memory_that_no_deletion_frees_causes_no_refusal() {
+    let (mut cluster, leader) = limited(3, 3 * MIB);
+    cluster.replica_mut(leader).set_memory_use(memory_use(100 * MIB as u64, 3 * MIB as u64));
+    assert_eq!(put_bytes(&mut cluster, leader, "large", MIB), WRITTEN);
+    let mut tickets: Vec<_> =
+        (0..4).map(|_| cluster.start_write(leader, "large", &"w".repeat(MIB))).collect();
+    tickets.push(cluster.start_write(leader, "new", "v"));
+    for ticket in tickets {
+        assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
+    }
+}
+
+#[test]
+fn writes_in_flight_do_not_pass_the_limit_together() {
+    let (mut cluster, leader) = limited(3, 2 * MIB);
+    let ids = cluster.ids();
+    let value = "v".repeat(100_000);
+    let start = |number: usize| cluster.start_write(ids[number % 3], &format!("k{number}"), &value);
+    let tickets: Vec<_> = (0..30).map(start).collect();
+    let written =
+        tickets.into_iter().filter(|ticket| cluster.await_reply(*ticket).outcome == WRITTEN).count();
+    assert_eq!(written, 20);
+    assert_eq!(cluster.replica(leader).store().key_count(), 20);
+}
+
+#[test]
+fn the_answer_at_the_limit_is_steady() {
+    let (mut cluster, leader) = limited(1, 2 * MIB);
+    let refused = not_applied(NotApplied::OutOfMemory);
+    assert_eq!(put_bytes(&mut cluster, leader, "huge", 3 * MIB), refused);
+    assert_eq!(put_bytes(&mut cluster, leader, "a", 3 * MIB / 2), WRITTEN, "the limit was far away");
+    assert_eq!(put_bytes(&mut cluster, leader, "b", MIB), refused);
+    assert_eq!(put_bytes(&mut cluster, leader, "c", 1), refused);
+    assert_eq!(cluster.ask(leader, delete("a")), WRITTEN);
+    assert_eq!(put_bytes(&mut cluster, leader, "c", 1), WRITTEN);
+}
+
+/// So the backup of a full cluster fits into a new one.
+#[test]
+fn what_fits_in_one_order_fits_in_every_order() {
+    for sizes in [[1_000, MIB - 2_000, MIB], [MIB, MIB - 2_000, 1_000]] {
+        let (mut cluster, leader) = limited(1, 2 * MIB);
+        for bytes in sizes {
+            assert_eq!(put_bytes(&mut cluster, leader, &bytes.to_string(), bytes), WRITTEN, "{sizes:?}");
+        }
+        assert_eq!(put_bytes(&mut cluster, leader, "more", 1_000), not_applied(NotApplied::OutOfMemory));
+    }
+}

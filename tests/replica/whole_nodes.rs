@@ -1,0 +1,307 @@
+//! Whole nodes, from HTTP to a disk in memory. The test carries the messages between them, and moves their clock.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Read};
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use keva::config::{Config, Rights};
+use keva::net::socket::{Network, Readiness, Socket};
+use keva::net::source::Source;
+use keva::peer::PeerEvent;
+use keva::raft::members::{Configuration, Member};
+use keva::raft::message::{Envelope, Message};
+use keva::raft::types::NodeId;
+use keva::replica::replica::{Replica, ReplicaConfig};
+use keva::secrets::{Keyring, Secret, Token, TokenHash};
+use keva::server::node::{Node, Step};
+use keva::server::{BatchSizes, NodeSetup};
+use keva::util::time::Millis;
+
+use crate::cluster::{ELECTION_TIMEOUT_MS, config};
+use support::http::request;
+use support::members::{bootstrap, member, voters};
+use support::memory_storage::{Faults, MemoryStorage};
+
+/// Milliseconds between two turns, and the delay of each message.
+const TURN_MS: u64 = 5;
+
+/// A client's connection. The test and the node each hold a clone.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Pipe(Rc<RefCell<Buffers>>);
+
+#[derive(Default, Debug)]
+struct Buffers {
+    source: Option<Source>,
+    input: VecDeque<u8>,
+    output: String,
+}
+
+impl Read for Pipe {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let input = &mut self.0.borrow_mut().input;
+        if input.is_empty() { Err(ErrorKind::WouldBlock.into()) } else { input.read(buffer) }
+    }
+}
+
+impl Socket for Pipe {
+    fn register(&mut self, source: Source, _: u64) -> io::Result<()> {
+        self.0.borrow_mut().source = Some(source);
+        Ok(())
+    }
+
+    fn expect_reader(&self, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.borrow_mut().output += &String::from_utf8_lossy(bytes);
+        Ok(bytes.len())
+    }
+
+    fn shut_down_write(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// No link comes up: the test carries the messages itself.
+impl Network for Pipe {
+    fn connect(&self, _: SocketAddr) -> io::Result<Box<dyn Socket>> {
+        Err(ErrorKind::NetworkUnreachable.into())
+    }
+}
+
+impl Pipe {
+    pub(crate) fn statuses(&self) -> Vec<u16> {
+        let output = self.output();
+        output.split("HTTP/1.1 ").skip(1).filter_map(|response| response.get(..3)?.parse().ok()).collect()
+    }
+
+    /// All that the node has sent.
+    pub(crate) fn output(&self) -> String {
+        self.0.borrow().output.clone()
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        Rc::strong_count(&self.0) > 1
+    }
+}
+
+/// How a cluster is set up.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Setup {
+    /// The nodes check no tokens.
+    pub(crate) is_open: bool,
+    /// There is a fourth member without a vote. `true`: it is a spare; `false`: it is read-only.
+    pub(crate) fourth_may_vote: Option<bool>,
+}
+
+pub(crate) struct World {
+    pub(crate) nodes: Vec<Node<MemoryStorage>>,
+    now: Millis,
+    in_transit: Vec<Envelope>,
+    /// Chooses the messages from and to `troubled` that are lost.
+    pub(crate) lose: Box<dyn Fn(&Envelope) -> bool>,
+    /// Chooses those that stay in transit.
+    pub(crate) delay: fn(&Message) -> bool,
+    pub(crate) barriers: usize,
+    /// The node that the test is about. At first it is a follower.
+    pub(crate) troubled: usize,
+    pub(crate) root: String,
+    /// `None`: the nodes check no tokens.
+    secret: Option<Secret>,
+    founders: Configuration,
+}
+
+/// A request in the form of `METHOD TARGET`. An empty token is left out.
+pub(crate) fn with_token(token: &str, line: &str, body: &str) -> String {
+    let (method, target) = line.split_once(' ').expect("a method and a target");
+    let header = if token.is_empty() { String::new() } else { format!("Authorization: Bearer {token}\r\n") };
+    request(method, target, &header, body).replacen("Host: h", "Host: localhost", 1)
+}
+
+pub(crate) fn is_entries(envelope: &Envelope) -> bool {
+    matches!(envelope.message, Message::AppendEntries { .. })
+}
+
+/// A member at an address that needs no name server.
+fn local(member: &Member) -> Member {
+    Member { address: format!("127.0.0.{}", member.id.0), ..member.clone() }
+}
+
+impl World {
+    pub(crate) fn new(setup: Setup) -> World {
+        let founders = voters(3, ELECTION_TIMEOUT_MS);
+        let mut members: Vec<Member> = founders.members().iter().map(local).collect();
+        if let Some(may_vote) = setup.fourth_may_vote {
+            members.push(Member { votes: false, may_vote, ..local(&member(NodeId(4), ELECTION_TIMEOUT_MS)) });
+        }
+        let secret = Secret::random();
+        let mut world = World {
+            nodes: Vec::new(),
+            now: Millis(0),
+            in_transit: Vec::new(),
+            lose: Box::new(|_| false),
+            delay: |_| false,
+            barriers: 0,
+            troubled: 0,
+            root: Token::root(&secret).as_str().into(),
+            secret: if setup.is_open { None } else { Some(secret) },
+            founders: founders.with_members(members.clone()),
+        };
+        for member in members {
+            let node = world.start(world.config_of(member.id), MemoryStorage::default());
+            world.nodes.push(node);
+        }
+
+        world.run(1_000);
+        world.troubled = (world.leader() + 1) % 3;
+        world
+    }
+
+    fn config_of(&self, id: NodeId) -> ReplicaConfig {
+        let mut config = config(id, self.founders.members().len() as u64);
+        config.bootstrap = bootstrap(id, &self.founders);
+        config.raft.founders = Some(self.founders.clone());
+        config.raft.seed = id.0 + self.now.0;
+        config
+    }
+
+    fn start(&self, config: ReplicaConfig, storage: MemoryStorage) -> Node<MemoryStorage> {
+        let own = &config.bootstrap.own;
+        let mut settings = Config::one_node(&own.name).expect("a good name");
+        if let Some(secret) = &self.secret {
+            settings.access.anonymous = Some(Rights::default());
+            settings.secrets = Keyring::parse(&secret.to_text()).expect("a secret");
+        }
+        let setup = NodeSetup {
+            config: &settings,
+            node: &settings.nodes[0],
+            storage: MemoryStorage::default(),
+            id: own.id,
+            process_id: own.process_id,
+            has_lost_data: false,
+            seed: own.id.0,
+            batch_sizes: BatchSizes::default(),
+        };
+        let mut node = Node::new(self.now, setup, Box::new(Pipe::default()), 100).expect("memory works");
+        node.replica = Replica::new(config, storage, self.now).expect("memory works");
+        node
+    }
+
+    /// Cuts the power of the troubled node, and starts it again.
+    pub(crate) fn restart(&mut self) {
+        let raft = self.nodes[self.troubled].replica.raft();
+        let mut config = self.config_of(raft.id());
+        config.bootstrap.own.process_id.incarnation.0 += 1;
+        self.nodes[self.troubled] = self.start(config, raft.storage().clone().crash());
+    }
+
+    /// Gives the troubled node an empty disk, and with it a new ID.
+    pub(crate) fn replace_disk(&mut self) {
+        let mut config = self.config_of(self.id(self.troubled));
+        config.raft.id = NodeId(9);
+        config.raft.founders = None;
+        config.bootstrap.own.id = NodeId(9);
+        self.nodes[self.troubled] = self.start(config, MemoryStorage::default());
+    }
+
+    pub(crate) fn id(&self, node: usize) -> NodeId {
+        self.nodes[node].replica.raft().id()
+    }
+
+    /// The leader of the latest term that has one.
+    pub(crate) fn leader(&self) -> usize {
+        let leaders = (0..self.nodes.len()).filter(|node| self.nodes[*node].replica.raft().is_leader());
+        leaders.max_by_key(|node| self.nodes[*node].replica.raft().term()).expect("one node leads")
+    }
+
+    /// The switches that make the disk of the troubled node fail.
+    pub(crate) fn faults(&self) -> Faults {
+        self.nodes[self.troubled].replica.raft().storage().faults.clone()
+    }
+
+    pub(crate) fn run(&mut self, millis: u64) {
+        for _ in 0..millis / TURN_MS {
+            self.now = self.now.after(TURN_MS);
+            let mut arrived = self.take_arrived();
+            let now = self.now;
+            for node in self.nodes.iter_mut().filter(|node| !node.is_done(now)) {
+                let id = node.replica.raft().id();
+                node.do_step(&|| now).expect("memory works");
+                let own = arrived.extract_if(.., |envelope| envelope.to == id);
+                node.peers.events = own.map(PeerEvent::Message).collect();
+                while node.step() != Step::Read {
+                    node.do_step(&|| now).expect("memory works");
+                    self.in_transit.append(&mut node.messages);
+                }
+            }
+        }
+    }
+
+    fn take_arrived(&mut self) -> Vec<Envelope> {
+        let troubled = self.id(self.troubled);
+        let mut arrived = Vec::new();
+        for envelope in std::mem::take(&mut self.in_transit) {
+            let is_troubled = envelope.from == troubled || envelope.to == troubled;
+            if is_troubled && (self.delay)(&envelope.message) {
+                self.in_transit.push(envelope);
+            } else if !is_troubled || !(self.lose)(&envelope) {
+                self.barriers += usize::from(matches!(envelope.message, Message::ReadIndex { .. }));
+                arrived.push(envelope);
+            }
+        }
+        arrived
+    }
+
+    /// Sends a request on a new connection. No time passes.
+    pub(crate) fn open(&mut self, node: usize, text: &str) -> Pipe {
+        let pipe = Pipe::default();
+        self.nodes[node].clients.accept(self.now, Box::new(pipe.clone()));
+        self.write(node, &pipe, text);
+        pipe
+    }
+
+    fn write(&mut self, node: usize, pipe: &Pipe, text: &str) {
+        pipe.0.borrow_mut().input.extend(text.bytes());
+        let source = pipe.0.borrow().source.expect("it was accepted");
+        self.nodes[node].handle_event(
+            self.now,
+            source,
+            Readiness { is_readable: true, ..Readiness::default() },
+        );
+    }
+
+    /// Sends a request on a new connection, and gives a healthy node the time to answer.
+    pub(crate) fn connect(&mut self, node: usize, text: &str) -> Pipe {
+        let pipe = self.open(node, text);
+        self.run(50);
+        pipe
+    }
+
+    pub(crate) fn send(&mut self, node: usize, pipe: &Pipe, text: &str) {
+        self.write(node, pipe, text);
+        self.run(50);
+    }
+
+    /// Runs until each connection has an answer, but at most this long.
+    pub(crate) fn await_answers(&mut self, pipes: &[Pipe], millis: u64) {
+        let until = self.now.after(millis);
+        while self.now < until && pipes.iter().any(|pipe| pipe.is_open() && pipe.0.borrow().output.is_empty())
+        {
+            self.run(TURN_MS);
+        }
+    }
+
+    /// Sends root's request to the leader, where it must succeed.
+    pub(crate) fn administer(&mut self, line: &str, body: &str) {
+        let pipe = self.connect(self.leader(), &with_token(&self.root, line, body));
+        assert_eq!(pipe.statuses(), [200], "{line}: {}", pipe.output());
+    }
+
+    pub(crate) fn store(&mut self, name: &str, token: &str, write: &[&str]) {
+        let body = format!(r#"{{"sha256":"{}","write":{write:?}}}"#, TokenHash::of(token.as_bytes()));
+        self.administer(&format!("PUT /v1/access/{name}?replace"), &body);
+    }
+}
