@@ -1,6 +1,7 @@
 //! Replicas in small deterministic clusters: bounds, exact timing, and cases that are too rare for the simulator. The
 //! simulator checks what clients see under random faults.
 
+mod availability;
 mod backups;
 mod cluster;
 mod expiry;
