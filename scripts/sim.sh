@@ -26,10 +26,11 @@ Options:
                    Pause Kill PowerCut CrashPoint CrashAll RecoveryCrash Torn SyncError DiskFull Rot SlowDisk
                    Stop HangUp Large Storm Wipe Echo Falter Freeze Misdirect RollBack Bulk Lag
                    Foreign Growth Removals Copy Contacts Namesake Survivor
-                   Movement Suspend LongPause LongCut OneLine;
+                   Movement Suspend LongPause LongCut OneLine Memory;
                    or a kind of load: Rich (counters, appends, transactions, prefixes), Lives (keys that
                    expire), Repeats (idempotency keys), Lists (listings), Follow (watches, long polls),
-                   Backups (snapshots for clients, content types), HandOvers (leadership transfers)
+                   Backups (snapshots for clients, content types), HandOvers (leadership transfers),
+                   Scripts (changing tokens, Terraform, Patroni; must get through while one node is in trouble)
   --nodes N, --users N, --keys N, --operations N
                    override what the seed decides
   -h, --help       print this

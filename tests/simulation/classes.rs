@@ -111,13 +111,18 @@ pub(crate) enum Class {
     LongCut,
     /// All hosts start with the same `--join` list from the beginning. Some lose their disks while they found the cluster.
     OneLine,
+    /// Load: a script changes tokens, and acts as Terraform and Patroni. At the end it must get through while one node is
+    /// in trouble.
+    Scripts,
+    /// Memory limits are lowered to about the size of the data, and buffers come and go.
+    Memory,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 3] = [Class::Backups, Class::HandOvers, Class::Removals];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 51] = [
+pub(crate) const CLASSES: [Class; 53] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -169,6 +174,8 @@ pub(crate) const CLASSES: [Class; 51] = [
     Class::LongPause,
     Class::LongCut,
     Class::OneLine,
+    Class::Scripts,
+    Class::Memory,
 ];
 
 impl Class {
@@ -184,10 +191,10 @@ impl Class {
             Class::SyncError | Class::Misdirect | Class::RollBack | Class::Foreign | Class::Survivor => 8,
             Class::DiskFull | Class::Rot | Class::Wipe | Class::OneLine => 14,
             class if LONG.contains(&class) => 14,
-            Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy => 20,
+            Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy | Class::Memory => 20,
             Class::Torn => 70,
             Class::Rich | Class::Lives | Class::Repeats | Class::Lists | Class::Follow => 50,
-            Class::Backups | Class::HandOvers => 50,
+            Class::Backups | Class::HandOvers | Class::Scripts => 50,
             _ => 35,
         }
     }

@@ -6,7 +6,7 @@ use keva::limits::{IDEMPOTENCY_MS_MIN, TIME_CHECKPOINT_MS};
 use crate::checks::Harm;
 use crate::env::{Env, Event};
 use crate::marks::Mark;
-use crate::node::Node;
+use crate::node::{Memory, Node};
 use crate::plan::{CLASSES, Class, exponential, stream};
 use crate::storms::Storms;
 use support::sim_disk::SimDisk;
@@ -86,7 +86,7 @@ impl Faults {
             | Class::Pause
             | Class::CrashPoint
             | Class::Reset => 1,
-            Class::Kill | Class::PowerCut | Class::Leap | Class::Stop | Class::Freeze => 2,
+            Class::Kill | Class::PowerCut | Class::Leap | Class::Stop | Class::Freeze | Class::Memory => 2,
             Class::CrashAll
             | Class::SyncError
             | Class::DiskFull
@@ -229,6 +229,12 @@ impl Faults {
                 // Corrupt the disk while the node is down. It shows at the next start.
                 nodes[node].rot = Some(class);
                 orders.push(Order::Die(node, Death::PowerCut));
+            }
+            Class::Memory => {
+                let held =
+                    nodes[node].process.as_ref().map_or(0, |process| process.node.replica.held_bytes());
+                let limit = if rng.bool() { held + rng.u64(..2_000) } else { Memory::PLENTY.limit };
+                nodes[node].set_memory(Memory { buffer_bytes: rng.u64(..1 << 20), limit });
             }
             Class::Storm => self.storm(env, leader, nodes, orders),
             Class::Echo => self.hold_answers(env, leader),

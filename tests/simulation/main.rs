@@ -11,12 +11,13 @@
 //! |---|---|
 //! | `runner`, `arguments`, `shrink`, `corpus` | run seeds, reduce a failing one, repeat those that once found a bug |
 //! | `plan`, `classes` | what a seed decides: nodes, load, kinds of faults |
-//! | `world`, `env` | the event loop of one run, and its event queue; **start reading here** |
+//! | `world`, `env`, `ending` | the event loop of one run, its event queue, and its end; **start reading here** |
 //! | `node`, `turn`, `hosts` | a host and its clock; one turn of its process; starts, crashes and replaced disks |
 //! | `network`, `sockets` | TCP connections, and the sockets that the nodes get |
 //! | `faults`, `storms`, `damage`, `visits` | random faults; faults aimed at elections; disk damage; foreign directories |
 //! | `users`, `requests`, `retries`, `listings`, `answer` | clients that read and write, and the checks of their responses |
 //! | `watchers`, `operators` | watches and long polls; backups, leadership transfers and removals |
+//! | `script`, `troubles` | a client that tries the nodes in turn; it must get through while one node is in trouble |
 //! | `full_disk`, `outages`, `survivor` | final phases of some runs: a full disk, long outages, `keva recover` |
 //! | `marks` | counters of rare events, which show what the runs have covered |
 //!
@@ -57,6 +58,7 @@ mod arguments;
 mod checks;
 mod classes;
 mod damage;
+mod ending;
 mod env;
 mod faults;
 mod full_disk;
@@ -71,10 +73,12 @@ mod plan;
 mod requests;
 mod retries;
 mod runner;
+mod script;
 mod shrink;
 mod sockets;
 mod storms;
 mod survivor;
+mod troubles;
 mod turn;
 mod users;
 mod visits;

@@ -153,6 +153,9 @@ marks! {
     Recovered: "new cluster made of one node's data",
     NamesakeCame: "host started with another one's name",
     ReadOnly: "node with all data and no vote",
+    TokenUnconfirmed: "valid token sent on by a node that cannot know it",
+    ScriptGotThrough: "script got through while one node was in trouble",
+    WriteRefusedMemory: "write refused for lack of memory",
     HostSlept: "host slept for seconds",
 }
 

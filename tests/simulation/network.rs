@@ -147,7 +147,8 @@ impl Network {
             rng: stream(plan.seed, 2),
             pipes: Vec::new(),
             ends: Vec::new(),
-            hosts: (0..plan.nodes + plan.users + plan.watchers + plan.operators).map(|_| host()).collect(),
+            // The last host is the script's.
+            hosts: (0..=plan.nodes + plan.users + plan.watchers + plan.operators).map(|_| host()).collect(),
             nodes: plan.nodes,
             blocked: vec![false; plan.nodes * plan.nodes],
             scheduled: Vec::new(),

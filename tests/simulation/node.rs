@@ -6,17 +6,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use keva::config::{Config, LimitSettings, NodeConfig, StorageSettings};
+use keva::config::{
+    AccessSettings, Config, LimitSettings, NodeConfig, Rights, StorageSettings, TokenSettings,
+};
 use keva::raft::members::ADDRESS_UNKNOWN;
 use keva::raft::types::{NodeId, ProcessId, Term};
 use keva::replica::io::{NodeStorage, StorageError, Ticket};
+use keva::secrets::TokenHash;
 use keva::server::{BatchSizes, NodeSetup};
 use keva::storage::{LogStorage, RecoveryReport, StorageOptions};
 use keva::util::time::Millis;
 
 use crate::env::Env;
 use crate::plan::{Class, Plan, stream};
+use crate::script::ADMINISTRATOR;
 use crate::sockets::HostNetwork;
+use support::memory_storage::memory_use;
 use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
 
@@ -102,6 +107,19 @@ pub(crate) struct Process {
     pub(crate) spins: u32,
 }
 
+/// A host's memory, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Memory {
+    /// What the process uses besides the keys.
+    pub(crate) buffer_bytes: u64,
+    /// What the keys may use.
+    pub(crate) limit: u64,
+}
+
+impl Memory {
+    pub(crate) const PLENTY: Memory = Memory { buffer_bytes: 0, limit: 1 << 40 };
+}
+
 /// A host.
 pub(crate) struct Node {
     pub(crate) index: usize,
@@ -133,6 +151,7 @@ pub(crate) struct Node {
     pub(crate) named: usize,
     pub(crate) starts: u64,
     pub(crate) is_disk_full: bool,
+    memory: Memory,
     /// Whether the host has had power ever since its last process ended.
     pub(crate) has_power: bool,
     /// At the end of a run: not in the majority that has to recover.
@@ -171,6 +190,7 @@ impl Node {
             named: index,
             starts: 0,
             is_disk_full: false,
+            memory: Memory::PLENTY,
             has_power: true,
             is_outside: false,
         }
@@ -213,7 +233,21 @@ impl Node {
         self.process =
             Some(Process { node, process_id, now, asked: BTreeMap::new(), has_promised: false, spins: 0 });
         (self.pause, self.die_at_send, self.busy_until) = (None, None, env.now);
+        if self.memory != Memory::PLENTY {
+            self.set_memory(self.memory);
+        }
         Ok(report)
+    }
+
+    /// Changes the host's memory, and lets its process measure it.
+    pub(crate) fn set_memory(&mut self, memory: Memory) {
+        let was_plenty = std::mem::replace(&mut self.memory, memory) == Memory::PLENTY;
+        if let Some(process) = &mut self.process
+            && !(was_plenty && memory == Memory::PLENTY)
+        {
+            let replica = &mut process.node.replica;
+            replica.set_memory_use(memory_use(replica.held_bytes() + memory.buffer_bytes, memory.limit));
+        }
     }
 
     /// The host's keva.toml, with its own table last. A host that joins a cluster knows the nodes that were there
@@ -243,6 +277,7 @@ impl Node {
             nodes,
             contacts: contacts.map(|node| (network.address_of(node).to_string(), KEVA_PORT)).collect(),
             limits,
+            access: access(plan),
             storage: StorageSettings {
                 segment_bytes: plan.segment_bytes,
                 snapshot_log_bytes: plan.snapshot_log_bytes,
@@ -315,5 +350,19 @@ fn table(plan: &Plan, node: usize, address: IpAddr) -> NodeConfig {
         user_port: 2,
         wait_time_ms: plan.election_ms,
         votes: plan.read_only != Some(node),
+    }
+}
+
+/// Only the script sends tokens, so the other clients need all rights without one.
+fn access(plan: &Plan) -> AccessSettings {
+    if !plan.classes.has(Class::Scripts) {
+        return AccessSettings::default();
+    }
+    let sha256 = TokenHash::of(ADMINISTRATOR.as_bytes());
+    let administrator = TokenSettings { name: ADMINISTRATOR.into(), sha256, rights: Rights::all() };
+    AccessSettings {
+        anonymous: Some(Rights::all()),
+        tokens: vec![administrator],
+        ..AccessSettings::default()
     }
 }

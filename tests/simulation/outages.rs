@@ -38,7 +38,7 @@ impl World {
     }
 
     /// Waits for a leader, because an election may be in progress after an outage.
-    fn leader(&mut self) -> usize {
+    pub(crate) fn leader(&mut self) -> usize {
         let leads = |node: &Node| {
             node.process.as_ref().is_some_and(|process| process.node.replica.raft().is_leader())
         };
@@ -129,7 +129,7 @@ impl World {
         self.users.iter_mut().for_each(|user| user.owed = 1);
     }
 
-    fn run_for(&mut self, micros: u64) {
+    pub(crate) fn run_for(&mut self, micros: u64) {
         let until = self.env.now + micros;
         while self.env.now < until {
             self.do_next();

@@ -225,7 +225,12 @@ impl Node {
             if envelope.message == Message::RolledBack && env.checks.harms.on_told_of_rollback(envelope.to) {
                 env.mark(Mark::SetBackNoticed);
             }
-            level_1::check_message(envelope);
+            if env.plan.classes.has(Class::Scripts) {
+                // Tokens need level 2.
+                level_1::check_header(envelope);
+            } else {
+                level_1::check_message(envelope);
+            }
             note_sent(env, index, envelope, raft, node.is_stopping());
             env.trace(|| format!("node{} sends {}", index + 1, describe(envelope)));
         }
@@ -308,8 +313,11 @@ impl Node {
         let node = &self.process().node;
         env.network.borrow_mut().check_links(index, node.peers.status().count());
         let waiting = node.replica.in_flight();
-        let open = node.clients.waiting().count();
-        assert!(waiting.reads <= open + 1, "more reads wait than were asked, by clients and the hub");
+        let asked = node.clients.pending_count() + 2;
+        assert!(
+            waiting.reads <= asked,
+            "more reads wait than were asked, by clients, the hub and for the tokens"
+        );
         assert!(waiting.writes <= 1_000 && waiting.write_bytes <= 8 << 20, "writes pile up: {waiting:?}");
         let raft = node.replica.raft();
         env.note(raft.term().0 << 32 ^ raft.last_index().0 << 8 ^ raft.commit_index().0);
@@ -376,13 +384,13 @@ fn note_reply(env: &mut Env, outcome: &Outcome, is_later_term: bool, is_leader: 
         }
         Outcome::Applied(Applied::ConditionFailed { .. }) => env.mark(Mark::ConditionFailed),
         Outcome::NotApplied(NotApplied::DiskFull) => env.mark(Mark::WriteRefusedFull),
+        Outcome::NotApplied(NotApplied::OutOfMemory) => env.mark(Mark::WriteRefusedMemory),
         Outcome::NotApplied(NotApplied::NotReady) => env.mark(Mark::RefusedNotReady),
         Outcome::NotApplied(NotApplied::Behind) => env.mark(Mark::RefusedBehind),
         Outcome::NotApplied(_) => env.mark(Mark::WriteNotApplied),
         Outcome::OutcomeUnknown => env.mark(Mark::WriteUnknown),
         Outcome::Applied(_) | Outcome::Page(_) | Outcome::Count(_) | Outcome::Reached => {}
-        Outcome::Removed | Outcome::NotRemoved(_) => {}
-        Outcome::NodesTooOld(_) => panic!("no client changes tokens"),
+        Outcome::Removed | Outcome::NotRemoved(_) | Outcome::NodesTooOld(_) => {}
         Outcome::Transferred(_) => env.mark(Mark::TransferDone),
         Outcome::NotTransferred(_, TransferError::NoSuccessor) => env.mark(Mark::TransferImpossible),
         Outcome::NotTransferred(_, TransferError::Busy) => env.mark(Mark::TransferBusy),

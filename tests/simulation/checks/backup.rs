@@ -25,8 +25,8 @@ pub(crate) fn check(record: &Record, file: &[u8], revision: u64, begun_at: u64) 
     let state: Vec<(&Rc<str>, &Content)> = record.model.range("", revision).collect();
     let first = json!({"keva_snapshot": 1, "revision": revision, "keys": state.len()});
     let mut saved = lines.next().expect("a backup has a first line");
-    // The model does not know the ID of the cluster.
-    saved.as_object_mut().expect("it is an object").remove("cluster");
+    // The model does not know the ID of the cluster, or its tokens.
+    saved.as_object_mut().expect("it is an object").retain(|name, _| name != "cluster" && name != "tokens");
     assert_eq!(saved, first, "the first line of a backup");
     for (key, content) in state {
         let line = lines.next().unwrap_or_default();

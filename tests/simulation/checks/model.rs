@@ -205,7 +205,8 @@ impl Model {
                 Decision::Internal
             }
             Command::Tick => Decision::Internal,
-            Command::Token(_) => panic!("no client changes tokens"),
+            // The script checks what tokens do.
+            Command::Token(_) => Decision::Written,
         };
         self.commit(revision, staged);
         decision
