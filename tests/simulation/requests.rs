@@ -7,6 +7,7 @@ use fastrand::Rng;
 use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
 use keva::kv::range::KeyRange;
 use keva::raft::types::Index;
+use keva::secrets::TokenHash;
 use serde_json::{Value, json};
 
 use crate::answer::{Answer, encode_percent};
@@ -311,7 +312,7 @@ pub(crate) fn check_read(content: Option<&Content>, answer: &Answer) -> Result<(
 
 fn check_write(record: &Record, write: &Write, revision: u64, answer: &Answer) -> Result<(), String> {
     let entry = record.get(revision);
-    if entry.write.as_ref() != Some(write) {
+    if !entry.write.as_ref().is_some_and(|logged| is_same_write(logged, write)) {
         return Err(format!("the log has a different entry: {entry:?}"));
     }
     let head = &answer.head;
@@ -469,4 +470,11 @@ fn transaction_json(transaction: &Transaction) -> Value {
         body["else"] = operations(otherwise);
     }
     body
+}
+
+/// A node that checks tokens logs a hash of the idempotency key.
+fn is_same_write(logged: &Write, sent: &Write) -> bool {
+    let hashed =
+        sent.idempotency_key.as_ref().map(|key| TokenHash::of(format!("\0{key}").as_bytes()).to_string());
+    logged.command == sent.command && [&sent.idempotency_key, &hashed].contains(&&logged.idempotency_key)
 }

@@ -105,7 +105,7 @@ fn understand(row: &Row, pipe: &Pipe) -> Option<Cell> {
         status >= 500 && status != 501
     } else {
         // Scripts with curl follow the table of status codes in the help. The `keva` command must agree.
-        matches!(status, 503 | 504 | 507) && RetryClass::of(status, true) != RetryClass::Final
+        matches!(status, 503 | 504 | 507) && RetryClass::of(status) != RetryClass::Final
     };
     match status {
         _ if status == row.status => Some(Cell::Served),
