@@ -182,8 +182,9 @@ impl<S: NodeStorage> Replica<S> {
         let Envelope { from, to, term, .. } = envelope;
         let heartbeat = match &mut envelope.message {
             Message::Heartbeat { time, troubles, .. } => Some((*time, std::mem::take(troubles))),
-            Message::HeartbeatResponse { state_max: Some(bytes), .. } if self.raft.has_peer(from) => {
-                self.leadership.state_bytes_max.insert(from, *bytes);
+            Message::HeartbeatResponse { state_max, .. } if self.raft.has_peer(from) => {
+                // A process that reports no limit is not bound by that of an earlier one.
+                self.leadership.state_bytes_max.insert(from, state_max.unwrap_or(u64::MAX));
                 None
             }
             _ => None,
