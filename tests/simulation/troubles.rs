@@ -96,7 +96,7 @@ impl World {
                 self.disks[node].update_faults(|faults| faults.free_bytes = Some(free));
             }
             Trouble::DiesWithFullBuffers => {
-                self.die_with(node, Memory { buffer_bytes: 20 << 20, limit: 16 << 20 })
+                self.die_with(node, Memory { buffer_bytes: 20 << 20, limit: 16 << 20 });
             }
             Trouble::DiesAtMemoryLimit => self.die_with(node, Memory { buffer_bytes: 0, limit: 0 }),
         }
