@@ -195,8 +195,8 @@ pub struct TerraformWrite {
     pub(super) prefix: String,
     /// The ID of the client's lock. Empty if it names none.
     pub(super) id: String,
-    /// The head looks like that of a `force-unlock` that names no lock.
-    pub(super) may_be_forced: bool,
+    /// What the request means if it has no body, in case its head looks like that of a `force-unlock` without an ID.
+    pub(super) verb_if_empty: Option<TerraformVerb>,
     /// The prefix of another state, if the address may stand for that state's lock.
     pub(super) parent: Option<String>,
 }
@@ -209,6 +209,8 @@ pub(super) enum TerraformVerb {
     Unlock,
     /// An unlock with an ID that the user has typed.
     ForceUnlock,
+    /// An unlock without an ID that may also be meant as a deletion.
+    GuessedUnlock,
 }
 
 /// A write of Patroni.

@@ -26,7 +26,7 @@ use crate::kv::command::{Command, Condition, Operation, Requirement, Transaction
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, TTL_MS_MAX, WAIT_MS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::replica::io::{
-    Applied, Consistency, Item, KeyRange, Listing, MemberStatus, NotApplied, Page, Request,
+    Applied, Consistency, Item, KeyRange, Listed, Listing, MemberStatus, NotApplied, Page, Request,
 };
 use crate::util::time::LogicalTime;
 use crate::watch::{Subscription, WaitFor, WatchKind};
@@ -230,7 +230,8 @@ pub(super) fn value(read: &PatroniRead, item: Option<&Item>, revision: Index, ti
 
 /// The response to a recursive read. The client accepts all keys in one flat list.
 pub(super) fn directory(read: &PatroniRead, page: &Page, time: LogicalTime) -> Response {
-    if page.has_more {
+    let bytes: usize = page.iter().map(|listed| node_bytes_max(&listed)).sum();
+    if page.has_more || bytes > WHOLE_RANGE_BYTES_MAX {
         // Patroni would take the keys that are left out for deleted.
         let message = format!(
             "the directory has more than {PAGE_KEYS_MAX} keys or {WHOLE_RANGE_BYTES_MAX} bytes; list it with keva keys --long, \
@@ -241,8 +242,41 @@ pub(super) fn directory(read: &PatroniRead, page: &Page, time: LogicalTime) -> R
     if page.is_empty() {
         return not_found(&read.key);
     }
-    let nodes = page.iter().map(|it| node(it.key, it.value, it.revision, ttl_s(it.expires_at, time)));
-    answer("get", &json!({"key": format!("/{}", read.key), "dir": true, "nodes": nodes.collect::<Value>()}))
+
+    // One buffer of the right size: a tree of JSON values would need the memory several times.
+    let key = Value::from(format!("/{}", read.key));
+    let mut body = format!(r#"{{"action":"get","node":{{"key":{key},"dir":true,"nodes":["#).into_bytes();
+    body.reserve_exact(bytes + "]}}".len());
+    for listed in page.iter() {
+        let node = node(listed.key, listed.value, listed.revision, ttl_s(listed.expires_at, time));
+        serde_json::to_writer(&mut body, &node).expect("writing to memory cannot fail");
+        body.push(b',');
+    }
+    body.pop();
+    body.extend_from_slice(b"]}}");
+    with_etcd_headers(Response::new(Status::OK, JSON, body))
+}
+
+/// An upper bound on the JSON of one key of a directory, in bytes.
+fn node_bytes_max(listed: &Listed<'_>) -> usize {
+    /// The names of the fields, two numbers, and punctuation.
+    const FRAME_BYTES: usize = 96;
+    let mut bytes = FRAME_BYTES;
+    for text in [listed.key.as_bytes(), listed.value.unwrap_or_default()] {
+        for chunk in text.utf8_chunks() {
+            bytes += chunk.valid().bytes().map(escaped_len).sum::<usize>();
+            bytes += chunk.invalid().len() * char::REPLACEMENT_CHARACTER.len_utf8();
+        }
+    }
+    bytes
+}
+
+fn escaped_len(byte: u8) -> usize {
+    match byte {
+        b'"' | b'\\' => 2,
+        ..b' ' => r"\u0000".len(),
+        _ => 1,
+    }
 }
 
 /// The addresses that replace those in Patroni's configuration. See [`StatusPage::Machines`].
@@ -318,6 +352,9 @@ fn error(status: Status, code: u16, message: &str, key: &str) -> Response {
 }
 
 fn respond(status: Status, body: &Value) -> Response {
-    let response = Response::new(status, JSON, body.to_string());
+    with_etcd_headers(Response::new(status, JSON, body.to_string()))
+}
+
+fn with_etcd_headers(response: Response) -> Response {
     Response { policy: Some(SANDBOX), revision_alias: Some("X-Etcd-Index"), ..response }
 }

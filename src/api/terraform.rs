@@ -79,19 +79,27 @@ pub(super) fn route(
         idempotency_key = Some(TokenHash::of(format!("{prefix:?}{id:?}{sum:?}").as_bytes()).to_string());
     }
 
-    // The tools never delete a state. Terraform sends a checksum even with an empty lock. OpenTofu 1.9 sends nothing that
-    // tells its `force-unlock` from a deletion, except the name of its HTTP library.
-    let is_go = head
-        .single("user-agent")
-        .unwrap_or_default()
-        .is_some_and(|agent| agent.starts_with(b"Go-http-client/"));
-    let may_be_forced = query.get("ID").is_none() && (checksum.is_some() || is_go);
+    let verb_if_empty = if query.get("ID").is_none() { forced_unlock(head) } else { None };
     let parent = parent(&prefix, grant);
-    let write = TerraformWrite { verb, prefix, id, may_be_forced, parent };
+    let write = TerraformWrite { verb, prefix, id, verb_if_empty, parent };
     // The command has all its keys already, so a client without the right is refused before it sends the body.
     let request = Request::Write(Write { command: command(&write, Vec::new()), idempotency_key });
     let render = Render::Write { is_put: false, wanted: Some(Box::new(Precondition::Terraform(write))) };
     Ok(Action::Submit { request, timeout_ms, render })
+}
+
+/// The kind of `force-unlock` that a write with this head is, if it has no body. The tools never delete a state.
+fn forced_unlock(head: &RequestHead<'_, '_>) -> Option<Verb> {
+    let header = |name| head.single(name).unwrap_or_default();
+    // Terraform sends a checksum even with an empty lock.
+    if header("content-md5").is_some() {
+        return Some(Verb::Unlock);
+    }
+    // OpenTofu 1.9 sends nothing that tells it from a deletion, except the name of its HTTP library.
+    if header("user-agent").is_some_and(|agent| agent.starts_with(b"Go-http-client/")) {
+        return Some(Verb::GuessedUnlock);
+    }
+    None
 }
 
 /// The prefix of NAME, if `prefix` is that of `NAME/lock` or `NAME/unlock` and the client may lock NAME.
@@ -132,7 +140,7 @@ fn transaction(write: &TerraformWrite, body: Vec<u8>) -> Transaction {
     let id = write.id.as_bytes();
     let conditions = match write.verb {
         // Terraform's `force-unlock` names no lock.
-        Verb::Unlock | Verb::ForceUnlock if id.is_empty() => Vec::new(),
+        Verb::Unlock | Verb::GuessedUnlock if id.is_empty() => Vec::new(),
         verb if verb == Verb::Lock || id.is_empty() => vec![(key("lock"), Requirement::Absent)],
         _ => vec![(key("lock"), Requirement::Exists), (key("lock-id"), Requirement::Value(id.into()))],
     };
@@ -140,7 +148,7 @@ fn transaction(write: &TerraformWrite, body: Vec<u8>) -> Transaction {
         Verb::Store => vec![put("state", body, None)],
         Verb::Delete => vec![delete("state")],
         Verb::Lock => vec![put("lock", body, Some(JSON)), put("lock-id", id.into(), None)],
-        Verb::Unlock | Verb::ForceUnlock => vec![delete("lock"), delete("lock-id")],
+        Verb::Unlock | Verb::ForceUnlock | Verb::GuessedUnlock => vec![delete("lock"), delete("lock-id")],
     };
     let otherwise = Some(vec![Operation::Get { key: key("lock") }]);
     Transaction { conditions, then, otherwise }
@@ -162,9 +170,13 @@ pub(super) fn set_body(
 ) -> Result<(), Problem> {
     let lock = lock_in(&body);
     let is_for_unlock = write.parent.is_some() && write.prefix.ends_with("/unlock/");
-    let is_forced = body.is_empty() && write.may_be_forced;
     write.verb = match write.verb {
-        Verb::Store | Verb::Delete if is_forced => Verb::Unlock,
+        Verb::Store | Verb::Delete
+            if body.is_empty()
+                && let Some(verb) = write.verb_if_empty =>
+        {
+            verb
+        }
         Verb::Store if lock.is_some() && is_for_unlock => Verb::Unlock,
         Verb::Store if lock.is_some() => Verb::Lock,
         Verb::Store if body.is_empty() => {
@@ -193,13 +205,14 @@ pub(super) fn set_body(
     check_transaction(&request.command)
 }
 
-/// The lock, if the body is one. No state has the field `ID`.
+/// The lock, if the body is one. No state has the field `ID`. The ID of a malformed lock is empty.
 fn lock_in(body: &[u8]) -> Option<Lock> {
-    // serde would take a list for a struct, too.
-    if body.len() > TERRAFORM_LOCK_BYTES_MAX || !body.trim_ascii_start().starts_with(b"{") {
+    if body.len() > TERRAFORM_LOCK_BYTES_MAX {
         return None;
     }
-    serde_json::from_slice(body).ok()
+    let object: serde_json::Value = serde_json::from_slice(body).ok()?;
+    object.get("ID")?;
+    Some(serde_json::from_value(object).unwrap_or_default())
 }
 
 /// Whether the meaning of the request depends on which states exist: see [`resolve`].
@@ -209,33 +222,40 @@ pub(super) fn is_ambiguous(write: &TerraformWrite) -> bool {
 
 /// Turns a request for `NAME/lock` into one for NAME's lock, unless that address is in use for a state of its own.
 ///
-/// `store` may be outdated before the command is applied. That is safe: a state changes only under its own lock.
+/// `store` may be outdated before the command is applied, so the command checks that the address has no lock of its own.
 pub(super) fn resolve(write: &mut TerraformWrite, request: &mut Write, store: &Store) {
     let Some(parent) = write.parent.take() else { return };
-    let has_own = |name: &str| store.get(&format!("{}{name}", write.prefix)).is_some();
-    if has_own("state") || has_own("lock") {
-        return;
+    let own_lock = format!("{}lock", write.prefix);
+    // An earlier release stored a lock that was sent to this address as a state.
+    let state = store.get(&format!("{}state", write.prefix));
+    let is_in_use =
+        state.is_some_and(|item| lock_in(&item.value).is_none()) || store.get(&own_lock).is_some();
+    let mut held = store.get(&format!("{parent}lock")).map(|item| item.value.to_vec());
+    held.take_if(|json| lock_in(json).is_none_or(|lock| lock.id != write.id));
+
+    match (write.verb, held) {
+        (Verb::Store, Some(holder)) if !is_in_use => take_over_lock(write, request, parent, holder),
+        (Verb::Store, _) => {}
+        (Verb::Unlock | Verb::ForceUnlock, Some(_)) => redirect(write, request, parent, own_lock),
+        _ if !is_in_use => redirect(write, request, parent, own_lock),
+        _ => {}
     }
-    let Command::Transaction(transaction) = &mut request.command else { unreachable!("see `command`") };
-    let body = match transaction.then.first_mut() {
+}
+
+/// Makes the request one for the parent's lock.
+fn redirect(write: &mut TerraformWrite, request: &mut Write, parent: String, own_lock: String) {
+    let Command::Transaction(redirected) = &mut request.command else { unreachable!("see `command`") };
+    let body = match redirected.then.first_mut() {
         Some(Operation::Put { value, .. }) => std::mem::take(value),
         _ => Vec::new(),
     };
-
-    if write.verb != Verb::Store {
-        if write.verb == Verb::Delete {
-            write.verb = Verb::Unlock;
-        }
-        write.prefix = parent;
-        request.command = command(write, body);
-        return;
+    if matches!(write.verb, Verb::Delete | Verb::GuessedUnlock) {
+        write.verb = Verb::Unlock;
     }
-    request.command = command(write, body);
-    let holder = store.get(&format!("{parent}lock")).map(|item| item.value.to_vec());
-    if let Some(holder) = holder
-        && lock_in(&holder).is_some_and(|lock| lock.id == write.id)
-    {
-        take_over_lock(write, request, parent, holder);
+    write.prefix = parent;
+    *redirected = transaction(write, body);
+    if write.verb == Verb::Lock {
+        redirected.conditions.push((own_lock, Requirement::Absent));
     }
 }
 
@@ -263,6 +283,14 @@ pub(super) fn done(write: &TerraformWrite, result: &TransactionResult) -> Respon
         |status, json: &[u8]| Response { policy: Some(SANDBOX), ..Response::new(status, JSON, json) };
     match (write.verb, json) {
         (Verb::Lock, Some(json)) if holder.id != write.id => name_holder(Status::LOCKED, json),
+        (Verb::Lock, None) if !result.succeeded => name_holder(Status::LOCKED, b"{}"),
+        (Verb::GuessedUnlock, _)
+            if matches!(result.results[0], OperationResult::Deleted { existed: false, .. }) =>
+        {
+            let detail =
+                "the state is not locked, and nothing was changed; to delete it, add ?ID= to the address";
+            Problem::new(Status::CONFLICT, "lock-not-held", detail).to_response()
+        }
         // A wrong ID is the user's mistake. But a holder that repeats its `UNLOCK` may find the next holder's lock.
         (Verb::ForceUnlock, Some(json)) => name_holder(Status::CONFLICT, json),
         (Verb::Store | Verb::Delete, _) if !result.succeeded => {

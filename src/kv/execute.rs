@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::kv::command::{Command, Condition, Write, ensure};
 use crate::kv::history::{Change, ChangeKind};
-use crate::kv::idempotency::{Record, decode_outcome, encode_outcome, fingerprint};
+use crate::kv::idempotency::{Record, StoredOutcome, decode_outcome, fingerprint};
 use crate::kv::items::Item;
 use crate::kv::outcome::{Applied, Refusal};
 use crate::kv::store::Store;
@@ -28,7 +28,7 @@ impl Store {
             _ => self.run_command(index, command, request.is_some()).unwrap_or_else(Applied::Refused),
         };
         if let Some((key, fingerprint)) = request {
-            let (time, written) = (self.logical_time, encode_outcome(&outcome));
+            let (time, written) = (self.logical_time, StoredOutcome::of(&outcome));
             let record = Record { key: key.into(), fingerprint, time, revision: index, outcome: written };
             let is_new = self.idempotency.push(record);
             assert!(is_new, "a key that is remembered is not executed again");
@@ -143,6 +143,6 @@ fn repeated(known: &Record, fingerprint: u64) -> Applied {
     if known.fingerprint != fingerprint {
         return Applied::KeyReused;
     }
-    let first = decode_outcome(&known.outcome).expect("stored outcomes were validated");
+    let first = decode_outcome(&known.outcome.encoded()).expect("stored outcomes were validated");
     Applied::Repeated { revision: known.revision, first: Box::new(first) }
 }

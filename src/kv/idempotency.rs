@@ -4,6 +4,7 @@
 //! Records are kept in log order. The oldest are evicted when they exceed the limit on age (in logical time), count or
 //! total size. So all nodes evict the same records at the same entry.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Cursor;
 use std::sync::Arc;
@@ -24,13 +25,15 @@ const _: () = assert!(
     2 * (IDEMPOTENT_OUTCOME_BYTES_MAX + IDEMPOTENCY_KEY_BYTES_MAX) < IDEMPOTENCY_BYTES_MAX,
     "the newest record must always fit"
 );
+/// An outcome that has read more bytes than this is not copied.
+const SHARED_BYTES_MIN: usize = 4 << 10;
 /// More than the nesting depth of any encoded outcome.
 const OUTCOME_DEPTH_MAX: usize = 32;
 /// The size of a record in a snapshot, without its key and outcome, in bytes.
 pub(super) const RECORD_HEADER_BYTES: usize = 29;
 
 /// The stored outcome of one write.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub(super) struct Record {
     /// The idempotency key.
     pub(super) key: Arc<str>,
@@ -40,14 +43,54 @@ pub(super) struct Record {
     pub(super) time: LogicalTime,
     /// The index of the write's entry.
     pub(super) revision: Index,
-    /// The encoded outcome: see [`decode_outcome`].
-    pub(super) outcome: Box<[u8]>,
+    pub(super) outcome: StoredOutcome,
+}
+
+/// An outcome, in the form that needs less memory.
+#[derive(Clone, Debug)]
+pub(super) enum StoredOutcome {
+    /// As in a snapshot: see [`decode_outcome`].
+    Encoded(Box<[u8]>),
+    /// A large outcome, with its encoded length. It shares the values that were read with the store and with other
+    /// outcomes, so reading one value many times costs its memory once.
+    Shared(Box<Applied>, usize),
+}
+
+impl StoredOutcome {
+    pub(super) fn of(outcome: &Applied) -> StoredOutcome {
+        let encoded = encode_outcome(outcome);
+        // A transaction's list of results is larger in memory than encoded, so only values make sharing worthwhile.
+        if outcome.read_bytes() > SHARED_BYTES_MIN.max(encoded.len() / 10 * 9) {
+            return StoredOutcome::Shared(Box::new(outcome.clone()), encoded.len());
+        }
+        StoredOutcome::Encoded(encoded)
+    }
+
+    pub(super) fn encoded(&self) -> Cow<'_, [u8]> {
+        match self {
+            StoredOutcome::Encoded(bytes) => Cow::Borrowed(bytes),
+            StoredOutcome::Shared(outcome, _) => Cow::Owned(encode_outcome(outcome).into()),
+        }
+    }
+
+    pub(super) fn encoded_len(&self) -> usize {
+        match self {
+            StoredOutcome::Encoded(bytes) => bytes.len(),
+            StoredOutcome::Shared(_, len) => *len,
+        }
+    }
+}
+
+impl PartialEq for StoredOutcome {
+    fn eq(&self, other: &StoredOutcome) -> bool {
+        self.encoded() == other.encoded()
+    }
 }
 
 impl Record {
     /// The record's size in a snapshot, in bytes.
     fn bytes(&self) -> u64 {
-        (RECORD_HEADER_BYTES + self.key.len() + self.outcome.len()) as u64
+        (RECORD_HEADER_BYTES + self.key.len() + self.outcome.encoded_len()) as u64
     }
 }
 
@@ -111,7 +154,7 @@ pub(super) fn fingerprint(command: &mut Command) -> u64 {
 }
 
 /// Encodes an outcome as MessagePack.
-pub(super) fn encode_outcome(outcome: &Applied) -> Box<[u8]> {
+fn encode_outcome(outcome: &Applied) -> Box<[u8]> {
     let bytes = rmp_serde::to_vec(outcome).expect("encoding into memory cannot fail");
     assert!(bytes.len() <= IDEMPOTENT_OUTCOME_BYTES_MAX, "longer outcomes were refused earlier");
     bytes.into()

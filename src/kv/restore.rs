@@ -8,7 +8,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::kv::command::ensure;
-use crate::kv::idempotency::{RECORD_HEADER_BYTES, Record, decode_outcome};
+use crate::kv::idempotency::{RECORD_HEADER_BYTES, Record, StoredOutcome, decode_outcome};
 use crate::kv::items::{ITEM_HEADER_BYTES, Item};
 use crate::kv::session::{Sessions, WriteId};
 use crate::kv::snapshot::{
@@ -273,7 +273,13 @@ impl Restore {
         let is_valid = time >= last_time && time <= header.logical_time && !is_too_old;
         ensure(is_valid, broken("has an invalid time"))?;
         ensure(decode_outcome(outcome).is_some(), broken("has an invalid outcome"))?;
-        Ok(Record { key: key.into(), fingerprint, time, revision, outcome: outcome.into() })
+        Ok(Record {
+            key: key.into(),
+            fingerprint,
+            time,
+            revision,
+            outcome: StoredOutcome::Encoded(outcome.into()),
+        })
     }
 
     fn read_item(

@@ -107,18 +107,18 @@ fn encode_numbers(numbers: [u64; 3], out: &mut Vec<u8>) {
 pub(super) fn encode_record(record: &Record, out: &mut Vec<u8>) {
     encode_numbers([record.revision.0, record.time.0, record.fingerprint], out);
     out.push(u8::try_from(record.key.len()).expect("idempotency keys are short enough"));
-    let outcome_len = u32::try_from(record.outcome.len()).expect("outcomes are short enough");
+    let outcome_len = u32::try_from(record.outcome.encoded_len()).expect("outcomes are short enough");
     out.extend_from_slice(&outcome_len.to_le_bytes());
     out.extend_from_slice(record.key.as_bytes());
-    out.extend_from_slice(&record.outcome);
+    out.extend_from_slice(&record.outcome.encoded());
 }
 
 /// Adds a record to the hash. Records must be added in log order.
 pub(super) fn hash_record(hash: &mut StateHash, record: &Record) {
-    let lengths = record.key.len() as u64 | (record.outcome.len() as u64) << 32;
+    let lengths = record.key.len() as u64 | (record.outcome.encoded_len() as u64) << 32;
     hash.numbers([record.revision.0, record.time.0, record.fingerprint, lengths]);
     hash.bytes(record.key.as_bytes());
-    hash.bytes(&record.outcome);
+    hash.bytes(&record.outcome.encoded());
 }
 
 /// An item's revision, its expiry time, and its three lengths packed into one number.

@@ -79,8 +79,9 @@ pub const PAGE_KEYS_MAX: usize = 10_000;
 /// Most bytes in one page of a listing: keys, values if requested, and [`LISTED_OVERHEAD_BYTES`] for each key. A page
 /// should take about as long as a disk sync. It always has at least one key, and 1,000 keys of 100 bytes fit.
 pub const PAGE_BYTES_MAX: usize = 160 << 10;
-/// Most bytes of a range that must be read at one revision, counted as for a page. The largest value fits twice.
-pub const WHOLE_RANGE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+/// Most bytes of a range that must be read at one revision, counted as for a page, and of its response. The largest
+/// value fits, and the response is no larger than the reserve of memory.
+pub const WHOLE_RANGE_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
 /// Estimated bytes of metadata for each listed key.
 pub const LISTED_OVERHEAD_BYTES: usize = 64;
 /// Default of `history_size`: bytes of past changes that a node keeps for watches.

@@ -15,23 +15,16 @@ use crate::server::system_memory::SystemMemory;
 use crate::util::time::Millis;
 
 /// Bytes of the limit that are not available for data, plus a sixteenth of it, but at most half in total. The reserve covers
-/// the program, requests in progress, stored outcomes, and a history of the default size.
+/// the program, requests in progress, stored outcomes, and the history.
 const RESERVE_BYTES: u64 = 24 << 20;
-/// The history may use one in this many bytes of the limit.
-const HISTORY_SHARE: u64 = 8;
 /// Milliseconds between two looks at the limits of the system, which can change at any time.
 const SYSTEM_PAUSE_MS: u64 = 5_000;
 
-/// The size of the history: `history_size`, but no more than its share of the limit. Deleting keys does not shrink it.
+/// The size of the history: `history_size`, as far as the reserve covers it. Deleting keys does not shrink it.
 pub(super) fn history_bytes(limits: &LimitSettings) -> usize {
-    let share = limits.memory_bytes_max.and_then(|bytes| usize::try_from(bytes / HISTORY_SHARE).ok());
-    limits.history_bytes.min(share.unwrap_or(usize::MAX))
-}
-
-/// The part of `limit` that keys and values may use.
-fn data_bytes_max(limit: u64, history_bytes: usize) -> u64 {
-    let large_history = history_bytes.saturating_sub(HISTORY_BYTES_DEFAULT) as u64;
-    limit - (RESERVE_BYTES + limit / 16 + large_history).min(limit / 2)
+    let Some(limit) = limits.memory_bytes_max else { return limits.history_bytes };
+    let share = (limit / 8).min(HISTORY_BYTES_DEFAULT as u64 + limit / 16);
+    limits.history_bytes.min(usize::try_from(share).unwrap_or(usize::MAX))
 }
 
 /// Decides when to trim and measure the memory.
@@ -43,8 +36,6 @@ pub(super) struct Memory {
     /// The lowest limit of the system, and when to read it again.
     system_limit: u64,
     system_due_at: Millis,
-    /// The size of the history, which is fixed at the start.
-    history_bytes: usize,
     due_at: Millis,
     /// The earliest time at which a large deletion can cause an extra trim.
     early_trim_at: Millis,
@@ -54,18 +45,15 @@ pub(super) struct Memory {
 
 impl Memory {
     pub(super) fn new(settings: LimitSettings, system: SystemMemory) -> Memory {
-        let mut memory = Memory {
+        let memory = Memory {
             settings,
             system_limit: system.limit(),
             system,
             system_due_at: Millis(SYSTEM_PAUSE_MS),
-            history_bytes: 0,
             due_at: Millis(0),
             early_trim_at: Millis(0),
             held_max: 0,
         };
-        memory.history_bytes =
-            history_bytes(&LimitSettings { memory_bytes_max: Some(memory.limit()), ..settings });
         memory.warn_of_setting();
         memory
     }
@@ -96,8 +84,10 @@ impl Memory {
         }
     }
 
+    /// The part of the limit that keys and values may use.
     fn data_bytes_max(&self) -> u64 {
-        let bytes = data_bytes_max(self.limit(), self.history_bytes);
+        let limit = self.limit();
+        let bytes = limit - (RESERVE_BYTES + limit / 16).min(limit / 2);
         match self.settings.memory_bytes_max {
             Some(setting) if setting <= self.system_limit => bytes,
             // The system needs memory, too.
@@ -198,8 +188,15 @@ mod tests {
     }
 
     #[test]
-    fn a_large_history_is_taken_from_the_data() {
-        assert_eq!(data_bytes_max(256 * MIB, 32 << 20), 192 * MIB);
+    fn the_history_fits_in_the_reserve() {
+        for (limit, history) in [(32, 4), (256, 24)] {
+            let limits = LimitSettings {
+                memory_bytes_max: Some(limit * MIB),
+                history_bytes: 1 << 30,
+                ..LimitSettings::default()
+            };
+            assert_eq!(history_bytes(&limits), history << 20);
+        }
     }
 
     #[test]

@@ -25,6 +25,7 @@ fn play(client: &mut Client, base: &str, rows: &[Row<'_>]) {
 }
 
 const ANN: &str = r#"{"ID":"a","Who":"ann@pc"}"#;
+const GO: &str = "User-Agent: Go-http-client/1.1\r\n";
 const BOB: &str = r#"{"ID":"b","Who":"bob@pc"}"#;
 
 #[test]
@@ -89,12 +90,13 @@ fn no_way_of_locking_touches_the_state() {
                 (lock, BOB, 200, ""),
                 (unlock, r#"{"ID":"a","Who":""}"#, 409, BOB),
                 (unlock, r#"{"ID":""}"#, 400, "bad-lock"),
+                (unlock, r#"{"ID":1}"#, 400, "bad-lock"),
+                (lock, r#"{"ID":"c","Who":null}"#, 400, "bad-lock"),
             ];
             play(&mut client, "/v1/terraform/", &rows);
-            // `force-unlock` without an ID: of Terraform, and then of OpenTofu 1.9 when no lock is held.
+            // `force-unlock` without an ID: of OpenTofu 1.9, and of Terraform when no lock is held.
             let (method, name) = unlock.split_once(' ').unwrap();
-            for header in ["Content-MD5: 1B2M2Y8AsgTpgAmY7PhCfg==\r\n", "User-Agent: Go-http-client/1.1\r\n"]
-            {
+            for header in [GO, "Content-MD5: 1B2M2Y8AsgTpgAmY7PhCfg==\r\n"] {
                 assert_eq!(client.tell(method, &format!("/v1/terraform/{name}"), header, "").status, 200);
             }
             let keys = client.tell("GET", "/v1/storage/keys", "", "");
@@ -102,6 +104,31 @@ fn no_way_of_locking_touches_the_state() {
             assert_eq!(client.tell("GET", "/v1/terraform/home", "", "").text(), "[1]");
         }
     }
+}
+
+#[test]
+fn a_go_program_is_told_how_to_delete_a_state() {
+    let mut client = Client::new();
+    client.tell("PUT", "/v1/terraform/home", "", "[0]");
+    assert_eq!(client.tell("DELETE", "/v1/terraform/home", GO, "").problem(), (409, "lock-not-held".into()));
+    assert_eq!(client.tell("GET", "/v1/terraform/home", "", "").status, 200);
+    assert_eq!(client.tell("DELETE", "/v1/terraform/home?ID=", GO, "").status, 200);
+    assert_eq!(client.tell("GET", "/v1/terraform/home", "", "").status, 204);
+}
+
+#[test]
+fn what_was_left_at_the_address_of_a_lock_does_no_harm() {
+    let rows = [
+        // An earlier release stored the lock of an interrupted run as a state.
+        ("PUT /v1/storage/key/terraform/home/lock/state", BOB, 200, ""),
+        ("POST /v1/terraform/home/lock", ANN, 200, ""),
+        ("POST /v1/terraform/home?ID=a", "[1]", 200, ""),
+        // A save without a lock makes the address a state, but the holder can still release its lock.
+        ("POST /v1/terraform/home/lock", "[2]", 200, ""),
+        ("DELETE /v1/terraform/home/lock", ANN, 200, ""),
+        ("LOCK /v1/terraform/home", BOB, 200, ""),
+    ];
+    play(&mut Client::new(), "", &rows);
 }
 
 #[test]
@@ -206,6 +233,16 @@ fn patroni_elects_a_leader() {
         ("GET /version", "{}", 404, "write etcd: instead of etcd3:"),
     ];
     play(&mut client, "", &rows);
+}
+
+/// Control characters take six times their size in JSON.
+#[test]
+fn patronis_directory_is_bounded_by_the_size_of_the_response() {
+    let mut client = Client::new();
+    for number in 0..15 {
+        client.tell("PUT", &format!("/v1/storage/key/d/{number}"), "", &"\0".repeat(VALUE_BYTES_MAX));
+    }
+    assert_eq!(client.tell("GET", "/v2/keys/d/?recursive=true", "", "").status, 413);
 }
 
 #[test]

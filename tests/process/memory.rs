@@ -42,10 +42,7 @@ fn no_voter_goes_past_its_limit() {
         |number: usize| clients[number % 3].ask("PUT", &format!("/v1/storage/key/k{number}"), &[], &VALUE);
     let taken = (0..700).take_while(|number| put(*number).status == 200).count();
     assert!((200..450).contains(&taken), "{taken} values were taken");
-    // The bound moves a little with each measurement.
-    let refusals: Vec<_> = (1_000..1_300).map(&mut put).filter(|answer| answer.status != 200).collect();
-    assert!(refusals.len() > 100, "{} were refused", refusals.len());
-    for refusal in refusals {
+    for refusal in (1_000..1_100).map(&mut put) {
         assert!(refusal.status == 507 && refusal.text().contains("memory_max"), "{refusal:?}");
     }
     assert!((0..3).any(|node| cluster.node(node).log_since(0).contains("has reached its memory limit")));
@@ -60,4 +57,25 @@ fn no_voter_goes_past_its_limit() {
     assert_eq!(get(&mut clients[0], "/v1/storage/key/k1").body, VALUE);
     assert_eq!(clients[1].ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
     wait_until("free memory", || clients[2].ask("PUT", "/v1/storage/key/new", &[], &VALUE).status == 200);
+}
+
+/// Each transaction has an idempotency key, so the cluster keeps its outcome with the value that it has read.
+#[test]
+fn stored_outcomes_take_no_memory_from_the_keys() {
+    let mut cluster = Cluster::start(1);
+    cluster.node(0).kill();
+    change_config(&mut cluster, 0, "[limits]\n", "[limits]\nmemory_max = '32MiB'\n");
+    cluster.start_node(0);
+    let mut client = cluster.client(0);
+    assert_eq!(client.ask("PUT", "/v1/storage/key/document", &[], &[b'x'; 200_000]).status, 200);
+    for number in 0..100 {
+        let headers = [("Idempotency-Key", &*number.to_string())];
+        let body = br#"{"then":[{"get":"document"},{"add":"n","by":1}]}"#;
+        assert_eq!(client.ask("POST", "/v1/storage/txn", &headers, body).status, 200);
+    }
+
+    let is_taken =
+        |number: &usize| client.ask("PUT", &format!("/v1/storage/key/k{number}"), &[], &VALUE).status == 200;
+    assert_eq!((0..200).take_while(is_taken).count(), 165, "16 MiB, less the document");
+    assert!(mebibytes(&mut cluster, 0, "RssAnon:") < 32);
 }

@@ -91,6 +91,8 @@ impl World {
                 }
             }
             Trouble::DiskFull => {
+                // The checks allow for a full disk only in runs that have this fault.
+                self.env.plan.classes = self.env.plan.classes.with(Class::DiskFull);
                 let free = rng.usize(..self.env.plan.segment_bytes);
                 self.nodes[node].is_disk_full = true;
                 self.disks[node].update_faults(|faults| faults.free_bytes = Some(free));

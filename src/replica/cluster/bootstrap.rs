@@ -171,7 +171,7 @@ impl Bootstrap {
 
         if self.config.has_lost_data {
             return Some(String::from(
-                "it held data before, so it founds no cluster, and waits for a node that has one; to found an empty \
+                "it held data before, so it founds no cluster, and waits for the other nodes; to found an empty \
                  cluster, empty its working directory",
             ));
         }

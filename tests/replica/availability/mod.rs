@@ -77,6 +77,7 @@ fn expected(state: &State, caller: Caller, row: &Row) -> Cell {
         Kind::Read => state.cells[2],
         Kind::Change => state.cells[3],
         Kind::Growth => state.cells[4],
+        Kind::Other if state.name == STATES[0].name => Cell::Served,
         Kind::Other => Cell::Either,
     };
     let shows_keys =
@@ -153,6 +154,8 @@ fn check(state: &State, caller: Caller) -> Vec<String> {
     let has_memory = state.cells[4] != Cell::Refused;
     let is_removed = matches!(state.stored_token, StoredToken::Removed | StoredToken::RemovalMissed);
     let healthy = State {
+        // If the leader is in trouble, the next node may know none for a moment.
+        name: if troubled == leader { state.name } else { STATES[0].name },
         cells: if has_memory { STATES[0].cells } else { state.cells },
         stored_token: if is_removed { StoredToken::Removed } else { StoredToken::Known },
         ..STATES[0]
