@@ -14,7 +14,8 @@ usage() {
 Usage: scripts/check.sh [OPTIONS] [STAGE...]
 
 Runs all tests, and lists those that fail at the end. A tier, or a list of stages, runs those checks instead.
-If this machine cannot run a check, a tier or the default run skips it with a warning. A stage that you name fails instead.
+If this machine cannot run a check, a tier or the default run skips it with a warning. A stage that you name fails
+instead, except "tests".
 
 Tiers. Each includes the ones above it:
   --quick       while editing
@@ -489,7 +490,8 @@ while (($# > 0)); do
             exit 2
         fi
         stages+=("$1")
-        strict=1
+        # Most tests run for any user, so the few that need root are no reason to fail.
+        [[ $1 == tests ]] || strict=1
         ;;
     esac
     shift
