@@ -200,6 +200,8 @@ fn save<R: BufRead>(
         Ok((path, snapshot.keys.unwrap_or_default()))
     });
 
+    // A signal must not interrupt the overwriting of an old backup. After a failure, the command ends by itself.
+    signals.end_at_once(false);
     // After the rename, a file of this name belongs to another run, and must not be removed.
     signals.forget_temp();
     // On a file system without locks, a second run takes the name over.
@@ -211,15 +213,26 @@ fn save<R: BufRead>(
         let _ = fs::remove_file(temp);
     })?;
 
-    // A failed overwrite may have damaged the old backup, so the new one stays.
-    replace(temp, &path).map_err(|error| {
-        let mut failure = Failure::cannot_write(&path, &error);
-        if has_name(&file, temp) {
-            failure.reason += &format!("; the complete backup is in {}: move it yourself", temp.display());
-        }
-        failure
-    })?;
+    put_in_place(&file, temp, &path)?;
+    signals.end_at_once(true);
     Ok((path, keys))
+}
+
+/// Makes the complete `file`, which is open at `temp`, the backup at `path`.
+fn put_in_place(file: &File, temp: &Path, path: &Path) -> Result<(), Failure> {
+    let Err(error) = replace(temp, path) else { return Ok(()) };
+    let mut failure = Failure::cannot_write(path, &error.cause);
+    if !has_name(file, temp) {
+        return Err(failure);
+    }
+
+    if error.is_target_touched {
+        failure.reason += &format!("; the complete backup is in {}: move it yourself", temp.display());
+    } else {
+        failure.reason += "; older backups are unchanged";
+        let _ = fs::remove_file(temp);
+    }
+    Err(failure)
 }
 
 /// Copies the snapshot line by line, and verifies it. Escapes would break the checksum, so only a terminal gets them.

@@ -124,7 +124,7 @@ impl PendingFile {
         self.is_kept = true;
         let put_in_place = if self.must_overwrite { overwrite } else { replace };
         put_in_place(&self.path, &self.target).map_err(|error| {
-            let reason = Failure::cannot_write(&self.name, &error).reason;
+            let reason = Failure::cannot_write(&self.name, &error.cause).reason;
             self.keep(&reason)
         })
     }

@@ -160,12 +160,12 @@ fn replace_private(path: &Path, text: &[u8]) -> io::Result<()> {
     };
 
     // Leave no second copy of the secrets, unless a failed overwrite has made it the only one.
-    let is_unchanged =
-        |now: fs::Metadata| now.len() == old.len() && now.modified().ok() == old.modified().ok();
-    if replaced.is_err() && fs::metadata(&path).is_ok_and(is_unchanged) {
-        let _ = fs::remove_file(&temporary);
-    }
-    replaced
+    replaced.map_err(|error| {
+        if !error.is_target_touched {
+            let _ = fs::remove_file(&temporary);
+        }
+        error.cause
+    })
 }
 
 #[cfg(test)]

@@ -4,9 +4,11 @@
 //! permissions and no syncs, and may show every file with the same owner. So a missing feature is never an error here.
 
 use std::fs::{self, File, Metadata, TryLockError};
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, Mode, fallocate};
 
 /// Largest file of settings, secrets, certificates or credentials, in bytes. A larger one was named by mistake.
 pub const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
@@ -71,15 +73,34 @@ pub fn inherit_permissions(file: &File, old: &Metadata) -> io::Result<()> {
     Ok(())
 }
 
+/// Why a complete file did not take the place of another.
+#[derive(Debug)]
+pub struct ReplaceError {
+    /// The error of the system.
+    pub cause: io::Error,
+    /// The old content may be lost, so the caller must keep the new file.
+    pub is_target_touched: bool,
+}
+
+impl ReplaceError {
+    fn untouched(cause: io::Error) -> ReplaceError {
+        ReplaceError { cause, is_target_touched: false }
+    }
+
+    fn touched(cause: io::Error) -> ReplaceError {
+        ReplaceError { cause, is_target_touched: true }
+    }
+}
+
 /// Gives the complete file `from` the name `to`, durably.
 ///
 /// Some shares cannot rename onto an existing file, and a file that is mounted into a container cannot be replaced. Then
-/// this falls back to [`overwrite`], unless that would show the content to another user.
+/// this falls back to [`overwrite`].
 ///
 /// # Errors
 /// The file cannot be put there. `from` is unchanged, unless only the last sync has failed.
-pub fn replace(from: &Path, to: &Path) -> io::Result<()> {
-    let Err(error) = fs::rename(from, to) else { return sync_name(to) };
+pub fn replace(from: &Path, to: &Path) -> Result<(), ReplaceError> {
+    let Err(error) = fs::rename(from, to) else { return sync_name(to).map_err(ReplaceError::touched) };
 
     // Overwriting on a disk that is full or broken could destroy the old content.
     let is_refused = is_unsupported(&error)
@@ -87,24 +108,60 @@ pub fn replace(from: &Path, to: &Path) -> io::Result<()> {
             error.kind(),
             ErrorKind::AlreadyExists | ErrorKind::ResourceBusy | ErrorKind::CrossesDevices
         );
-    let has_same_owner = match (from.metadata(), to.symlink_metadata()) {
-        (Ok(new), Ok(old)) => old.is_file() && new.uid() == old.uid(),
-        _ => false,
+    let (Ok(new), Ok(old)) = (from.metadata(), to.symlink_metadata()) else {
+        return Err(ReplaceError::untouched(error));
     };
-    if is_refused && has_same_owner { overwrite(from, to) } else { Err(error) }
+    if !is_refused || !old.is_file() {
+        return Err(ReplaceError::untouched(error));
+    }
+
+    // In a directory such as /tmp, any user could have created the file to read the content.
+    let is_sticky = |directory: Metadata| Mode::from_raw_mode(directory.mode()).contains(Mode::SVTX);
+    if new.uid() != old.uid() && directory_of(to).metadata().is_ok_and(is_sticky) {
+        let problem = "it belongs to another user, in a shared directory; name another file";
+        return Err(ReplaceError::untouched(io::Error::other(problem)));
+    }
+    overwrite(from, to)
 }
 
 /// Copies `from` into the existing file `to`, which keeps its owner and permissions, and removes `from`. That is not atomic,
-/// so `from` stays until the copy is durable.
+/// so the space is reserved first, and `from` stays until the copy is durable.
 ///
 /// # Errors
 /// A file cannot be read or written.
-pub fn overwrite(from: &Path, to: &Path) -> io::Result<()> {
-    let mut source = File::open(from)?;
-    let mut target = File::options().write(true).truncate(true).open(to)?;
-    io::copy(&mut source, &mut target)?;
-    sync(&target)?;
-    fs::remove_file(from)
+pub fn overwrite(from: &Path, to: &Path) -> Result<(), ReplaceError> {
+    let mut source = File::open(from).map_err(ReplaceError::untouched)?;
+    let mut target = File::options().write(true).open(to).map_err(ReplaceError::untouched)?;
+    let old_bytes = target.metadata().map_err(ReplaceError::untouched)?.len();
+    let new_bytes = source.metadata().map_err(ReplaceError::untouched)?.len();
+
+    if let Err(cause) = reserve(&mut target, old_bytes, new_bytes) {
+        // This frees the part that was reserved.
+        let _ = target.set_len(old_bytes);
+        let is_target_touched = !target.metadata().is_ok_and(|now| now.len() == old_bytes);
+        return Err(ReplaceError { cause, is_target_touched });
+    }
+
+    io::copy(&mut source, &mut target).map_err(ReplaceError::touched)?;
+    if new_bytes < old_bytes {
+        target.set_len(new_bytes).map_err(ReplaceError::touched)?;
+    }
+    sync(&target).map_err(ReplaceError::touched)?;
+    fs::remove_file(from).map_err(ReplaceError::touched)
+}
+
+/// Reserves the space that a file needs to grow from `old_bytes` to `new_bytes`. Its first `old_bytes` stay as they are.
+fn reserve(file: &mut File, old_bytes: u64, new_bytes: u64) -> io::Result<()> {
+    match fallocate(&*file, FallocateFlags::KEEP_SIZE, 0, new_bytes).map_err(io::Error::from) {
+        Err(error) if is_unsupported(&error) => {}
+        result => return result,
+    }
+
+    // Written bytes take the space on such a file system. A share may report a full disk only at the sync.
+    file.seek(SeekFrom::Start(old_bytes))?;
+    io::copy(&mut io::repeat(0).take(new_bytes.saturating_sub(old_bytes)), file)?;
+    sync(file)?;
+    file.rewind()
 }
 
 /// Makes the content of a file durable, where the file system can.
@@ -124,11 +181,14 @@ pub fn sync(file: &File) -> io::Result<()> {
 /// The sync fails. A directory that is unreadable or does not support syncing is not an error, because the file itself is
 /// complete.
 pub fn sync_name(path: &Path) -> io::Result<()> {
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    match File::open(directory).and_then(|directory| directory.sync_all()) {
+    match File::open(directory_of(path)).and_then(|directory| directory.sync_all()) {
         Err(error) if is_unsupported(&error) => Ok(()),
         result => result,
     }
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Whether this is one of the errors by which file systems say that they lack a feature.

@@ -8,11 +8,12 @@ use std::process::Command;
 use crate::program::{outcome, read, write};
 use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions, report};
-use support::disks::file_names;
+use support::disks::{file_names, put};
 use support::node_process::NodeProcess;
 
-/// No permissions, owners, locks or syncs.
-const LACKS: [&str; 3] = ["fchmod,fchown:error=EPERM", "flock:error=ENOLCK", "fsync:error=EOPNOTSUPP"];
+/// No permissions, owners, locks, syncs or reserved space.
+const LACKS: [&str; 3] =
+    ["fchmod,fchown:error=EPERM", "flock:error=ENOLCK", "fsync,fallocate:error=EOPNOTSUPP"];
 /// No renaming onto a file that exists.
 const NO_RENAME: &str = "/^rename:error=EEXIST";
 const NOBODY: u32 = 65_534;
@@ -94,4 +95,62 @@ fn the_leftover_of_a_mapped_owner_is_replaced_and_not_written_to() {
     run(&cluster, &[], "backup share/saved");
     assert_eq!(file_names(&cluster.directory().join("share")), ["saved"]);
     assert_eq!(std::io::read_to_string(reader).expect("it is open"), "half");
+}
+
+/// Mounts 64 KiB of another user on `share`, with the old backup `share/saved`. `backup` runs without the powers of root, behind
+/// the words that it is given.
+const SMALL_SHARE: &str = r#"
+    mkdir share temp && mount -t tmpfs -o size=64k,uid=65534,mode=755 none share && echo old >share/saved || exit 9
+    backup() { TMPDIR=temp "$@" setpriv --bounding-set=-all --inh-caps=-all "$0" backup share/saved --timeout 4m; }
+"#;
+
+/// Runs the script after [`SMALL_SHARE`], for a node with one value. Returns standard output and standard error.
+fn run_on_small_share(value_bytes: usize, script: &str) -> Option<(String, String)> {
+    if !can_run("a backup on a small share") {
+        return None;
+    }
+    if !Command::new("unshare").args(["-m", "true"]).status().is_ok_and(|status| status.success()) {
+        report("\n!!!! SKIPPED a backup on a small share: it needs a mount namespace !!!!\n");
+        return None;
+    }
+    let cluster = Cluster::start(1);
+    assert_eq!(put(&mut cluster.client(0), "a", "v".repeat(value_bytes).as_str()).status, 200);
+
+    let mut command = Command::new("unshare");
+    command.args(["-m", "sh", "-c", &format!("{SMALL_SHARE}{script}")]).arg(NodeProcess::program());
+    command.current_dir(cluster.directory()).env("KEVA_ENDPOINT", cluster.client_address(0).to_string());
+    let (_, output, errors) = outcome(command.env_remove("KEVA_ACCESS_FILE"));
+
+    assert_eq!(file_names(&cluster.directory().join("temp")), [""; 0], "{errors}");
+    Some((output, errors))
+}
+
+#[test]
+fn a_backup_that_does_not_fit_leaves_the_old_one() {
+    let script = "backup; backup strace -f -o /dev/null --inject=fallocate:error=EOPNOTSUPP; cat share/saved";
+    let Some((output, errors)) = run_on_small_share(100 << 10, script) else { return };
+    assert!(output == "old\n", "{errors}");
+    assert_eq!(errors.matches("older backups are unchanged").count(), 2, "{errors}");
+}
+
+#[test]
+fn a_signal_waits_until_a_longer_backup_is_overwritten() {
+    let script = "seq 5000 >share/saved
+        backup strace -f -o /dev/null --inject=copy_file_range,sendfile:error=EINVAL:signal=TERM:delay_exit=200000 >/dev/null
+        \"$0\" restore --merge share/saved";
+    let Some((output, errors)) = run_on_small_share(1, script) else { return };
+    assert_eq!(output, "1\n", "{errors}");
+}
+
+#[test]
+fn a_writable_file_of_another_user_is_overwritten_unless_its_directory_is_sticky() {
+    let script = "chown 65533 share/saved; chmod 666 share/saved
+        chmod +t share; backup; cat share/saved
+        chmod -t share; backup";
+    let Some((output, errors)) = run_on_small_share(1, script) else { return };
+    assert_eq!(output, "old\n1\n", "{errors}");
+    assert!(
+        errors.contains("belongs to another user") && errors.contains("other users can read"),
+        "{errors}"
+    );
 }
