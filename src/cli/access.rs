@@ -224,6 +224,9 @@ impl Add {
             if name != ROOT && known.is_some_and(|it| (&it.read, &it.write) != (read, write)) {
                 client.execute(&request(&token))?;
             }
+            if credentials.secrets.is_empty() && !pins.is_empty() && self.rights.is_empty() {
+                warn_of_copied_pins(&path);
+            }
             AccessFile { token, pins }.write(&path, old.is_some()).map_err(Failure::failed)?;
             "kept"
         } else {
@@ -297,6 +300,15 @@ impl Add {
             ))),
         }
     }
+}
+
+/// A run that changes neither the token nor its rights is meant to update the pins, and only the secret has the newest.
+fn warn_of_copied_pins(path: &Path) {
+    warn(&format!(
+        "without the secret, {} gets only the pinned keys of the access file in use. To update it for a new secret, add \
+         --secret-file keva.secret",
+        path.display()
+    ));
 }
 
 /// The URL path of a token. Tokens are named by the same rule as nodes.

@@ -36,7 +36,7 @@ impl AccessFile {
         write_private(path, &self.content_for(path), replace, "name another file, or remove it first")
     }
 
-    /// The content for the file at `path`. If that is an access file already, only its token and its pins change.
+    /// The content for the file at `path`. If that is an access file already, the user's lines stay.
     #[must_use]
     pub fn content_for(&self, path: &Path) -> Vec<u8> {
         let bytes = read_text(path).unwrap_or_default();
@@ -77,12 +77,19 @@ impl AccessFile {
             updated.extend(replacement.as_ref().map_or(line, String::as_bytes));
         }
 
+        let mut added = String::new();
         if old.pins.is_empty() && !self.pins.is_empty() {
-            if !updated.ends_with(b"\n") {
-                updated.push(b'\n');
-            }
-            updated.extend((self.pins_line() + INSECURE).bytes());
+            added.extend([&self.pins_line(), INSECURE]);
         }
+        // The old token may have been replaced because curl had sent it unencrypted.
+        if self.token != old.token && !self.pins.is_empty() && !has_default_protocol(bytes) {
+            added.push_str(HTTPS_BY_DEFAULT);
+        }
+
+        if !added.is_empty() && !updated.ends_with(b"\n") {
+            updated.push(b'\n');
+        }
+        updated.extend(added.bytes());
         updated
     }
 
@@ -152,6 +159,12 @@ fn read_text(path: &Path) -> std::io::Result<Vec<u8>> {
     Ok(decoded.unwrap_or(bytes))
 }
 
+/// Whether the file tells curl which protocol to use for an address without a scheme.
+fn has_default_protocol(bytes: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(bytes);
+    text.lines().any(|line| line.trim_start().trim_start_matches('-').starts_with("proto-default"))
+}
+
 /// The line with `new` instead of `old`. If the line has `old` in an escaped or encoded form, or more than once: `fallback`.
 fn substitute(line: &str, old: &str, new: &str, fallback: String) -> String {
     if line.matches(old).count() == 1 { line.replace(old, new) } else { fallback }
@@ -198,7 +211,9 @@ mod tests {
         assert_eq!(update(&old, &old, &text), text);
 
         let new = AccessFile { token: Token::random(), pins: vec![new_pin] };
-        assert_eq!(update(&new, &old, &text), edited(new.token.as_str(), new_pin));
+        let replaced = update(&new, &old, &text);
+        assert_eq!(replaced, edited(new.token.as_str(), new_pin) + "\nproto-default = https\n");
+        assert_eq!(update(&old, &new, &replaced), format!("{text}\nproto-default = https\n"));
 
         let unpinned = AccessFile { pins: Vec::new(), ..old.clone() };
         let without_pins = update(&unpinned, &old, &text);

@@ -127,7 +127,8 @@ fn explain(error: io::Error, pins: &[Pin]) -> io::Error {
     let advice = match reason {
         Some(Error::InvalidCertificate(reason)) => match reason {
             _ if !pins.is_empty() => {
-                "its key differs from the access file or the secret; see keva help security"
+                "its key differs from the access file or the secret; if the secret was rotated, update the file with keva access \
+                 add NAME FILE --secret-file keva.secret. See keva help security"
             }
             NotValidForNameContext { .. } => "name the node in --endpoint as its certificate does",
             ExpiredContext { .. } => "give the node a new certificate, or correct this host's clock",
@@ -372,6 +373,7 @@ mod tests {
             (Error::InvalidCertificate(wrong_name), &[][..], "name the node in --endpoint"),
             (Error::InvalidCertificate(CertificateError::UnknownIssuer), &[], "give --access-file"),
             (CertificateError::ApplicationVerificationFailure.into(), &pins, "differs from the access file"),
+            (CertificateError::ApplicationVerificationFailure.into(), &pins, "add NAME FILE --secret-file"),
             (Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType), &[], "speak http:// only"),
         ] {
             let said = explain(io::Error::other(error), pins).to_string();

@@ -70,7 +70,8 @@ fn an_edited_file_is_read_as_curl_reads_it_and_keeps_its_lines() {
         succeed(&cluster, "access add web --replace");
         let new = AccessFile::read(&path).expect("keva wrote it");
         assert_ne!(new.token, old.token);
-        assert_eq!(std::fs::read(&path).expect("it exists"), content(&new), "{line}");
+        let expected = [&content(&new)[..], b"proto-default = https\n"].concat();
+        assert_eq!(std::fs::read(&path).expect("it exists"), expected, "{line}");
     }
 }
 
@@ -120,4 +121,22 @@ fn keva_access_waits_while_a_founding_goes_on() {
     let (code, output, errors) =
         outcome(keva(scratch.path()).args(["access", "list", "--timeout", "5s", "--endpoint", &endpoint]));
     assert!(code == 0 && output.starts_with("NAME"), "{errors}");
+}
+
+#[test]
+fn an_update_without_the_secret_says_that_it_adds_no_new_key() {
+    let cluster = start();
+    succeed(&cluster, "access add root");
+    assert_eq!(outcome(keva(cluster.directory()).args(["secret", "--rotate", "keva.secret"])).0, 0);
+    let pins =
+        || AccessFile::read(&cluster.directory().join("web.access")).expect("keva wrote it").pins.len();
+
+    let mut command = keva(cluster.directory());
+    command.args(["access", "add", "web", "--timeout", "4m"]).env("KEVA_ACCESS_FILE", "root.access");
+    let (code, _, errors) = outcome(command.env("KEVA_ENDPOINT", cluster.client_address(0).to_string()));
+    assert!(code == 0 && errors.contains("add --secret-file keva.secret"), "{errors}");
+    assert_eq!(pins(), 1);
+
+    let (code, _, errors) = outcome(command.args(["--secret-file", "keva.secret"]));
+    assert_eq!((code, errors.as_str(), pins()), (0, "", 2));
 }
