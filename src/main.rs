@@ -175,13 +175,14 @@ fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
     let directory = DataDir::open_to_read(path).map_err(Failure::usage)?;
     let (text, tokens) = if is_confirmed {
         drop(directory);
-        make_new_cluster(path)?
+        let (text, tokens) = make_new_cluster(path)?;
+        (text, Some(tokens))
     } else {
         describe_remaining_data(directory)?
     };
 
     let printed = writeln!(std::io::stdout(), "{text}").map_err(Failure::failed);
-    keva::cli::warn_of_recovered_tokens(&tokens);
+    keva::cli::warn_of_recovered_tokens(tokens.as_deref());
     printed
 }
 
@@ -205,8 +206,8 @@ fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
     Ok((text, tokens))
 }
 
-/// Like [`make_new_cluster`], but changes nothing.
-fn describe_remaining_data(directory: DataDir) -> Result<(String, Vec<String>), Failure> {
+/// Like [`make_new_cluster`], but changes nothing. There are no names if the tokens cannot be read.
+fn describe_remaining_data(directory: DataDir) -> Result<(String, Option<Vec<String>>), Failure> {
     let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
     let opened = LogStorage::open_without_repair(dry_run, Rng::new(random_seed()));
     let (storage, _) = opened.map_err(Failure::usage)?;
@@ -226,7 +227,7 @@ fn describe_remaining_data(directory: DataDir) -> Result<(String, Vec<String>), 
     );
 
     // The operator needs the term and the entry even if the keys cannot be read.
-    let tokens = read_state(&storage).map(|state| token_names(&state)).unwrap_or_default();
+    let tokens = read_state(&storage).map(|state| token_names(&state)).ok();
     Ok((text, tokens))
 }
 

@@ -29,7 +29,8 @@ Get some keys back, after a look at what would change:
   keva restore --merge --prefix app/ FILE
 
 A cluster without keys gets all keys of the backup. In any other cluster, these are skipped and named: the locks of Terraform, the \
-directory of a running Patroni, and keys with a time to live that exist now.
+directory of a running Patroni, and keys with a time to live that exist now. Other keys with a time to live, such as released \
+locks, are created again and named.
 
 New revisions continue after the revision of the backup, so that clients that compare revisions, such as lock holders, keep working. \
 A running cluster can catch up by at most {GAP_MAX} revisions. If the gap is larger, the keys are written with a warning, and clients \
@@ -99,9 +100,10 @@ impl Restore {
 
         // The revisions may have taken seconds, in which programs may have begun to use a new cluster.
         let in_use = InUse::find(&mut client, &self.prefix).map_err(|reason| unfinished(&reason))?;
-        if in_use.is_some() {
-            warn_of_other_cluster(&mut client, contents.cluster.as_deref());
-        }
+        let may_lack_tokens = match in_use {
+            Some(_) => warn_of_other_cluster(&mut client, contents.cluster.as_deref()),
+            None => true,
+        };
         let mut writer = KeyWriter::new(&mut client, in_use, self.dry_run);
         for line in self.key_lines()? {
             writer.add(line?)?;
@@ -120,8 +122,11 @@ impl Restore {
         }
         if self.tokens {
             saved.store(&mut client)?;
+            saved.report_restored();
+        } else if may_lack_tokens && self.prefix.is_empty() {
+            // The backup's own cluster has newer tokens, and a prefix asks only for some keys.
+            saved.report_not_restored();
         }
-        saved.report(self.tokens);
         print_count(written)
     }
 
@@ -139,7 +144,7 @@ impl Restore {
         let Founded { identity, revision } =
             stopped.found(directory, identity, contents.revision, &saved.tokens, &mut keys)?;
 
-        saved.report(true);
+        saved.report_restored();
         warn(&format!(
             "{} is now the node \"{identity}\", and revisions continue after {revision}. Start this node as usual. Then start \
              the other nodes with empty directories, and they join it",
@@ -217,7 +222,10 @@ impl Restore {
             found.map_err(|reason| if self.merge { unfinished(&reason) } else { reason })?;
         if has_keys && !self.merge {
             let advice = "add --merge to keep them and overwrite those that are also in the backup";
-            return Err(Failure::failed(format!("the cluster has keys already; {advice}")));
+            if !self.dry_run {
+                return Err(Failure::failed(format!("the cluster has keys already; {advice}")));
+            }
+            warn(&format!("dry run: the cluster has keys already; for a real run, {advice}"));
         }
         Ok(revision)
     }
@@ -238,15 +246,16 @@ impl Restore {
     }
 }
 
-/// Warns if the backup is not from this cluster. That may be intended, so it never stops a restore.
-fn warn_of_other_cluster(client: &mut Client, saved: Option<&str>) {
-    let Some(saved) = saved else { return };
+/// Warns if the backup is not from this cluster, and returns whether it did. That may be intended, so it never stops a restore.
+fn warn_of_other_cluster(client: &mut Client, saved: Option<&str>) -> bool {
+    let Some(saved) = saved else { return false };
     let status = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());
-    if let Ok(StatusJson { cluster: Some(own) }) = status
-        && own != saved
-    {
-        warn(&format!("this backup is from another cluster: it names {saved}, and this cluster is {own}"));
+    let Ok(StatusJson { cluster: Some(own) }) = status else { return false };
+    if own == saved {
+        return false;
     }
+    warn(&format!("this backup is from another cluster: it names {saved}, and this cluster is {own}"));
+    true
 }
 
 /// Prints the number of restored keys. Scripts get only the number.

@@ -39,7 +39,8 @@ impl SavedTokens {
                 Request::write("PUT", &format!("/v1/access/{name}"), body.into_bytes()).flag("replace");
             client.execute(&request).map_err(|reason| {
                 Failure::failed(format!(
-                    "the keys were restored, but not the token {name}: {reason}; fix that, then restore with --merge --tokens"
+                    "the keys were restored, but not the token {name}: {reason}; fix that, then run the same command with \
+                     --merge"
                 ))
             })?;
         }
@@ -57,21 +58,28 @@ impl SavedTokens {
         }
     }
 
-    /// Tells the user which tokens the backup has, and what became of them.
-    pub(super) fn report(&self, are_restored: bool) {
-        let names = self.names();
-        match are_restored {
-            _ if names.is_empty() => {}
-            true => warn(&format!(
-                "these tokens are valid again as in the backup: {names}. If you have removed or replaced one since, do that \
-                 again (keva access)"
-            )),
-            false => warn(&format!(
-                "these tokens of the backup were not restored: {names}. To make them valid again, restore with --merge --tokens"
-            )),
+    /// Tells the user which tokens are valid again.
+    pub(super) fn report_restored(&self) {
+        if !self.tokens.is_empty() {
+            warn(&format!(
+                "these tokens are valid again as in the backup: {}. If you have removed or replaced one since, do that \
+                 again (keva access)",
+                self.names()
+            ));
+        }
+    }
+
+    /// Tells the user which tokens a new cluster lacks.
+    pub(super) fn report_not_restored(&self) {
+        if !self.tokens.is_empty() {
+            warn(&format!(
+                "these tokens of the backup were not restored: {}. To make them valid again, run the same command with \
+                 --merge --tokens, which also writes the keys again",
+                self.names()
+            ));
         }
         // Only a stored root token keeps the one from the secret invalid.
-        if !are_restored && self.tokens.iter().any(|token| token.name == ROOT) {
+        if self.tokens.iter().any(|token| token.name == ROOT) {
             warn(
                 "root's token had been replaced, but a new cluster with the same secret accepts the first one again. To \
                  revoke it, run keva access add root --replace --secret-file keva.secret",
@@ -80,8 +88,14 @@ impl SavedTokens {
     }
 }
 
-/// Names the tokens that are valid after `keva recover` on a node that stores `names`.
-pub fn warn_of_recovered_tokens(names: &[String]) {
+/// Names the tokens that are valid after `keva recover` on a node that stores `names`. `None` if they are unreadable.
+pub fn warn_of_recovered_tokens(names: Option<&[String]>) {
+    let Some(names) = names else {
+        warn(
+            "the keys and tokens of this node cannot be read; run keva check for details, or use another node",
+        );
+        return;
+    };
     if !names.is_empty() {
         warn(&format!(
             "these tokens are valid after a recovery, as this node has them: {}. It may have missed the last changes: if you \

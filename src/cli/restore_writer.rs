@@ -22,6 +22,8 @@ const BATCH_BYTES: usize = 256 << 10;
 const LINE_BYTES_MAX: usize = TRANSACTION_BODY_BYTES_MIN - 6 * KEY_BYTES_MAX - 100;
 /// Most warnings that name skipped keys.
 const WARNINGS_MAX: u64 = 100;
+/// Most keys that are named because they return with a time to live.
+const REVIVED_NAMES_MAX: u64 = 100;
 
 /// One key of a backup.
 pub(super) struct KeyLine {
@@ -76,6 +78,8 @@ pub(super) struct KeyWriter<'a> {
     written: u64,
     skipped: u64,
     warnings: u64,
+    /// The number of keys with a time to live that were created in a cluster that is in use.
+    revived: u64,
     /// The Patroni directories that a warning has named.
     named_directories: BTreeSet<String>,
 }
@@ -91,6 +95,7 @@ impl KeyWriter<'_> {
             written: 0,
             skipped: 0,
             warnings: 0,
+            revived: 0,
             named_directories: BTreeSet::new(),
         }
     }
@@ -112,6 +117,12 @@ impl KeyWriter<'_> {
         if self.warnings > WARNINGS_MAX {
             warn(&format!("skipped {} keys in total; --dry-run lists them all", self.skipped));
         }
+        if self.revived > REVIVED_NAMES_MAX {
+            warn(&format!(
+                "{} more keys with a time to live are not named",
+                self.revived - REVIVED_NAMES_MAX
+            ));
+        }
         Ok(self.written)
     }
 
@@ -120,7 +131,7 @@ impl KeyWriter<'_> {
         let batch = std::mem::take(&mut self.batch);
         let lines = self.select(batch)?;
         if self.is_dry_run {
-            self.written += lines.len() as u64;
+            self.count_written(&lines);
             return Ok(());
         }
         self.write(&lines)
@@ -171,7 +182,7 @@ impl KeyWriter<'_> {
         let is_written = reply.map_err(|reason| unfinished(&reason))?;
 
         if is_written {
-            self.written += lines.len() as u64;
+            self.count_written(lines);
         } else if let [line] = lines {
             self.skip(&line.key, Skip::HasTtl);
         } else {
@@ -180,6 +191,25 @@ impl KeyWriter<'_> {
             self.write(back)?;
         }
         Ok(())
+    }
+
+    /// Counts the keys, and names those that may be locks which their holders have released since the backup.
+    fn count_written(&mut self, lines: &[KeyLine]) {
+        self.written += lines.len() as u64;
+        if self.in_use.is_none() {
+            return;
+        }
+
+        let verb = if self.is_dry_run { "would create" } else { "created" };
+        for line in lines.iter().filter(|line| line.has_ttl) {
+            self.revived += 1;
+            if self.revived <= REVIVED_NAMES_MAX {
+                let key = line.key.replace(char::is_control, "?");
+                warn(&format!(
+                    "{verb} {key} again, with a time to live. If it is a released lock, delete it after the restore"
+                ));
+            }
+        }
     }
 
     fn skip(&mut self, key: &str, reason: Skip) {
@@ -240,7 +270,9 @@ fn write_alone(line: &KeyLine, is_guarded: bool) -> Result<Request, Failure> {
 }
 
 pub(super) fn unfinished(reason: &Failure) -> Failure {
-    Failure::failed(format!("not everything was restored: {reason}; fix that, then restore with --merge"))
+    Failure::failed(format!(
+        "not everything was restored: {reason}; fix that, then run the same command with --merge"
+    ))
 }
 
 #[cfg(test)]

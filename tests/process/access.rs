@@ -6,8 +6,13 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
+use keva::raft::entry::{Entry, EntryKind, encode_entry};
+use keva::raft::storage::Storage as _;
+use keva::raft::types::{EntryId, Index};
 use keva::secrets::certificate::{authority_pem, server_certificate};
 use keva::secrets::{AccessFile, Secret};
+use keva::storage::{DataDir, LogStorage};
+use keva::util::rng::Rng;
 
 use crate::program::{change_config, keva, outcome, read, write};
 use crate::secrets::create;
@@ -202,6 +207,30 @@ fn a_restore_names_the_tokens_of_the_backup_and_brings_them_back_on_request() {
 }
 
 #[test]
+fn only_a_whole_restore_into_another_cluster_advises_to_restore_the_tokens() {
+    let own = start(ClusterOptions::new(1));
+    let other = start(ClusterOptions::new(1));
+    succeed(&own, "access add root --replace");
+    succeed(&other, "access add root");
+    for cluster in [&own, &other] {
+        succeed(cluster, "put app/a 1 --access-file root.access");
+    }
+    succeed(&own, "backup saved --access-file root.access");
+    write(other.directory().join("saved"), read(own.directory().join("saved")));
+
+    for (cluster, options, is_advised) in [
+        (&own, "--merge", false),
+        (&own, "--merge --prefix app/", false),
+        (&other, "--merge --prefix app/", false),
+        (&other, "--merge", true),
+    ] {
+        let words = format!("restore saved --timeout 4m --access-file root.access {options}");
+        let (code, _, errors) = outcome(&mut command(cluster, &words));
+        assert_eq!((code, errors.contains("token")), (0, is_advised), "{options}: {errors}");
+    }
+}
+
+#[test]
 fn a_recovery_names_the_tokens_that_it_may_bring_back() {
     let mut cluster = start(ClusterOptions::new(3));
     succeed(&cluster, "access add stolen --write app/");
@@ -215,6 +244,26 @@ fn a_recovery_names_the_tokens_that_it_may_bring_back() {
         assert!(code == 0 && errors.contains("has them: stolen."), "{words}: {errors}");
         assert!(errors.contains("add root --replace"), "{words}: {errors}");
     }
+}
+
+#[test]
+fn a_recovery_claims_nothing_about_tokens_that_it_cannot_read() {
+    let mut cluster = start(ClusterOptions::new(3));
+    succeed(&cluster, "access add web --write app/");
+    wait_accepted(&cluster, 0, &bearer(&cluster, "web.access"));
+    cluster.kill_at_once(&[0, 1, 2]);
+
+    let directory = DataDir::open(&cluster.directory().join("workdir1")).expect("the node has ended");
+    let (mut storage, _) = LogStorage::open_without_repair(directory, Rng::new(1)).expect("it is intact");
+    let id = EntryId::new(storage.hard_state().term, Index(storage.last_index().0 + 1));
+    let mut bytes = Vec::new();
+    encode_entry(id, EntryKind::Command, b"\xff", &mut bytes);
+    storage.append(Entry::decode(&bytes).expect("an entry")).expect("there is space");
+    storage.close().expect("there is space");
+
+    let (code, _, errors) =
+        outcome(keva(cluster.directory()).args(["recover", "--working-directory", "workdir1"]));
+    assert!(code == 0 && errors.contains("cannot be read") && !errors.contains("root token"), "{errors}");
 }
 
 #[test]

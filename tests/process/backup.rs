@@ -219,7 +219,7 @@ fn a_backup_is_restored() {
     new.node(0).kill();
     let (code, _, stderr) =
         keva(&directory, endpoint, &["restore", "--merge", "saved", "--timeout", "100ms"]);
-    assert!(code == 1 && stderr.contains("then restore with --merge"), "{code} {stderr}");
+    assert!(code == 1 && stderr.contains("the same command with --merge"), "{code} {stderr}");
     new.start_node(0);
     assert_eq!(new.client(0).ask("GET", "/v1/storage/keys?count", &[], b"").text(), "1107\n");
 }

@@ -128,6 +128,8 @@ fn locks_and_a_running_patroni_are_skipped_unless_the_cluster_is_empty() {
     for name in ["in service/pg/:", "in db/main/:", "terraform/a/lock:", "app/lock:", "app/now-a-lock:"] {
         assert_eq!(errors.matches(name).count(), 1, "{name} {errors}");
     }
+    assert_eq!(errors.matches("again, with a time to live").count(), 1, "{errors}");
+    assert!(errors.contains("created app/expired again"), "{errors}");
 
     assert_eq!(cluster.client(0).ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
     assert_eq!(run(&cluster, "restore --merge saved"), (format!("{}\n", KEYS.len()), String::new()));
@@ -154,6 +156,21 @@ fn a_dry_run_tells_what_a_restore_with_a_prefix_does() {
         run(&cluster, "restore --prefix app/ --working-directory new --node-identity a saved").0,
         "6\n"
     );
+}
+
+#[test]
+fn a_dry_run_needs_no_merge_and_names_some_keys_that_return_with_a_time_to_live() {
+    let cluster = Cluster::start(1);
+    assert_eq!(put(&mut cluster.client(0), "other", "1").status, 200);
+    let lines: Vec<String> =
+        (100..203).map(|key| format!(r#"{{"put":"{key}","value":"","ttl":"1h"}}"#)).collect();
+    write_backup(&cluster, 1, &lines.iter().map(String::as_str).collect::<Vec<&str>>());
+
+    let (plan, errors) = run(&cluster, "restore --dry-run saved");
+    assert_eq!(plan.matches("create ").count(), 103);
+    assert_eq!(errors.matches("would create ").count(), 100, "{errors}");
+    assert!(errors.contains(" 3 more keys") && errors.contains("add --merge"), "{errors}");
+    assert_eq!(value(&cluster, "100"), "");
 }
 
 #[test]
