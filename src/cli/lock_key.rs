@@ -22,6 +22,8 @@ use crate::config::host_name;
 
 /// Timeout for deleting the key after a signal or a failure, while the user waits.
 pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for deleting the key when the nodes have just been silent for [`RELEASE_TIMEOUT`].
+const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Most characters of the holder's name in a message.
 const HOLDER_CHARS_MAX: usize = 200;
 
@@ -167,10 +169,19 @@ impl LockKey {
             }
         };
         if written.is_err() && self.client.is_in_doubt {
-            // The first error is the one to report. If this fails too, the key expires.
-            let _ = self.release(RELEASE_TIMEOUT);
+            self.withdraw(request);
         }
         written
+    }
+
+    /// Undoes a write whose outcome is unknown. If this fails, the key expires.
+    fn withdraw(&mut self, request: &Request) {
+        // A slow node may still hold the write, and apply it after the release. Once a repetition has a reply, the cluster
+        // knows the idempotency key, and the late copy has no effect.
+        self.client.retry_for(RELEASE_TIMEOUT);
+        let is_answered = self.client.fetch(request).is_ok();
+
+        let _ = self.release(if is_answered { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT });
     }
 
     /// Renews the lock. Returns whether it was still held.
