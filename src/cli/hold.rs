@@ -61,7 +61,7 @@ impl Hold {
         signals.end_at_once(false);
         let mut command = RunningCommand::start(&self.command, |command| command);
         key.disable_notices();
-        let mut timeout = key.timeout;
+        let mut is_asked = false;
         if let Ok(command) = &mut command {
             let has_ended = AtomicBool::new(false);
             // A renewal may take long, and signals must not wait for it.
@@ -71,11 +71,13 @@ impl Hold {
                 has_ended.store(true, Ordering::SeqCst);
                 drop(pause);
             });
-            if command.asked.is_some() {
-                timeout = RELEASE_TIMEOUT;
-            }
+            is_asked = command.asked.is_some();
         }
 
+        // After a signal, the deletion gets only a short time. Otherwise a new signal cuts the wait for it short.
+        is_asked |= signals.is_pending();
+        signals.end_at_once(!is_asked);
+        let timeout = if is_asked { RELEASE_TIMEOUT } else { key.timeout };
         if let Err(reason) = key.delete_own(timeout) {
             warn(&format!("cannot delete \"{}\"; it will expire: {reason}", self.key));
         }
