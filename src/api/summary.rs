@@ -1,7 +1,7 @@
 //! The cluster's status in words: whether it works, how many failures it would survive, and what needs attention.
 //!
-//! `keva status` recognizes the same problem in the reports of two nodes by the text before `, or cut off`, ` the
-//! leader for `, ` catch up on ` or ` hangs, `. Keep these phrases.
+//! `keva status` merges the problems in the reports of two nodes by the phrases `, or cut off`, ` the leader for `,
+//! ` catch up on `, ` hangs, ` and ` vote yet`. Keep these phrases.
 
 use crate::api::view::{Member, MemberState, NodeView};
 use crate::api::waiting;

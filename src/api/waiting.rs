@@ -38,8 +38,13 @@ pub(super) fn for_vote(view: &NodeView<'_>, name: &str) -> String {
             left_ms.div_ceil(1_000)
         );
     }
-    if view.voters().count() == 1 {
-        return format!("{name} has no vote yet: start a third node, and both become voters");
+
+    let is_joining = |member: &&Member<'_>| member.state == MemberState::Joining && member.connected;
+    if view.voters().count() == 1 && view.members.iter().filter(is_joining).count() < 2 {
+        // A third node that was just started is not a member yet.
+        return format!(
+            "{name} has no vote yet: start a third node, or wait until it has joined; then both become voters"
+        );
     }
     format!(
         "{name} does not vote yet, so it cannot make up for a failed node; it gets a vote when it has caught up"

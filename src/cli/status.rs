@@ -13,11 +13,17 @@ use crate::cli::boot_time::BootTime;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::output::{has_colours, print, print_json};
+use crate::cli::reply::Reply;
 use crate::cli::request::Request;
 use crate::config::host_and_port;
 
 /// Timeout of the first readiness check, so that a cluster without a majority is reported soon.
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The second readiness check gets this fraction of `--timeout`, and at least [`READY_TIMEOUT`].
+const READY_TIMEOUT_DIVISOR: u32 = 3;
+/// A node's view gets this fraction of `--timeout`, and at least [`READY_TIMEOUT`]. It needs neither the disk nor other nodes,
+/// and monitoring must learn soon that a node hangs.
+const VIEW_TIMEOUT_DIVISOR: u32 = 5;
 /// The leader gets this time for its view, and [`ROUND_TRIPS`] times what the first node took. Its address may be unreachable
 /// from this host, and its view only adds details.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +42,7 @@ In a terminal, the output has colours, unless NO_COLOR is set.
 
 Exit codes:
   0  the cluster has a leader, and reads and writes work
-  1  they do not work, or did not within --timeout; with --strict: any problem")]
+  1  they do not work, or the nodes answer too slowly (raise --timeout); with --strict: any problem")]
 pub struct Status {
     /// Also fail if a node is down, frozen or behind, or if its disk is full or hangs
     #[arg(long)]
@@ -78,14 +84,14 @@ impl ClusterJson {
         }
     }
 
-    /// Adds the problems that only the first node reported. Durations and lags differ between nodes, so they are not
-    /// compared.
-    fn add_problems(&mut self, others: Vec<String>) {
-        let what = |problem: &str| {
-            let details = [", or cut off", " the leader for ", " catch up on ", " hangs, "];
-            let end = details.iter().find_map(|details| problem.find(details));
-            problem[..end.unwrap_or(problem.len())].to_owned()
-        };
+    /// Adds to the leader's view the problems that only the first node knows. What that node has learned from the leader
+    /// is older than this view. Durations differ between nodes, so they are not compared.
+    fn add_problems(&mut self, mut others: Vec<String>) {
+        let from_leader = [" the leader for ", " catch up on ", " hangs, ", " vote yet"];
+        others.retain(|problem| !from_leader.iter().any(|phrase| problem.contains(phrase)));
+
+        let what =
+            |problem: &str| problem[..problem.find(", or cut off").unwrap_or(problem.len())].to_owned();
         let is_new = |problem: &String| self.problems.iter().all(|known| what(known) != what(problem));
         let new: Vec<String> = others.into_iter().filter(is_new).collect();
         self.problems.extend(new);
@@ -109,27 +115,64 @@ pub(super) struct MemberJson {
     version: Option<String>,
 }
 
+/// A readiness check, and a node's view from right after it.
+struct Report {
+    ready: Result<Reply, Failure>,
+    cluster: ClusterJson,
+    json: Vec<u8>,
+    /// How long the request for the view took.
+    view_time: Duration,
+}
+
+impl Report {
+    /// Asks a second time, with more patience, if the check fails in a cluster that seems to work. It may only be slow.
+    fn fetch(client: &mut Client, deadline: BootTime) -> Result<Report, Failure> {
+        let second_ready_timeout = READY_TIMEOUT.max(client.timeout / READY_TIMEOUT_DIVISOR);
+        let view_timeout = READY_TIMEOUT.max(client.timeout / VIEW_TIMEOUT_DIVISOR);
+
+        let first = Report::fetch_once(client, READY_TIMEOUT, view_timeout, deadline)?;
+        if first.ready.is_ok() || !first.cluster.works {
+            return Ok(first);
+        }
+        Ok(Report::fetch_once(client, second_ready_timeout, view_timeout, deadline).unwrap_or(first))
+    }
+
+    fn fetch_once(
+        client: &mut Client,
+        ready_timeout: Duration,
+        view_timeout: Duration,
+        deadline: BootTime,
+    ) -> Result<Report, Failure> {
+        // Some time must be left for the view, which explains a failure.
+        client.timeout = ready_timeout.min(deadline.time_left() / 4 * 3);
+        client.is_single_round = false;
+        let ready = client.fetch(&Request::get("/readyz").flag("verbose"));
+
+        client.timeout = view_timeout.min(deadline.time_left());
+        let asked_at = BootTime::now();
+        let (cluster, json) = fetch_cluster(client)?;
+        Ok(Report { ready, cluster, json, view_time: asked_at.elapsed() })
+    }
+}
+
 impl Status {
     /// Prints the state of the cluster. Fails if the cluster does not work.
     pub(super) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        let timeout = client.timeout;
-        let readiness = Request::get("/readyz").flag("verbose");
-        client.timeout = READY_TIMEOUT.min(timeout);
-        let mut ready = client.fetch(&readiness);
+        let deadline = BootTime::now() + client.timeout;
+        let Report { ready, mut cluster, mut json, view_time } = Report::fetch(&mut client, deadline)?;
 
-        client.timeout = timeout.max(LEADER_TIMEOUT);
-        let asked_at = BootTime::now();
-        let own = fetch_cluster(&mut client)?;
-        let leader_timeout = (LEADER_TIMEOUT + ROUND_TRIPS * asked_at.elapsed()).min(client.timeout);
-        if ready.is_err() && own.0.works && timeout > READY_TIMEOUT {
-            // The cluster may only be slow.
-            ready = client.fetch(&readiness);
+        let leader_timeout = (LEADER_TIMEOUT + ROUND_TRIPS * view_time).min(deadline.time_left());
+        if let Some((mut leader_view, leader_json)) = ask_leader(&client, &cluster, leader_timeout) {
+            leader_view.notes = cluster.notes;
+            leader_view.add_problems(cluster.problems);
+            cluster = leader_view;
+            json = leader_json;
+        } else if ready.is_err() && cluster.works {
+            // A node's view stays the same for an election timeout after the others have gone silent.
+            cluster.works = false;
+            cluster.summary = format!("unknown: {} cannot confirm that reads and writes work", cluster.node);
         }
 
-        let (own_problems, own_notes) = (own.0.problems.clone(), own.0.notes.clone());
-        let (mut cluster, json) = ask_leader(&client, &own.0, leader_timeout).unwrap_or(own);
-        cluster.notes = own_notes;
-        cluster.add_problems(own_problems);
         // A closed output must not hide a failure of the cluster.
         let printed =
             if self.json { print_json(&json) } else { print(describe(&cluster, has_colours()).as_bytes()) };
@@ -238,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_problem_is_listed_once() {
+    fn a_problem_is_listed_once_and_only_while_the_leader_sees_it() {
         let text = r#"{"summary": "", "works": true, "problems": ["a is down, or cut off, for 2 seconds",
             "d has to catch up on 7 entries"], "node": "b", "leader": "b", "term": 1, "keys": 0, "quorum": 2, "members": [],
             "failures_tolerated": 0}"#;
@@ -246,6 +289,7 @@ mod tests {
         let others = [
             "a is down, or cut off, since before this node started",
             "d has to catch up on 9 entries",
+            "e has to catch up on 1 entries",
             "the disk of c is full",
         ];
         cluster.add_problems(others.map(String::from).to_vec());

@@ -175,6 +175,20 @@ fn a_replaced_host_says_how_long_it_waits() {
     assert!(ready.contains("for 30 s; 12 s are left") && !ready.contains("disk hangs"), "{ready}");
 }
 
+#[test]
+fn a_third_node_is_advised_only_while_it_is_missing() {
+    let learner = |id, name| members::Member { votes: false, ..node(id, name) };
+    let nodes = [node(1, "a"), learner(2, "b"), learner(3, "c")];
+    let status = status();
+    for count in [2, 3] {
+        let nodes = &nodes[..count];
+        let member = |node| Member::new(Millis(1_000), &status, nodes, node, Some(LINK));
+        let view = view(status.clone(), nodes.iter().map(member).collect());
+        let cluster = json(&describe(StatusPage::Cluster, &view)).to_string();
+        assert_eq!(cluster.contains("start a third node"), count == 2, "{cluster}");
+    }
+}
+
 /// A removal needs a majority.
 #[test]
 fn without_a_majority_no_removal_is_advised() {

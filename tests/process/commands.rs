@@ -394,7 +394,7 @@ fn status(cluster: &mut Cluster, shell: &Shell) {
     assert!(columns[1] == "follower" && columns[6] == "up" && columns[7] != "-", "the leader knows: {text}");
     assert_eq!(row(&text, dead)[6], "down", "{text}");
     cluster.node(leader).kill();
-    let text = shell.fail(&["status", "--timeout", "2s"], 1, "1 of 3 nodes are connected, and");
+    let text = shell.fail(&["status"], 1, "1 of 3 nodes are connected, and");
     assert_eq!((&*row(&text, leader)[6], &*row(&text, follower)[6]), ("down", "up"), "{text}");
     cluster.node(follower).kill();
     assert_eq!(shell.fail(&["status", "--timeout", "100ms"], 1, "refused"), "");
