@@ -23,14 +23,14 @@ If the lock cannot be renewed, keva stops the command and its child processes (S
 If the host was suspended for too long, keva stops them when it wakes up.
 
 A signal that asks keva to stop is passed to the command and its child processes. The children get 5 more seconds after the command \
-exits. Other signals, such as SIGHUP, go only to the command. If the command exits by itself, its children continue without the lock.
+exits. Other signals that would end keva, such as SIGHUP, go only to the command. If the command exits by itself, its children continue without the lock.
 
 If keva is killed with SIGKILL, Linux kills the command: with its process group, unless it runs in a terminal.
 
 keva cannot stop processes of other users, such as those under sudo. It waits until they exit.
 
 In a terminal, Ctrl-C and Ctrl-Z reach the command directly. A job that is suspended for longer than --ttl loses the lock, and \
-is stopped when it resumes.
+is stopped when it resumes. If only keva is suspended, as with kill -STOP or kill -TSTP, the command runs on without the lock.
 
 Exit codes (as for env and timeout): the command's own code, or 128 + the signal that ended it, or
   124  another client holds the lock, and --wait has run out
