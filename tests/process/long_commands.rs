@@ -1,11 +1,12 @@
 //! Commands that run for long, while nodes are slow or down, access files change, and rare signals arrive.
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 
 use rustix::process::Signal;
 
-use support::cluster::{Cluster, wait_until};
+use support::cluster::{Cluster, wait_for, wait_until};
 use support::loopback::LoopbackAddress;
 use support::place::{Place, Running, check_end, runs};
 use support::relay::Relays;
@@ -16,6 +17,27 @@ fn next_error_line(child: &mut Running) -> String {
     // Without a buffer, so that no later line is lost.
     BufReader::with_capacity(1, errors).read_line(&mut line).expect("text");
     line
+}
+
+/// A node that hangs: the system accepts connections and requests, and nobody answers.
+fn hanging_node(address: SocketAddr) -> TcpListener {
+    let listener = TcpListener::bind(address).expect("the address is free");
+    listener.set_nonblocking(true).expect("a socket option");
+    listener
+}
+
+/// Waits until a request has arrived, and leaves it unread.
+fn next_request(node: &TcpListener) -> TcpStream {
+    let (stream, _) = wait_for("a connection", || node.accept().ok());
+    assert_eq!(stream.peek(&mut [0]).expect("a request"), 1);
+    stream
+}
+
+/// All that a client has sent before it closed the connection.
+fn read_all(mut stream: TcpStream) -> String {
+    let mut text = String::new();
+    stream.read_to_string(&mut text).expect("text");
+    text
 }
 
 /// Each request takes 1.2 s, and the endpoints are so many that each has only a short share of the time.
@@ -30,17 +52,8 @@ fn commands_work_where_put_works() {
     let place = Place { endpoints: vec![slow.to_string(); 9].join(","), ..Place::new(&cluster, "slow") };
 
     let start = |words: &[&str]| place.start(&[&words[..1], &["--timeout", "4m"], &words[1..]].concat());
-    let hold = start(&[
-        "hold",
-        "held",
-        "x",
-        "--ttl",
-        "3s",
-        "--",
-        "sh",
-        "-c",
-        "until test -e go; do sleep 0.01; done",
-    ]);
+    let script = "echo x > held; until test -e go; do sleep 0.01; done";
+    let hold = start(&["hold", "held", "x", "--ttl", "15s", "--", "sh", "-c", script]);
     let others =
         [start(&["lock", "lock", "--ttl", "10m", "--", "true"]), start(&["once", "job", "--", "true"])];
     let status = start(&["status"]);
@@ -51,30 +64,125 @@ fn commands_work_where_put_works() {
     let (code, output, errors) = status.end();
     assert!(code == Some(0) && output.starts_with("healthy"), "{output}{errors}");
 
+    place.wait_file("held");
+    let mut client = cluster.client(0);
     let mut revisions = Vec::new();
     wait_until("two renewals", || {
-        revisions.extend(cluster.client(0).ask("GET", "/v1/storage/key/held", &[], b"").etag());
+        let reply = client.ask("GET", "/v1/storage/key/held", &[], b"");
+        assert_eq!(reply.status, 200, "the key is gone after {revisions:?}");
+        revisions.extend(reply.etag());
         revisions.dedup();
         revisions.len() > 2
     });
     crate::program::write(place.directory.join("go"), "");
-    assert_eq!(hold.end().0, Some(0));
+    check_end(hold, 0, "", "");
 }
 
+/// The outage must last longer than `--timeout`, so that is short. The test itself answers the first request, so that it does not
+/// wait for a disk.
 #[test]
 fn a_waiting_lock_outlasts_an_outage() {
     let mut cluster = Cluster::start(1);
     let place = Place::new(&cluster, "outage");
-    assert_eq!(place.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
-    let mut waiter = place.start(&["lock", "busy", "--timeout", "3s", "--", "echo", "mine"]);
-    wait_until("its wait", || place.ask("GET", "/metrics", "").1.contains("\nkeva_watchers 1\n"));
-
     cluster.node(0).kill();
+    let node = hanging_node(place.node);
+    let mut waiter = place.start(&["lock", "busy", "--timeout", "5s", "--", "echo", "mine"]);
+    let mut first = next_request(&node);
+    let taken = b"HTTP/1.1 412 Precondition Failed\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+    first.write_all(taken).expect("the client waits");
+    read_all(first);
+    drop(node);
+
     let line = next_error_line(&mut waiter);
     assert!(line.contains("no node answers") && line.contains("still trying"), "{line}");
     cluster.start_node(0);
-    assert_eq!(place.ask("DELETE", "/v1/storage/key/busy", "").0, 200);
-    check_end(waiter, 0, "mine\n", "a node answers again");
+    let (code, output, errors) = waiter.end();
+    assert_eq!((code, output.as_str()), (Some(0), "mine\n"), "{errors}");
+    assert!(errors.starts_with("keva: a node answers again\n"), "{errors}");
+}
+
+/// A node that hung passes the write on after the wrapper has ended.
+#[test]
+fn a_write_that_a_signal_abandons_leaves_no_key() {
+    let cluster = Cluster::start(1);
+    let node = hanging_node((cluster.ip(), 0).into());
+    let endpoints = format!("{},{}", node.local_addr().expect("it listens"), cluster.client_address(0));
+    let place = Place { endpoints, ..Place::new(&cluster, "abandoned") };
+
+    for words in [&["once", "job", "--until-success"][..], &["lock", "job"]] {
+        let child =
+            place.start(&[words, &["--ttl", "20h", "--timeout", "4m", "--", "sleep", "600"]].concat());
+        let write = next_request(&node);
+        child.send(Signal::TERM);
+        let (code, _, errors) = child.end();
+        assert_eq!(code, None, "{errors}");
+
+        let mut late = TcpStream::connect(place.node).expect("the node runs");
+        late.write_all(read_all(write).as_bytes()).expect("the node reads");
+        let mut status_line = [0; 12];
+        late.read_exact(&mut status_line).expect("a reply");
+        assert_eq!(place.ask("GET", "/v1/storage/key/job", "").0, 204, "{words:?}");
+        assert_eq!(&status_line, b"HTTP/1.1 200");
+    }
+}
+
+#[test]
+fn a_signal_ends_the_cleanup_of_hold() {
+    let mut cluster = Cluster::start(1);
+    let place = Place::new(&cluster, "cleanup");
+    let script = "echo x > held; until test -e go; do sleep 0.01; done";
+    let hold = place.start(&["hold", "k", "x", "--ttl", "1h", "--timeout", "1m", "--", "sh", "-c", script]);
+    place.wait_file("held");
+    cluster.node(0).kill();
+    let node = hanging_node(place.node);
+    crate::program::write(place.directory.join("go"), "");
+
+    let _deletion = next_request(&node);
+    hold.send(Signal::TERM);
+    let (code, _, errors) = hold.end();
+    assert_eq!((code, errors.as_str()), (None, "keva: ended by SIGTERM\n"));
+}
+
+/// Each request tells the node how long the client will wait. The view is asked for last.
+#[test]
+fn status_gives_up_on_a_node_that_hangs() {
+    let cluster = Cluster::start(1);
+    let place = Place::new(&cluster, "hanging");
+    let checks = [("15s", 3_000), ("2s", 500)].map(|(timeout, view_ms_max)| {
+        let node = hanging_node((cluster.ip(), 0).into());
+        let endpoint = node.local_addr().expect("it listens").to_string();
+        (place.start(&["status", "--endpoint", &endpoint, "--timeout", timeout]), node, view_ms_max)
+    });
+
+    for (status, node, view_ms_max) in checks {
+        check_end(status, 1, "", "no node completed the request in time");
+        let (last, _) = std::iter::from_fn(|| node.accept().ok()).last().expect("it was asked");
+        let request = read_all(last);
+        let rest = request.strip_prefix("GET /v1/cluster?timeout=").expect("the request for the view");
+        let view_ms: u32 = rest.split("ms").next().and_then(|text| text.parse().ok()).expect("a time");
+        assert!(view_ms <= view_ms_max, "{request}");
+    }
+}
+
+/// For an election timeout, the followers still have the last report of the leader.
+#[test]
+fn status_is_not_healthy_with_a_frozen_leader() {
+    let mut cluster = Cluster::start(3);
+    let place = Place::new(&cluster, "frozen");
+    let leader = cluster.leader();
+    let position = cluster.others(leader)[0];
+    wait_until("a healthy report at the follower", || {
+        cluster.client(position).ask("GET", "/v1/cluster", &[], b"").text().contains("healthy: ")
+    });
+    let follower = cluster.client_address(position).to_string();
+    let start = |timeout| place.start(&["status", "--strict", "--endpoint", &follower, "--timeout", timeout]);
+
+    cluster.node(leader).pause();
+    for status in [start("2s"), start("4m")] {
+        let (code, output, errors) = status.end();
+        assert!(code == Some(1) && !output.starts_with("healthy"), "{output}{errors}");
+    }
+    cluster.node(leader).resume();
 }
 
 /// First the token is replaced, and its file arrives only after the refusal. Then the nodes get another key.
@@ -129,7 +237,8 @@ fn no_signal_that_can_be_caught_leaves_the_command() {
         let script = format!(
             "trap 'echo caught; exit 0' {name}; echo x > {name}; while test -e {name}; do sleep 0.01; done"
         );
-        let child = place.start(&["hold", name, "x", "--ttl", "10m", "--", "sh", "-c", &script]);
+        let child =
+            place.start(&["hold", name, "x", "--ttl", "10m", "--timeout", "4m", "--", "sh", "-c", &script]);
         place.wait_file(name);
         // A suspended wrapper would let its key expire.
         child.send(Signal::TSTP);
@@ -147,7 +256,7 @@ fn a_killed_lock_takes_its_command_along() {
     let place = Place::new(&cluster, "killed");
     let start = |key: &str, last: &str| {
         let script = format!("exec >&- 2>&-; sleep 600 & echo $! > {key}; {last}");
-        let child = place.start(&["lock", key, "--ttl", "10m", "--", "sh", "-c", &script]);
+        let child = place.start(&["lock", key, "--ttl", "10m", "--timeout", "4m", "--", "sh", "-c", &script]);
         (child, place.wait_file(key))
     };
 
