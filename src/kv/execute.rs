@@ -28,7 +28,8 @@ impl Store {
             _ => self.run_command(index, command, request.is_some()).unwrap_or_else(Applied::Refused),
         };
         if let Some((key, fingerprint)) = request {
-            let (time, written) = (self.logical_time, StoredOutcome::of(&outcome));
+            let time = self.logical_time;
+            let written = StoredOutcome::of(&outcome);
             let record = Record { key: key.into(), fingerprint, time, revision: index, outcome: written };
             let is_new = self.idempotency.push(record);
             assert!(is_new, "a key that is remembered is not executed again");

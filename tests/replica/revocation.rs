@@ -118,13 +118,17 @@ fn applied_changes_of_tokens_survive_a_power_cut() {
 fn a_late_barrier_does_not_let_a_removed_token_write() {
     let mut world = World::with_web();
     world.delay = |message| matches!(message, Message::ReadIndexResponse { .. });
-    world.run(350);
+    let before = world.barriers;
+    while world.barriers == before {
+        world.run(5);
+    }
     world.lose =
         Box::new(|envelope| is_entries(envelope) || matches!(envelope.message, Message::ReadIndex { .. }));
     world.administer("DELETE /v1/access/web", "");
-    // Nothing is asked again while no message arrives, so the first answer still counts.
+    // The answer arrives 85 ms after the start, just before the node would ask again.
+    world.run(25);
     world.delay = |_| false;
-    world.run(950);
+    world.run(850);
     assert_eq!(world.ask("web", &[WRITE]), [503]);
     assert!(!world.has_key());
 }

@@ -105,6 +105,7 @@ pub(crate) struct World {
     pub(crate) lose: Box<dyn Fn(&Envelope) -> bool>,
     /// Chooses those that stay in transit.
     pub(crate) delay: fn(&Message) -> bool,
+    /// How many read barriers of `troubled` have reached the leader.
     pub(crate) barriers: usize,
     /// The node that the test is about. At first it is a follower.
     pub(crate) troubled: usize,
@@ -248,7 +249,8 @@ impl World {
             if is_troubled && (self.delay)(&envelope.message) {
                 self.in_transit.push(envelope);
             } else if !is_troubled || !(self.lose)(&envelope) {
-                self.barriers += usize::from(matches!(envelope.message, Message::ReadIndex { .. }));
+                let is_barrier = matches!(envelope.message, Message::ReadIndex { .. });
+                self.barriers += usize::from(is_barrier && envelope.from == troubled);
                 arrived.push(envelope);
             }
         }
