@@ -214,7 +214,8 @@ impl Node {
         for from in peers.into_iter().filter(|peer| !silent.contains(peer)) {
             // The leader lowers this to the latest round that it has sent.
             let round = ReadRound(u64::MAX);
-            let message = Message::HeartbeatResponse { round, is_full: false, moved: Vec::new(), state_max: None };
+            let message =
+                Message::HeartbeatResponse { round, is_full: false, moved: Vec::new(), state_max: None };
             self.raft.step(self.clock, Envelope { from, to, term, message }).expect("memory does not fail");
         }
     }
