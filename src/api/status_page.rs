@@ -129,12 +129,8 @@ fn figures(status: &ReplicaStatus) -> String {
                 "<meter aria-hidden=\"true\" value=\"{used}\" high=\"{}\" max=\"{most}\"></meter>",
                 most / 10 * 9
             );
-            format!(
-                "{} of {} for keys {meter}, {} in all",
-                size(used),
-                size(most),
-                size(memory.process_bytes)
-            )
+            let process = format!("{} of {}", size(memory.process_bytes), size(memory.process_bytes_max));
+            format!("{process}; for keys {} of {} {meter}", size(used), size(most))
         },
     );
     format!(

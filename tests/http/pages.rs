@@ -149,7 +149,7 @@ fn the_html_page_says_how_the_cluster_is_without_its_script() {
         "data-node=\"&lt;script&gt;alert(1)&lt;/script&gt;\" data-question=\"Make &lt;script&gt;",
         "<dt>Keys</dt><dd>5</dd>",
         "<dd>50 B</dd>",
-        "<dd>1.5 MiB of 2.0 GiB for keys ",
+        "<dd>5.0 MiB of 3.0 GiB; for keys 1.5 MiB of 2.0 GiB ",
         "<li><a href=\"/help/members\">",
         ">follower</td><td>voter</td><td>4</td><td>ok</td><td>0.1.0</td>",
         "<b class=\"bad\">down</b></td><td>voter</td><td>?</td><td>?</td><td>0.1.0</td>",
