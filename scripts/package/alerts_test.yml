@@ -66,11 +66,11 @@ tests:
   # The alert comes before writes are refused.
   - interval: 1m
     input_series:
-      - {series: 'keva_data_memory_bytes{job="keva", instance="host1"}', values: "70 90"}
-      - {series: 'keva_data_memory_limit_bytes{job="keva", instance="host1"}', values: "100 100"}
+      - {series: 'keva_data_memory_bytes{job="keva", instance="host1"}', values: "70x4 90x10"}
+      - {series: 'keva_data_memory_limit_bytes{job="keva", instance="host1"}', values: "100x15"}
     alert_rule_test:
-      - {eval_time: 0m, alertname: KevaMemoryFillsUp}
-      - eval_time: 1m
+      - {eval_time: 4m, alertname: KevaMemoryFillsUp}
+      - eval_time: 10m
         alertname: KevaMemoryFillsUp
         exp_alerts:
           - exp_labels: {job: keva, instance: host1, severity: warning}
