@@ -82,7 +82,14 @@ impl<S: NodeStorage> Node<S> {
         let request = Request::TransferLeader { to: member.map(|node| node.id) };
         match to.filter(|_| member.is_none()) {
             None => self.submit(ticket, request, timeout_ms, Render::TransferLeader),
-            Some(name) => self.refuse(ticket, &no_such_node(name, &self.view())),
+            Some(name) if self.replica.membership().is_some() => {
+                self.refuse(ticket, &no_such_node(name, &self.view()));
+            }
+            // Until the members are in the log, a node only knows those of its configuration file.
+            Some(_) => {
+                let outcome = Outcome::NotApplied(NotApplied::NotReady);
+                self.respond(ticket, render_transfer(outcome, &self.view()));
+            }
         }
     }
 
