@@ -56,7 +56,7 @@ impl Edit {
         if !self.command.is_empty() {
             let end = BootTime::now() + client.timeout;
             while !self.attempt(&mut client, |value| self.filter(value, signals))? {
-                if end.time_left().is_zero() {
+                if end.has_passed() {
                     let reason = "other clients keep changing the key, so nothing was written; try again with a longer --timeout";
                     return Err(Failure::failed(reason));
                 }

@@ -56,7 +56,7 @@ pub(super) fn fetch_after_founding(client: &mut Client, request: &Request) -> Re
 fn wait_for_founding(client: &mut Client, time: Duration) -> bool {
     let deadline = BootTime::now() + time;
     let mut has_waited = false;
-    while !deadline.time_left().is_zero() {
+    while !deadline.has_passed() {
         let status = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());
         let Ok(StatusJson { cluster: None, summary }) = status else { break };
 

@@ -193,7 +193,9 @@ impl LockKey {
     }
 
     fn renewal(&self) -> Request {
-        let (key, value, ttl) = (json(&self.key), json(&self.value), self.ttl.as_millis());
+        let key = json(&self.key);
+        let value = json(&self.value);
+        let ttl = self.ttl.as_millis();
         self.change(&format!("{{\"put\":{key},\"value\":{value},\"ttl\":\"{ttl}ms\"}}"))
     }
 

@@ -102,7 +102,7 @@ impl Renewer {
                 SharedState { end: Some(Err(_)), .. } => break,
                 state => state.kill_at.min(end).time_left(),
             };
-            let is_aborted = signals.is_pending() && (begun + ABORT_AFTER).time_left().is_zero();
+            let is_aborted = signals.is_pending() && (begun + ABORT_AFTER).has_passed();
             if left.is_zero() || is_aborted {
                 break;
             }

@@ -95,7 +95,7 @@ impl Gap {
                 self.record(revision);
             }
 
-            if !client.notice.is_off && report_at.time_left().is_zero() {
+            if !client.notice.is_off && report_at.has_passed() {
                 let percent = 100 - 100 * self.left() / (self.target - self.first);
                 warn(&format!("bringing the revisions up to {}: {percent} %", self.target));
                 report_at = BootTime::now() + REPORT_INTERVAL;

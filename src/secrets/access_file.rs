@@ -197,7 +197,8 @@ mod tests {
 
     #[test]
     fn only_the_token_and_the_pins_of_an_edited_file_change() {
-        let (old_pin, new_pin) = (Pin::of(b"old"), Pin::of(b"new"));
+        let old_pin = Pin::of(b"old");
+        let new_pin = Pin::of(b"new");
         let edited = |token: &str, pin: Pin| {
             format!(
                 "# mine\r\nretry = 3\r\n--oauth2-bearer {token} # web\r\npinnedpubkey: \"{pin}\"\r\n-k\r\nsilent"

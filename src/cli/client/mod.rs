@@ -221,9 +221,7 @@ impl Client {
             let mut request = request.clone().parameter("wait", in_millis(wait));
             request.wait = wait;
             let reply = self.fetch(&request)?;
-            if reply.head.status != unchanged
-                || deadline.is_some_and(|deadline| deadline.time_left().is_zero())
-            {
+            if reply.head.status != unchanged || deadline.is_some_and(BootTime::has_passed) {
                 return Ok(reply);
             }
         }
