@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-use crate::api::backup::BackupWriter;
+use crate::api::keys::backup::BackupWriter;
 use crate::cli::{Failure, Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};
 use crate::config::{NodeConfig, check_identity, host_name};
 use crate::kv::command::{Command, Condition, Write};

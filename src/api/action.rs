@@ -19,7 +19,7 @@ pub(super) const DONE: &str = "{\"done\":\"true\"}";
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(clippy::large_enum_variant, reason = "most actions are the large variant, and none is stored")]
 pub enum Action {
-    /// Submit the request to the replica; [`super::render()`] turns the reply into the response. Values are empty until
+    /// Submit the request to the replica; [`crate::api::render()`] turns the reply into the response. Values are empty until
     /// [`Action::set_body`] fills them in.
     Submit {
         /// For `Replica::submit`.
@@ -67,11 +67,11 @@ pub struct RequestOptions {
     pub waits: bool,
     /// The request asks for the node's status or readiness.
     pub is_probe: bool,
-    /// The client is a browser's EventSource: see [`reconnect_later`](super::follow::reconnect_later).
+    /// The client is a browser's EventSource: see [`reconnect_later`](crate::api::keys::follow::reconnect_later).
     pub is_event_source: bool,
     /// The response is a stream, so it is the last one on its connection.
     pub is_streamed: bool,
-    /// See [`rewording`](super::route::rewording).
+    /// See [`rewording`](crate::api::route::rewording).
     pub reword: Option<Reword>,
 }
 

@@ -30,9 +30,9 @@
 //!    `replica/level.rs` then refuses the command while a member is too old, and raises the cluster's level for the first
 //!    one. Add to `level_refusal` there what makes the command fail, so that a failed request raises nothing. New state must
 //!    leave snapshots as they are until it is used, as the tokens do in `kv/snapshot.rs`.
-//! 3. `api/key.rs` (one key) or `api/route.rs` (a new path): build the command. If it has a body, add it to
+//! 3. `api/keys/key.rs` (one key) or `api/route.rs` (a new path): build the command. If it has a body, add it to
 //!    [`Action::body_bytes_max`] and [`Action::set_body`].
-//! 4. `api/access.rs`: name the keys that it changes in `check_command`. If it has a new kind of result, build the
+//! 4. `api/auth/access.rs`: name the keys that it changes in `check_command`. If it has a new kind of result, build the
 //!    response in `applied` in `api/render.rs`.
 //!
 //! For both:
@@ -44,39 +44,27 @@
 //! - For a new command, add samples of the new level as `tests/decoders/formats.rs` describes. `cargo check --all-targets` shows
 //!   the models in the tests that must learn the command.
 
-mod access;
 pub mod action;
-pub mod backup;
-mod cluster;
-mod condition;
+pub(crate) mod auth;
 pub(crate) mod failure;
-pub mod follow;
-mod headers;
-mod health;
-mod hosts;
-mod key;
-mod listing;
-mod metrics;
-mod patroni;
-pub mod query;
+pub(crate) mod keys;
 mod render;
+pub(crate) mod request;
 pub mod route;
-mod status_page;
-mod summary;
-pub mod target;
-mod terraform;
-mod tokens;
-mod transaction;
-pub mod transaction_json;
-mod view;
-mod waiting;
+pub(crate) mod status;
+pub(crate) mod tools;
 
-pub use access::{Access, Grant, token_of};
 pub use action::{Action, ListingForm, Render, StatusPage, WaitTarget};
-pub use cluster::{no_such_node, render_remove, render_transfer};
-pub use health::{health_text, render_ready};
-pub use hosts::HostNames;
+pub use auth::access::{Access, Grant, token_of};
+pub use auth::tokens::{check_token_change, render_tokens};
+pub use keys::backup;
+pub use keys::follow;
+pub use keys::transaction_json;
 pub use render::{describe, render};
-pub use summary::given_up;
-pub use tokens::{check_token_change, render_tokens};
-pub use view::{Member, NodeView};
+pub use request::hosts::HostNames;
+pub use request::query;
+pub use request::target;
+pub use status::cluster::{no_such_node, render_remove, render_transfer};
+pub use status::health::{health_text, render_ready};
+pub use status::summary::given_up;
+pub use status::view::{Member, NodeView};

@@ -1,10 +1,12 @@
 //! The replica's replies as HTTP responses.
 
 use crate::api::action::{DONE, Precondition, Render, StatusPage};
-use crate::api::condition::{WEAK_TAG_HINT, check_read_conditions};
 use crate::api::failure::{behind, key_reused, nodes_too_old, not_applied, outcome_unknown, refused};
-use crate::api::view::NodeView;
-use crate::api::{cluster, key, listing, metrics, patroni, status_page, terraform, transaction};
+use crate::api::keys::{key, listing, transaction};
+use crate::api::request::condition::{WEAK_TAG_HINT, check_read_conditions};
+use crate::api::status::view::NodeView;
+use crate::api::status::{cluster, metrics, page as status_page};
+use crate::api::tools::{patroni, terraform};
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
@@ -13,7 +15,7 @@ use crate::raft::types::Index;
 use crate::replica::io::{Applied, NotApplied, Outcome, Reply};
 use crate::util::time::LogicalTime;
 
-/// The response to a request whose action was [`super::Action::Describe`].
+/// The response to a request whose action was [`crate::api::Action::Describe`].
 #[must_use]
 pub fn describe(page: StatusPage, view: &NodeView<'_>) -> Response {
     match page {
@@ -25,7 +27,7 @@ pub fn describe(page: StatusPage, view: &NodeView<'_>) -> Response {
     }
 }
 
-/// The response to an [`super::Action::Submit`] that reads or writes keys. `leader` is the leader's name, if known.
+/// The response to an [`crate::api::Action::Submit`] that reads or writes keys. `leader` is the leader's name, if known.
 /// `time` is the logical time, from which the remaining TTLs are computed.
 ///
 /// # Panics

@@ -1,12 +1,15 @@
 //! The routing table: turns the head of a request into an [`Action`].
 
-use crate::api::access::Grant;
 use crate::api::action::{Action, Precondition, Render, Reword, StatusPage};
-use crate::api::headers::{ALLOW_READ, check_method, method_not_allowed, preferred, refuse_form};
-use crate::api::hosts::HostNames;
-use crate::api::query::{Query, bad_parameter, shortened};
-use crate::api::target::Target;
-use crate::api::{backup, key, listing, patroni, status_page, terraform, tokens, transaction};
+use crate::api::auth::access::Grant;
+use crate::api::auth::tokens;
+use crate::api::keys::{backup, key, listing, transaction};
+use crate::api::request::headers::{ALLOW_READ, check_method, method_not_allowed, preferred, refuse_form};
+use crate::api::request::hosts::HostNames;
+use crate::api::request::query::{Query, bad_parameter, shortened};
+use crate::api::request::target::Target;
+use crate::api::status::page as status_page;
+use crate::api::tools::{patroni, terraform};
 use crate::config::Rights;
 use crate::http::framing::BodyLength;
 use crate::http::head::RequestHead;

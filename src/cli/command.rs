@@ -2,26 +2,26 @@
 
 use clap::{Args, Subcommand};
 
-use crate::cli::access::Access;
+use crate::cli::admin::access::Access;
+use crate::cli::admin::bench::Bench;
+use crate::cli::admin::remove::Remove;
+use crate::cli::admin::status::Status;
 use crate::cli::backup::Backup;
-use crate::cli::bench::Bench;
+use crate::cli::backup::restore::Restore;
+use crate::cli::backup::stopped_node::StoppedNodes;
 use crate::cli::client::{Client, ClientOptions};
-use crate::cli::delete::Delete;
-use crate::cli::edit::Edit;
 use crate::cli::failure::Failure;
-use crate::cli::get::Get;
-use crate::cli::hold::Hold;
-use crate::cli::keys::Keys;
+use crate::cli::keys::delete::Delete;
+use crate::cli::keys::edit::Edit;
+use crate::cli::keys::get::Get;
+use crate::cli::keys::list::Keys;
+use crate::cli::keys::put::Put;
+use crate::cli::keys::txn::Txn;
+use crate::cli::keys::watch::Watch;
 use crate::cli::lock::Lock;
-use crate::cli::once::Once;
-use crate::cli::put::Put;
-use crate::cli::remove::Remove;
-use crate::cli::restore::Restore;
-use crate::cli::signals::Signals;
-use crate::cli::status::Status;
-use crate::cli::stopped_node::StoppedNodes;
-use crate::cli::txn::Txn;
-use crate::cli::watch::Watch;
+use crate::cli::lock::hold::Hold;
+use crate::cli::lock::once::Once;
+use crate::cli::process::signals::Signals;
 
 /// The commands that talk to a cluster.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]

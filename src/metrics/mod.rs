@@ -12,7 +12,7 @@
 //!      `cargo check --all-targets` shows.
 //!    - To count something in the state machine, add a field to `kv::store::Store`, keep it in `Store::replace`, and report it
 //!      in `ReplicaStatus`. It also counts the entries that are applied again after a restart.
-//! 2. `api/metrics.rs`: add a line such as `page.counter(name, help, value)` or `page.gauge(name, help, value)` to one of
+//! 2. `api/status/metrics.rs`: add a line such as `page.counter(name, help, value)` or `page.gauge(name, help, value)` to one of
 //!    the `describe_` functions. The naming rules are at the top of that file.
 //! 3. Add one test that checks the sample in the output of `describe(StatusPage::Metrics, &view)`, as
 //!    `tests/http/summary.rs` does for `keva_works`.

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::api::backup::BackupWriter;
 use crate::api::failure::not_applied;
+use crate::api::keys::backup::BackupWriter;
 use crate::http::problem::Problem;
 use crate::http::status::Status;
 use crate::replica::io::{Item, NodeStorage, NotApplied, Ticket};

@@ -5,22 +5,13 @@
 
 pub mod backup;
 pub mod client;
-pub mod clients;
-pub mod clock;
-pub mod listeners;
 pub mod node;
-pub mod signals;
+pub(crate) mod system;
 
-mod client_socket;
-mod memory;
 mod requests;
 mod revocation;
 mod setup;
 mod status_tracker;
-mod system_memory;
-mod systemd;
-#[cfg(feature = "tls")]
-pub mod tls_acceptor;
 
 use std::io::ErrorKind;
 use std::rc::Rc;
@@ -29,19 +20,25 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mio::{Events, Poll, Token, Waker};
 
-pub use self::listeners::Listeners;
+pub use self::client::clients;
 pub use self::setup::{BatchSizes, NodeSetup, RunError};
+pub use self::system::clock;
+pub use self::system::listeners;
+pub use self::system::listeners::Listeners;
+pub use self::system::signals;
+#[cfg(feature = "tls")]
+pub use self::system::tls_acceptor;
 use crate::limits::{ACCEPTS_PER_TURN_MAX, POLL_EVENTS_MAX};
 use crate::net::socket::Tcp;
 use crate::net::source::Source;
 use crate::replica::io::NodeStorage;
-use crate::server::clock::Clock;
-use crate::server::memory::Memory;
 use crate::server::node::{Node, Step};
 use crate::server::setup::reserve_descriptors;
-use crate::server::signals::Signals;
-use crate::server::system_memory::SystemMemory;
-use crate::server::systemd::notify_ready;
+use crate::server::system::clock::Clock;
+use crate::server::system::memory::Memory;
+use crate::server::system::memory_limit::SystemMemory;
+use crate::server::system::signals::Signals;
+use crate::server::system::systemd::notify_ready;
 use crate::util::time::Millis;
 
 /// Runs a node until a signal stops it. Returns the storage, fully synced, for the caller to close. `clock` must have

@@ -19,7 +19,7 @@ use crate::replica::io::{NodeStorage, Reply, StorageError};
 use crate::replica::replica::Replica;
 use crate::server::backup::Backups;
 use crate::server::client::ClientContext;
-use crate::server::clients::Clients;
+use crate::server::client::clients::Clients;
 use crate::server::requests::HUB_TICKET;
 use crate::server::revocation::{RENEWAL_TICKET, Revocation};
 use crate::server::setup::NodeSetup;

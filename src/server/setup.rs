@@ -21,7 +21,7 @@ use crate::replica::join_list::ListClaim;
 use crate::replica::replica::ReplicaConfig;
 use crate::secrets::Token;
 use crate::server::client::ClientContext;
-use crate::server::memory::history_bytes;
+use crate::server::system::memory::history_bytes;
 use crate::util::hash::fnv1a_64;
 use crate::util::rng::Rng;
 

@@ -12,11 +12,11 @@ use rustix::fs::{Advice, FallocateFlags, IFlags, Mode, OFlags, ioctl_getflags, i
 use rustix::io::Errno;
 
 use crate::raft::storage::{DiskSpace, StorageError, Wake};
-use crate::storage::directory::{Directory, Helper, io_error};
-use crate::storage::disk_thread::DiskThread;
+use crate::storage::disk::directory::{Directory, Helper, io_error};
+use crate::storage::disk::disk_thread::DiskThread;
+use crate::storage::disk::region::{CHUNK_BYTES, MappedFile, chunks};
 use crate::storage::identity::{IDENTITY_NAME, check_owner};
 use crate::storage::open::is_known_name;
-use crate::storage::region::{CHUNK_BYTES, MappedFile, chunks};
 use crate::util::files::sync_name;
 
 /// The file whose lock protects the whole directory.

@@ -26,9 +26,9 @@ use crate::limits::COUNTER_MAX;
 use crate::raft::storage::StorageError;
 use crate::raft::types::{HardState, Incarnation, Index, NodeId, ProcessId, Term};
 use crate::storage::cases::{HARD_STATE_CASES, find_case};
-use crate::storage::directory::{Directory, io_error};
-use crate::storage::stamp::{FORMAT_VERSION, put, read_stamp, stamp, version_of};
-use crate::storage::write_behind::{OpenFile, WriteBehind};
+use crate::storage::disk::directory::{Directory, io_error};
+use crate::storage::disk::stamp::{FORMAT_VERSION, put, read_stamp, stamp, version_of};
+use crate::storage::disk::write_behind::{OpenFile, WriteBehind};
 use crate::util::bytes::u64_at;
 
 /// The file's name.

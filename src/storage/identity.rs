@@ -7,9 +7,9 @@ use std::path::Path;
 use serde::Deserialize;
 
 use crate::raft::storage::StorageError;
-use crate::storage::directory::{Directory, io_error};
-use crate::storage::stamp::{FORMAT_VERSION, check_version};
-use crate::storage::write_behind::WriteBehind;
+use crate::storage::disk::directory::{Directory, io_error};
+use crate::storage::disk::stamp::{FORMAT_VERSION, check_version};
+use crate::storage::disk::write_behind::WriteBehind;
 use crate::util::files::read_small;
 
 /// The file's name.
@@ -94,7 +94,7 @@ fn parse(bytes: &[u8], path: &str) -> Result<String, StorageError> {
     Ok(file.identity)
 }
 
-/// The file's text. A node name needs no escaping in TOML: see [`StorageOptions`](super::StorageOptions).
+/// The file's text. A node name needs no escaping in TOML: see [`StorageOptions`](crate::storage::StorageOptions).
 pub(crate) fn render(identity: &str) -> String {
     format!(
         "# Whose working directory this is. Keva wrote this.\n\

@@ -4,21 +4,21 @@ use crate::limits::{LOG_MARGIN_BYTES, SEGMENT_BYTES};
 use crate::raft::storage::StorageError;
 use crate::raft::types::{EntryId, Incarnation, NodeId, ProcessId};
 use crate::storage::cases::{DIRECTORY_CASES, DirectoryDecision, find_case};
-use crate::storage::directory::{Directory, damaged};
+use crate::storage::disk::directory::{Directory, damaged};
+use crate::storage::disk::stamp::{RESTORE_ADVICE, with_advice};
+use crate::storage::disk::write_behind::{OpenFile, WriteBehind};
 use crate::storage::hard_state::{HARD_STATE_NAME, HARD_STATE_TEMPORARY, HardStateFile, Slot};
 use crate::storage::identity::{
     IDENTITY_NAME, IDENTITY_TEMPORARY, check_identity, create_identity, read_identity,
 };
+use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, parse_segment_name, segment_name};
+use crate::storage::log::spare::{SpareFiles, parse_spare_name};
 use crate::storage::log::{Log, SegmentMaker};
 use crate::storage::log_storage::{LogStorage, StorageOptions};
 use crate::storage::recovery::{RecoveredLog, RecoveryReport, find_snapshot, read_headers, recover_log};
-use crate::storage::segment::{SEGMENT_HEADER_BYTES, parse_segment_name, segment_name};
 use crate::storage::set_aside::{parse_set_aside_name, set_aside};
-use crate::storage::snapshot::{SnapshotFile, parse_snapshot_name};
-use crate::storage::snapshots::{SNAPSHOT_TEMPORARIES, Snapshots};
-use crate::storage::spare::{SpareFiles, parse_spare_name};
-use crate::storage::stamp::{RESTORE_ADVICE, with_advice};
-use crate::storage::write_behind::{OpenFile, WriteBehind};
+use crate::storage::snapshot::format::{SnapshotFile, parse_snapshot_name};
+use crate::storage::snapshot::snapshots::{SNAPSHOT_TEMPORARIES, Snapshots};
 use crate::util::rng::Rng;
 
 /// Names of incomplete files, which are useless after a crash. Earlier versions used the last one for an oversized segment.

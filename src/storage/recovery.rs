@@ -6,14 +6,14 @@ use std::fmt;
 use crate::raft::storage::StorageError;
 use crate::raft::types::{EntryId, Index, NodeId};
 use crate::storage::cases::{Decision, LOG_CASES, SNAPSHOT_CASES, TAIL_CASES, find_case};
-use crate::storage::directory::{Directory, damaged};
+use crate::storage::disk::directory::{Directory, damaged};
+use crate::storage::disk::write_behind::{OpenFile, WriteBehind};
 use crate::storage::hard_state::DurableMark;
-use crate::storage::record::Probe;
-use crate::storage::segment::{Leftover, Segment, SegmentHeader, segment_name};
+use crate::storage::log::record::Probe;
+use crate::storage::log::segment::{Leftover, Segment, SegmentHeader, segment_name};
+use crate::storage::log::term_index::TermIndex;
 use crate::storage::set_aside::SetAside;
-use crate::storage::snapshot::{SnapshotFile, snapshot_name};
-use crate::storage::term_index::TermIndex;
-use crate::storage::write_behind::{OpenFile, WriteBehind};
+use crate::storage::snapshot::format::{SnapshotFile, snapshot_name};
 
 /// What was found when the working directory was opened. It is logged at startup.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -11,13 +11,13 @@
 use crate::limits::SCRUB_PAUSE_CALLS;
 use crate::raft::storage::StorageError;
 use crate::raft::types::{EntryId, Index};
-use crate::storage::directory::Directory;
+use crate::storage::disk::directory::Directory;
 use crate::storage::hard_state::HardStateFile;
 use crate::storage::log::Log;
-use crate::storage::record::{Probe, record_bytes};
-use crate::storage::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
-use crate::storage::snapshot::chunk_bytes;
-use crate::storage::snapshots::Snapshots;
+use crate::storage::log::record::{Probe, record_bytes};
+use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
+use crate::storage::snapshot::format::chunk_bytes;
+use crate::storage::snapshot::snapshots::Snapshots;
 
 /// The position of the pass.
 #[derive(Clone, Copy, Debug)]

@@ -16,11 +16,11 @@
 
 use crate::raft::storage::StorageError;
 use crate::raft::types::{Incarnation, Index};
-use crate::storage::directory::Directory;
+use crate::storage::disk::directory::Directory;
+use crate::storage::disk::write_behind::WriteBehind;
 use crate::storage::hard_state::{DurableMark, HardStateFile, Slot};
-use crate::storage::segment::parse_segment_name;
-use crate::storage::snapshot::parse_snapshot_name;
-use crate::storage::write_behind::WriteBehind;
+use crate::storage::log::segment::parse_segment_name;
+use crate::storage::snapshot::format::parse_snapshot_name;
 
 const PREFIX: &str = "damaged-";
 

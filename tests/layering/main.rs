@@ -90,7 +90,7 @@ fn planted_violations_are_reported() {
         ("src/kv/store.rs", "fn f(now: Instant) {}", "the core must not use Instant"),
         ("src/kv/store.rs", "fn f() { dbg!(1); }", "the core must not use dbg!"),
         ("src/kv/store.rs", "use mio::Poll;", "the core must not use the package mio"),
-        ("src/storage/log.rs", "unsafe fn f() {}", "unsafe code belongs into src/storage/region.rs"),
+        ("src/storage/log/mod.rs", "unsafe fn f() {}", "unsafe code belongs into src/storage/disk/region.rs"),
         ("src/lib.rs", "#[path = \"other.rs\"] mod a;", "must be where its name says"),
         ("src/net/api.rs", "include!(\"other.rs\");", "must be where its name says"),
         ("src/net/api.rs", &"\n".repeat(550), "has 551 lines"),

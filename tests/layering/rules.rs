@@ -9,7 +9,7 @@ use crate::paths::{Mention, mentions};
 const LINES_MAX: usize = 550;
 /// The only files with unsafe code: one maps files, one gives free memory back, and one handles rare signals.
 const UNSAFE_FILES: [&str; 3] =
-    ["src/storage/region.rs", "src/server/memory.rs", "src/cli/system_signals.rs"];
+    ["src/storage/disk/region.rs", "src/server/system/memory.rs", "src/cli/process/system_signals.rs"];
 /// Modules that must give the same results for the same calls.
 const CORE: &[&str] = &["raft", "kv", "replica"];
 /// Packages that the core may use: they compute, and do nothing else.
@@ -126,7 +126,18 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("cli", &["config", "secrets", "logging", "util", "limits"]),
     (
         "stopped",
-        &["cli", "storage", "replica", "raft", "kv", "api::backup", "config", "secrets", "util", "limits"],
+        &[
+            "cli",
+            "storage",
+            "replica",
+            "raft",
+            "kv",
+            "api::keys::backup",
+            "config",
+            "secrets",
+            "util",
+            "limits",
+        ],
     ),
 ];
 

@@ -11,6 +11,14 @@
 //! After all nodes have failed, the client pauses briefly and starts again, until its timeout. Each address of a host name
 //! counts as a node.
 
+pub(crate) mod attempt;
+pub(crate) mod connection;
+pub(crate) mod endpoint;
+pub(crate) mod reply;
+pub(crate) mod request;
+pub(crate) mod retry;
+pub(crate) mod wait_notice;
+
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::thread;
@@ -18,16 +26,16 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::attempt::{Attempt, AttemptError, NodePosition, OpenAttempt, take_ended};
-use crate::cli::boot_time::BootTime;
-use crate::cli::connection::{CONNECT_TIMEOUT, Connection, ReplyHead};
+use crate::cli::client::attempt::{Attempt, AttemptError, NodePosition, OpenAttempt, take_ended};
+use crate::cli::client::connection::{CONNECT_TIMEOUT, Connection, ReplyHead};
+use crate::cli::client::endpoint::{ENDPOINT_DEFAULT, Endpoint};
+use crate::cli::client::reply::{Reply, UNAUTHORIZED};
+use crate::cli::client::request::{Request, in_millis};
+use crate::cli::client::retry::RetryState;
+use crate::cli::client::wait_notice::WaitNotice;
 use crate::cli::duration::duration;
-use crate::cli::endpoint::{ENDPOINT_DEFAULT, Endpoint};
 use crate::cli::failure::Failure;
-use crate::cli::reply::{Reply, UNAUTHORIZED};
-use crate::cli::request::{Request, in_millis};
-use crate::cli::retry::RetryState;
-use crate::cli::wait_notice::WaitNotice;
+use crate::cli::process::boot_time::BootTime;
 use crate::secrets::AccessFile;
 
 /// Longest single long-poll request, so that the client notices a dead node.
@@ -43,32 +51,32 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The options that all client commands share.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
-pub(super) struct ClientOptions {
+pub(crate) struct ClientOptions {
     /// Nodes to try, in this order
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = ENDPOINT_DEFAULT)]
     #[arg(env = "KEVA_ENDPOINT", hide_env_values = true)]
-    pub(super) endpoint: Vec<String>,
+    pub(crate) endpoint: Vec<String>,
 
     /// Access file, created by keva access add or keva token
     #[arg(long, value_name = "FILE", env = "KEVA_ACCESS_FILE", hide_env_values = true)]
-    pub(super) access_file: Option<PathBuf>,
+    pub(crate) access_file: Option<PathBuf>,
 
     /// How long to keep trying
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration)]
-    pub(super) timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl ClientOptions {
-    pub(super) fn read_access_file(&self) -> Result<Option<AccessFile>, Failure> {
+    pub(crate) fn read_access_file(&self) -> Result<Option<AccessFile>, Failure> {
         self.access_file.as_deref().map(AccessFile::read).transpose().map_err(Failure::usage)
     }
 }
 
 /// A client with retries and failover.
 #[derive(Debug)]
-pub(super) struct Client {
+pub(crate) struct Client {
     /// All known nodes.
-    pub(super) endpoints: Vec<Endpoint>,
+    pub(crate) endpoints: Vec<Endpoint>,
     /// Index of the endpoint to try next.
     next: usize,
     /// An open connection to that node, left from the last request.
@@ -76,18 +84,18 @@ pub(super) struct Client {
     /// `connection` may be reused until this time.
     reuse_until: BootTime,
     /// How long one request is retried.
-    pub(super) timeout: Duration,
+    pub(crate) timeout: Duration,
     /// Requests are retried until this time, even after their timeout.
     retry_until: BootTime,
     /// Each node is asked only once.
-    pub(super) is_single_round: bool,
+    pub(crate) is_single_round: bool,
     /// The access file, which is read again when it stops working.
     access_path: Option<PathBuf>,
     /// A node has accepted the token.
     was_accepted: bool,
     /// A write failed with an unknown outcome.
-    pub(super) is_in_doubt: bool,
-    pub(super) notice: WaitNotice,
+    pub(crate) is_in_doubt: bool,
+    pub(crate) notice: WaitNotice,
 }
 
 /// One request while its attempts go on.
@@ -109,7 +117,7 @@ struct Exchange<'a> {
 }
 
 impl Client {
-    pub(super) fn new(options: &ClientOptions) -> Result<Client, Failure> {
+    pub(crate) fn new(options: &ClientOptions) -> Result<Client, Failure> {
         let client = Client::with_access(options, options.read_access_file()?.as_ref())?;
         // A pipe can be read only once.
         let access_path = options.access_file.clone().filter(|path| path.is_file());
@@ -117,7 +125,7 @@ impl Client {
     }
 
     /// A client that uses `file` instead of the access file in the options.
-    pub(super) fn with_access(access: &ClientOptions, file: Option<&AccessFile>) -> Result<Client, Failure> {
+    pub(crate) fn with_access(access: &ClientOptions, file: Option<&AccessFile>) -> Result<Client, Failure> {
         let endpoint = |text: &String| Endpoint::parse(text, file.cloned());
         Ok(Client::at(access.endpoint.iter().map(endpoint).collect::<Result<_, _>>()?, access.timeout))
     }
@@ -139,58 +147,58 @@ impl Client {
     }
 
     /// An independent client for the same nodes, for parallel requests.
-    pub(super) fn another(&self) -> Client {
+    pub(crate) fn another(&self) -> Client {
         let access_path = self.access_path.clone();
         Client { access_path, next: self.next, ..Client::at(self.endpoints.clone(), self.timeout) }
     }
 
     /// A client for another node of the same cluster.
-    pub(super) fn for_node(&self, address: &str, timeout: Duration) -> Result<Client, Failure> {
+    pub(crate) fn for_node(&self, address: &str, timeout: Duration) -> Result<Client, Failure> {
         Ok(Client::at(vec![self.endpoint().for_node(address)?], timeout))
     }
 
     /// Retries without a limit. The timeout becomes the delay before a warning is printed.
-    pub(super) fn retry_forever(&mut self) {
+    pub(crate) fn retry_forever(&mut self) {
         self.notice.timeout = Some(self.timeout);
         self.retry_until = BootTime::now() + FOREVER;
     }
 
     /// Retries each request at least until `end`.
-    pub(super) fn retry_until(&mut self, end: BootTime) {
+    pub(crate) fn retry_until(&mut self, end: BootTime) {
         self.retry_until = end;
     }
 
     /// Whether [`Client::retry_forever`] or [`Client::retry_until`] is in effect.
-    pub(super) fn outlasts_outages(&self) -> bool {
+    pub(crate) fn outlasts_outages(&self) -> bool {
         !self.retry_until.has_passed()
     }
 
     /// Retries each request for `timeout`, and no longer.
-    pub(super) fn retry_for(&mut self, timeout: Duration) {
+    pub(crate) fn retry_for(&mut self, timeout: Duration) {
         self.timeout = timeout;
         self.retry_until = BootTime::default();
         self.notice.timeout = None;
     }
 
     /// Moves to the next node after a stream broke.
-    pub(super) fn fail_over(&mut self) {
+    pub(crate) fn fail_over(&mut self) {
         self.move_on();
         thread::sleep(PAUSE);
     }
 
     /// Closes the connection before a long pause. If the node closed it during the next request, that request's outcome
     /// would be unknown.
-    pub(super) fn disconnect(&mut self) {
+    pub(crate) fn disconnect(&mut self) {
         self.connection = None;
     }
 
     /// Sends a request and reads the whole reply. An error that a retry cannot fix is returned as a reply.
-    pub(super) fn fetch(&mut self, request: &Request) -> Result<Reply, Failure> {
+    pub(crate) fn fetch(&mut self, request: &Request) -> Result<Reply, Failure> {
         self.fetch_unless(request, &|| false)
     }
 
     /// Like [`Client::fetch`], but fails soon after `is_cancelled` becomes true.
-    pub(super) fn fetch_unless(
+    pub(crate) fn fetch_unless(
         &mut self,
         request: &Request,
         is_cancelled: &dyn Fn() -> bool,
@@ -202,13 +210,13 @@ impl Client {
     }
 
     /// Like [`Client::fetch`], but an error reply is a failure.
-    pub(super) fn execute(&mut self, request: &Request) -> Result<Reply, Failure> {
+    pub(crate) fn execute(&mut self, request: &Request) -> Result<Reply, Failure> {
         let reply = self.fetch(request)?;
         if reply.is_success() { Ok(reply) } else { Err(reply.into_failure()) }
     }
 
     /// Repeats a long-poll request until the status differs from `unchanged`, or the deadline passes.
-    pub(super) fn wait(
+    pub(crate) fn wait(
         &mut self,
         request: &Request,
         unchanged: u16,
@@ -228,7 +236,7 @@ impl Client {
     }
 
     /// Sends a request whose body the caller reads as a stream. `silence` is the longest pause allowed in it.
-    pub(super) fn open(
+    pub(crate) fn open(
         &mut self,
         request: &Request,
         silence: Duration,
@@ -243,7 +251,7 @@ impl Client {
     }
 
     /// The node to try next.
-    pub(super) fn endpoint(&self) -> &Endpoint {
+    pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.endpoints[self.next]
     }
 

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
 use super::*;
-use crate::cli::connection::fake_node::FakeNode;
+use crate::cli::client::connection::fake_node::FakeNode;
 
 const DONE: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 const BUSY: &str = "HTTP/1.1 503 x\r\nContent-Length: 17\r\n\r\n{\"detail\":\"busy\"}";

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::action::RequestOptions;
-use crate::api::follow::reconnect_later;
+use crate::api::keys::follow::reconnect_later;
 use crate::http::response::{Body, Persistence, Response, StreamOptions};
 use crate::http::status::Status;
 use crate::limits::{PIPELINED_REQUESTS_MAX, UNSENT_BYTES_MAX};

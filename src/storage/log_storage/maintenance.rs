@@ -4,7 +4,7 @@ use super::LogStorage;
 use crate::limits::SCRUB_BYTES_PER_SECOND;
 use crate::raft::storage::{NodeStorage, StorageError, StorageUse, Wake};
 use crate::raft::types::{Index, ProcessId};
-use crate::storage::directory::Directory;
+use crate::storage::disk::directory::Directory;
 
 impl<D: Directory> NodeStorage for LogStorage<D> {
     fn start_helper(&mut self, wake: Wake) -> Result<(), StorageError> {

@@ -9,15 +9,15 @@ use crate::raft::storage::{
     Purpose, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage, StorageError, StorageUse,
 };
 use crate::raft::types::{EntryId, HardState, Index, NodeId, ProcessId, Term};
-use crate::storage::directory::{Directory, damaged};
+use crate::storage::disk::directory::{Directory, damaged};
+use crate::storage::disk::stamp::{HARD_STATE_ADVICE, RESTART_ADVICE, RESTORE_ADVICE, with_advice};
+use crate::storage::disk::write_behind::WriteBehind;
 use crate::storage::hard_state::{HARD_STATE_NAME, HardStateFile, Slot};
 use crate::storage::log::Log;
 use crate::storage::scrub::Scrub;
 use crate::storage::set_aside::set_aside_names;
-use crate::storage::snapshot_draft::DraftStage;
-use crate::storage::snapshots::Snapshots;
-use crate::storage::stamp::{HARD_STATE_ADVICE, RESTART_ADVICE, RESTORE_ADVICE, with_advice};
-use crate::storage::write_behind::WriteBehind;
+use crate::storage::snapshot::draft::DraftStage;
+use crate::storage::snapshot::snapshots::Snapshots;
 use crate::util::rng::Rng;
 
 /// The settings for [`LogStorage::open`].

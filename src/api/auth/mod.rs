@@ -1,0 +1,4 @@
+//! Who may do what: the rights of tokens, and the routes that store tokens.
+
+pub(crate) mod access;
+pub(crate) mod tokens;

@@ -1,0 +1,9 @@
+//! The routes that read, write and follow keys.
+
+pub mod backup;
+pub mod follow;
+pub(crate) mod key;
+pub(crate) mod listing;
+pub(crate) mod transaction;
+pub mod transaction_json;
+pub(crate) mod waiting;

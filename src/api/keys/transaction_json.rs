@@ -1,0 +1,327 @@
+//! Transactions as JSON: `{"if": [...], "then": [...], "else": [...]}`.
+//!
+//! Parsing is strict: an unknown, missing, duplicate or mistyped field is an error that names its position. For any
+//! input, memory use is a small multiple of the maximum size of a transaction.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use crate::api::request::headers::is_storable;
+use crate::api::request::query::{bad_ttl, parse_ttl_ms};
+use crate::http::problem::Problem;
+use crate::http::status::Status;
+use crate::kv::command::{Command, CommandError, Operation, Requirement, Transaction, check_key};
+use crate::limits::{CONTENT_TYPE_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
+use crate::raft::types::Index;
+use crate::util::text::decode;
+
+/// The whole body.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TransactionJson {
+    #[serde(rename = "if", default, deserialize_with = "list_if")]
+    conditions: Vec<ConditionJson>,
+    #[serde(deserialize_with = "list_then")]
+    then: Vec<OperationJson>,
+    #[serde(rename = "else", default, deserialize_with = "list_else")]
+    otherwise: Option<Vec<OperationJson>>,
+}
+
+/// An element of `if`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ConditionJson {
+    key: String,
+    #[serde(default)]
+    rev: Field<u64>,
+    #[serde(default)]
+    absent: Field<bool>,
+    #[serde(default)]
+    exists: Field<bool>,
+    #[serde(default)]
+    value: Field<String>,
+    #[serde(default)]
+    value_base64: Field<String>,
+}
+
+/// An element of `then` or `else`.
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields, default)]
+struct OperationJson {
+    put: Field<String>,
+    add: Field<String>,
+    delete: Field<String>,
+    get: Field<String>,
+    value: Field<String>,
+    value_base64: Field<String>,
+    content_type: Field<String>,
+    ttl: Field<String>,
+    by: Field<i64>,
+}
+
+/// Accepts only a JSON object. A derived `Deserialize` would also accept an array of the fields.
+struct Object<T>(T);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Object<T>, D::Error> {
+        deserializer.deserialize_map(ObjectVisitor(PhantomData)).map(Object)
+    }
+}
+
+struct ObjectVisitor<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
+    type Value = T;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<T, A::Error> {
+        T::deserialize(MapAccessDeserializer::new(map))
+    }
+}
+
+/// Reads an array of objects. The length is checked while reading, so that many short elements cannot use much memory.
+struct ListVisitor<T> {
+    name: &'static str,
+    element: PhantomData<T>,
+}
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
+    type Value = Vec<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "an array for \"{}\"", self.name)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Vec<T>, A::Error> {
+        let mut list = Vec::new();
+        let name = self.name;
+        loop {
+            let with_position = |error| A::Error::custom(format!("{name}[{}]: {error}", list.len()));
+            let Some(Object(element)) = sequence.next_element().map_err(with_position)? else {
+                return Ok(list);
+            };
+            if list.len() == TRANSACTION_OPERATIONS_MAX {
+                let detail = format!("\"{name}\" has more than {TRANSACTION_OPERATIONS_MAX} elements");
+                return Err(A::Error::custom(detail));
+            }
+            list.push(element);
+        }
+    }
+}
+
+fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    name: &'static str,
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    deserializer.deserialize_seq(ListVisitor { name, element: PhantomData })
+}
+
+fn list_if<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<ConditionJson>, D::Error> {
+    list("if", deserializer)
+}
+
+fn list_then<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<OperationJson>, D::Error> {
+    list("then", deserializer)
+}
+
+fn list_else<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<OperationJson>>, D::Error> {
+    list("else", deserializer).map(Some)
+}
+
+/// An optional field. Unlike `Option`, it refuses `null`.
+#[derive(Default)]
+struct Field<T>(Option<T>);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Field<T>, D::Error> {
+        T::deserialize(deserializer).map(Some).map(Field)
+    }
+}
+
+/// The error in one element, without its position.
+type ElementError = (Status, String);
+
+/// Longer parser errors are shortened, because they may quote the client's input.
+const ERROR_CHARS_MAX: usize = 300;
+
+/// Parses a transaction whose values may have at most `value_bytes_max` bytes.
+///
+/// # Errors
+/// 400 if the body is not a transaction, 413 if it or one of its values is too long.
+pub fn parse_transaction(body: &[u8], value_bytes_max: usize) -> Result<Transaction, Problem> {
+    let text = decode(body);
+    let body = text.as_ref().map_or(body, |text| text.as_bytes());
+    let Object(json) = serde_json::from_slice::<Object<TransactionJson>>(body).map_err(|error| {
+        let hint =
+            text.as_ref().map_or(Some("; save the text as UTF-8"), |text| foreign_syntax(text, &error));
+        let hint = hint.unwrap_or_default();
+        let detail =
+            format!("the body is not a valid transaction: {}{hint}", without_middle(&error.to_string()));
+        bad(Status::BAD_REQUEST, detail)
+    })?;
+    let conditions = convert(json.conditions, "if", |json| condition(json, value_bytes_max))?;
+    let operations = |list, name| convert(list, name, |json| operation(json, value_bytes_max));
+    let then = operations(json.then, "then")?;
+    let otherwise = json.otherwise.map(|list| operations(list, "else")).transpose()?;
+    Ok(Transaction { conditions, then, otherwise })
+}
+
+/// A hint if the parser stopped at syntax from a similar language, such as a comment or single quotes.
+fn foreign_syntax(text: &str, error: &serde_json::Error) -> Option<&'static str> {
+    let line = text.lines().nth(error.line().checked_sub(1)?)?;
+    let rest = line.get(error.column().checked_sub(1)?..)?;
+    match rest.chars().next()? {
+        '`' if rest.starts_with("```") => Some("; remove the lines with ```"),
+        '/' | '#' => Some("; JSON has no comments: remove this one"),
+        '-' => Some("; with curl, use --data-binary @FILE instead of -F"),
+        '\'' | '`' | '\u{2018}' | '\u{201c}' => Some("; JSON strings and names need \"double quotes\""),
+        _ => None,
+    }
+}
+
+/// Checks the limits on the transaction as a whole.
+///
+/// # Errors
+/// 400 if it has too many operations, 413 if it is too long.
+pub fn check_transaction(command: &Command) -> Result<(), Problem> {
+    command.check().map_err(|error| match error {
+        CommandError::TransactionTooLong => bad(Status::CONTENT_TOO_LARGE, error.to_string()),
+        _ => bad(Status::BAD_REQUEST, error.to_string()),
+    })
+}
+
+/// Keeps the start of a message, which says what is wrong, and the end, which says where.
+fn without_middle(text: &str) -> String {
+    let count = text.chars().count();
+    if count <= ERROR_CHARS_MAX {
+        return text.to_owned();
+    }
+    let start: String = text.chars().take(ERROR_CHARS_MAX / 2).collect();
+    let end: String = text.chars().skip(count - ERROR_CHARS_MAX / 2).collect();
+    format!("{start} ... {end}")
+}
+
+fn bad(status: Status, detail: String) -> Problem {
+    let code = if status == Status::CONTENT_TOO_LARGE { "value-too-large" } else { "bad-transaction" };
+    Problem::new(status, code, detail)
+}
+
+fn convert<J, T>(
+    list: Vec<J>,
+    name: &str,
+    convert: impl Fn(J) -> Result<T, ElementError>,
+) -> Result<Vec<T>, Problem> {
+    let elements = list.into_iter().enumerate().map(|(position, json)| {
+        convert(json).map_err(|(status, detail)| bad(status, format!("{name}[{position}]: {detail}")))
+    });
+    elements.collect()
+}
+
+fn refuse<T>(detail: impl Into<String>) -> Result<T, ElementError> {
+    Err((Status::BAD_REQUEST, detail.into()))
+}
+
+fn condition(json: ConditionJson, value_bytes_max: usize) -> Result<(String, Requirement), ElementError> {
+    let key = key(json.key)?;
+    let value = value(json.value.0, json.value_base64.0, value_bytes_max)?;
+    let requirement = match (json.rev.0, json.absent.0, json.exists.0, value) {
+        (Some(0), None, None, None) => {
+            return refuse("rev is a revision, from 1; for a key that must not exist write \"absent\":true");
+        }
+        (Some(revision), None, None, None) => Requirement::Revision(Index(revision)),
+        (None, Some(true), None, None) => Requirement::Absent,
+        (None, None, Some(true), None) => Requirement::Exists,
+        (None, None, None, Some(value)) => Requirement::Value(value),
+        (None, Some(false), None, None) => return refuse("for a key that must exist write \"exists\":true"),
+        (None, None, Some(false), None) => {
+            return refuse(r#"for a key that must not exist write "absent":true"#);
+        }
+        _ => {
+            return refuse(
+                r#"a condition has exactly one of "rev", "absent", "exists", "value" and "value_base64""#,
+            );
+        }
+    };
+    Ok((key, requirement))
+}
+
+fn operation(json: OperationJson, value_bytes_max: usize) -> Result<Operation, ElementError> {
+    let (name, target) = match (json.put.0, json.add.0, json.delete.0, json.get.0) {
+        (Some(key), None, None, None) => ("put", key),
+        (None, Some(key), None, None) => ("add", key),
+        (None, None, Some(key), None) => ("delete", key),
+        (None, None, None, Some(key)) => ("get", key),
+        _ => return refuse("an operation has exactly one of \"put\", \"add\", \"delete\" and \"get\""),
+    };
+    let (text, value_base64, content_type) = (json.value.0, json.value_base64.0, json.content_type.0);
+    let (ttl, by) = (json.ttl.0, json.by.0);
+    let has_value = text.is_some() || value_base64.is_some();
+    let surplus = [
+        ("value", has_value && name != "put"),
+        ("content_type", content_type.is_some() && name != "put"),
+        ("ttl", ttl.is_some() && !matches!(name, "put" | "add")),
+        ("by", by.is_some() && name != "add"),
+    ];
+    if let Some((member, _)) = surplus.into_iter().find(|(_, is_given)| *is_given) {
+        return refuse(format!("\"{name}\" takes no \"{member}\""));
+    }
+    let key = key(target)?;
+    let ttl_ms = ttl.map(|text| parse_ttl_ms(&text).ok_or_else(|| bad_ttl("\"ttl\"", &text)));
+    let ttl_ms = ttl_ms.transpose().or_else(refuse)?;
+    match name {
+        "put" => {
+            let Some(value) = value(text, value_base64, value_bytes_max)? else {
+                return refuse("\"put\" needs a \"value\" or a \"value_base64\"");
+            };
+            if content_type.as_ref().is_some_and(|name| !is_storable(name.as_bytes())) {
+                let max = CONTENT_TYPE_BYTES_MAX;
+                return refuse(format!("\"content_type\" must be 1 to {max} visible ASCII characters"));
+            }
+            Ok(Operation::Put { key, value, content_type, ttl_ms })
+        }
+        "add" => match by {
+            Some(by) => Ok(Operation::Add { key, by, ttl_ms }),
+            None => refuse("\"add\" needs \"by\", a whole number"),
+        },
+        "delete" => Ok(Operation::Delete { key }),
+        _ => Ok(Operation::Get { key }),
+    }
+}
+
+fn key(key: String) -> Result<String, ElementError> {
+    match check_key(&key) {
+        Ok(()) => Ok(key),
+        Err(CommandError::KeyEmpty) => refuse("the key is empty"),
+        Err(_) => refuse(format!("the key has {} bytes; at most {KEY_BYTES_MAX} are allowed", key.len())),
+    }
+}
+
+fn value(
+    text: Option<String>,
+    base64: Option<String>,
+    bytes_max: usize,
+) -> Result<Option<Vec<u8>>, ElementError> {
+    let value = match (text, base64) {
+        (None, None) => return Ok(None),
+        (Some(text), None) => text.into_bytes(),
+        (None, Some(base64)) => match BASE64.decode(base64) {
+            Ok(bytes) => bytes,
+            Err(error) => return refuse(format!("\"value_base64\" is not standard base64: {error}")),
+        },
+        (Some(_), Some(_)) => return refuse("\"value\" and \"value_base64\" cannot be combined"),
+    };
+    if value.len() > bytes_max {
+        let detail = format!("the value has {} bytes; at most {bytes_max} are allowed", value.len());
+        return Err((Status::CONTENT_TOO_LARGE, detail));
+    }
+    Ok(Some(value))
+}

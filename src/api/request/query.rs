@@ -1,0 +1,211 @@
+//! Query parameters. Unknown ones are refused: a misspelled condition must not make a write unconditional.
+
+use std::borrow::Cow;
+
+use crate::api::request::target::percent_decode;
+use crate::config::units;
+use crate::http::problem::Problem;
+use crate::limits::{REQUEST_TIMEOUT_MS_MAX, TTL_MS_MAX, WAIT_MS_MAX};
+use crate::replica::io::Consistency;
+
+/// The parameters of one request: names and values.
+#[derive(Debug)]
+pub struct Query<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
+
+impl<'a> Query<'a> {
+    /// Parses the text after the question mark. `known` lists the allowed names, separated by ", ".
+    ///
+    /// # Errors
+    /// A parameter is not in `known`, is given twice or is wrongly encoded.
+    pub fn parse(text: &'a str, known: &str) -> Result<Query<'a>, Problem> {
+        let mut query = Query(Vec::new());
+        for pair in text.split('&').filter(|pair| !pair.is_empty()) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            let name = decode(name, "the name of a query parameter")?;
+            if !known.split(", ").any(|known| known == name) {
+                let name = shortened(&name);
+                let detail = format!("unknown query parameter \"{name}\"; known for this request: {known}");
+                return Err(Problem::bad_request("unknown-parameter", detail));
+            }
+            let value = decode(value, "the value of a query parameter")?;
+            if query.get(&name).is_some() {
+                return Err(bad_parameter(format!("the query parameter {name} is given more than once")));
+            }
+            query.0.push((name, value));
+        }
+        Ok(query)
+    }
+
+    /// The value of a parameter. It is empty if only the name was given.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_ref())
+    }
+
+    /// Whether a flag, a parameter without a value, is given.
+    ///
+    /// # Errors
+    /// The flag has a value.
+    pub fn flag(&self, name: &str) -> Result<bool, Problem> {
+        match self.get(name) {
+            None => Ok(false),
+            Some("") => Ok(true),
+            Some(_) => {
+                Err(bad_parameter(format!("the query parameter {name} takes no value; write ?{name}")))
+            }
+        }
+    }
+
+    /// `timeout` in milliseconds, `None` when it is not given.
+    ///
+    /// # Errors
+    /// It is not a duration or out of bounds.
+    pub fn timeout_ms(&self) -> Result<Option<u64>, Problem> {
+        self.duration_ms("timeout", "5s", REQUEST_TIMEOUT_MS_MAX)
+    }
+
+    /// `wait` in milliseconds, `None` when it is not given.
+    ///
+    /// # Errors
+    /// It is not a duration or out of bounds.
+    pub fn wait_ms(&self) -> Result<Option<u64>, Problem> {
+        self.duration_ms("wait", "30s", WAIT_MS_MAX)
+    }
+
+    fn duration_ms(&self, name: &str, example: &str, ms_max: u64) -> Result<Option<u64>, Problem> {
+        let Some(text) = self.get(name) else { return Ok(None) };
+        let millis = parse_duration_ms(text).filter(|ms| (1..=ms_max).contains(ms));
+        millis.map(Some).ok_or_else(|| {
+            let max = ms_max / 60_000;
+            bad_parameter(format!(
+                "{name} must be like 500ms, {example} or 2m, from 1ms to {max}m, not \"{text}\""
+            ))
+        })
+    }
+
+    /// `consistency`.
+    ///
+    /// # Errors
+    /// The value is neither `linearizable` nor `stale`.
+    pub fn consistency(&self) -> Result<Consistency, Problem> {
+        match self.get("consistency") {
+            None | Some("linearizable") => Ok(Consistency::Linearizable),
+            Some("stale") => Ok(Consistency::Stale),
+            Some(other) => {
+                let other = shortened(other);
+                Err(bad_parameter(format!("consistency must be linearizable or stale, not \"{other}\"")))
+            }
+        }
+    }
+
+    /// `ttl` in milliseconds, `None` when it is not given.
+    ///
+    /// # Errors
+    /// It is not a duration or out of bounds.
+    pub fn ttl_ms(&self) -> Result<Option<u64>, Problem> {
+        let Some(text) = self.get("ttl") else { return Ok(None) };
+        parse_ttl_ms(text).map(Some).ok_or_else(|| bad_parameter(bad_ttl("ttl", text)))
+    }
+}
+
+/// A time to live in milliseconds: 1 to [`TTL_MS_MAX`].
+#[must_use]
+pub fn parse_ttl_ms(text: &str) -> Option<u64> {
+    parse_duration_ms(text).filter(|ms| (1..=TTL_MS_MAX).contains(ms))
+}
+
+/// The error message for an invalid time to live. `name` is the parameter or field that held it.
+#[must_use]
+pub fn bad_ttl(name: &str, text: &str) -> String {
+    let (max, text) = (TTL_MS_MAX / (24 * 3600 * 1000), shortened(text));
+    format!(
+        "{name} must be like 500ms, 30s, 5m, 12h or 7d, from 1ms to {max}d, not \"{text}\"; omit it for a permanent key"
+    )
+}
+
+/// A 400 about a parameter's value.
+pub fn bad_parameter(detail: impl Into<Cow<'static, str>>) -> Problem {
+    Problem::bad_request("bad-parameter", detail)
+}
+
+/// Decodes a query component. A plus is a space, as in web forms and most clients (WHATWG URL,
+/// application/x-www-form-urlencoded). A literal plus is `%2B`.
+fn decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Problem> {
+    if !text.contains('+') {
+        return percent_decode(text, what);
+    }
+    percent_decode(&text.replace('+', " "), what).map(|text| Cow::Owned(text.into_owned()))
+}
+
+/// Truncates text from a client for use in a message.
+#[must_use]
+pub fn shortened(text: &str) -> String {
+    const CHARS_MAX: usize = 80;
+    text.char_indices().nth(CHARS_MAX).map_or(text.to_owned(), |(end, _)| format!("{}...", &text[..end]))
+}
+
+/// Parses an integer with a unit: `ms`, `s`, `m`, `h` or `d`. This is stricter than keva.toml.
+fn parse_duration_ms(text: &str) -> Option<u64> {
+    let is_strict = text.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        && !text.ends_with(|last: char| last.is_ascii_digit());
+    units::parse_duration_ms(text).ok().filter(|_| is_strict)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_is_an_integer_with_a_unit() {
+        assert_eq!(parse_duration_ms("500ms"), Some(500));
+        assert_eq!(parse_duration_ms("5s"), Some(5_000));
+        assert_eq!(parse_duration_ms("2m"), Some(120_000));
+        assert_eq!(parse_duration_ms("12h"), Some(43_200_000));
+        assert_eq!(parse_duration_ms("7d"), Some(604_800_000));
+        for bad in [
+            "",
+            "5",
+            "s",
+            "-5s",
+            "+5s",
+            "1.5s",
+            "5 s",
+            "5w",
+            "5S",
+            "5D",
+            "99999999999999999999s",
+            "307445734561826m",
+        ] {
+            assert_eq!(parse_duration_ms(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn invalid_ttls_are_refused() {
+        for (text, ms) in [("1ms", 1), ("30s", 30_000), ("3650d", TTL_MS_MAX), ("007s", 7_000)] {
+            assert_eq!(parse_ttl_ms(text), Some(ms), "{text}");
+        }
+        for bad in ["", "0s", "0ms", "-1s", "3651d", "87601h", "30", "213503982335d", "1e3s", "1s "] {
+            assert_eq!(parse_ttl_ms(bad), None, "{bad}");
+        }
+        assert!(bad_ttl("ttl", &"9".repeat(1_000)).len() < 300);
+    }
+
+    #[test]
+    fn parameters_are_known_given_once_and_decoded() {
+        const KNOWN: &str = "timeout, delete";
+        let query = Query::parse("&&timeout=5%73&delete&", KNOWN).unwrap();
+        assert_eq!(query.timeout_ms(), Ok(Some(5_000)));
+        assert_eq!(query.flag("delete"), Ok(true));
+        assert_eq!(Query::parse("", KNOWN).unwrap().timeout_ms(), Ok(None));
+        let error = Query::parse("ttl=30s", KNOWN).unwrap_err();
+        assert_eq!(error.detail, "unknown query parameter \"ttl\"; known for this request: timeout, delete");
+        for bad in ["timeout=1s&timeout=1s", "t%", "timeout=%zz", "Timeout=1s", "timeout+=1s", "=", "=1"] {
+            assert!(Query::parse(bad, KNOWN).is_err(), "{bad}");
+        }
+        for bad in ["timeout", "timeout=0s", "timeout=6m", "timeout=5"] {
+            assert!(Query::parse(bad, KNOWN).unwrap().timeout_ms().is_err(), "{bad}");
+        }
+        assert!(Query::parse("delete=0", KNOWN).unwrap().flag("delete").is_err());
+    }
+}

@@ -1,0 +1,162 @@
+//! Responses for `/v1/cluster`, `/v1/cluster/leader` and `/v1/cluster/members/NAME`.
+
+use serde::ser::SerializeMap as _;
+use serde::{Serialize, Serializer};
+
+use crate::api::action::DONE;
+use crate::api::failure::not_applied;
+use crate::api::request::query::{bad_parameter, shortened};
+use crate::api::status::summary::Summary;
+use crate::api::status::view::NodeView;
+use crate::http::problem::Problem;
+use crate::http::response::{JSON, Response, TEXT};
+use crate::http::status::Status;
+use crate::replica::io::{MemberStatus, Outcome, RemoveError, TransferError};
+
+/// The newest snapshot.
+#[derive(Serialize)]
+struct SnapshotJson {
+    index: u64,
+    bytes: u64,
+}
+
+/// The cluster as JSON.
+pub(crate) fn describe(view: &NodeView<'_>) -> Response {
+    let mut body = Vec::new();
+    write(view, &mut serde_json::Serializer::pretty(&mut body)).expect("the status is valid JSON");
+    body.push(b'\n');
+    Response::new(Status::OK, JSON, body)
+}
+
+/// Writes the fields one by one, because clients see them in this order.
+fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> {
+    let (status, count) = (&view.status, view.voters().count());
+    let Summary { text, spare, problems, notes, .. } = Summary::of(view);
+    let snapshot = status.snapshot.map(|it| SnapshotJson { index: it.last.index.0, bytes: it.bytes });
+    let member_status = match status.member_status {
+        MemberStatus::Voter => "voter",
+        MemberStatus::Learner | MemberStatus::Spare | MemberStatus::ReadOnly => "copy",
+        MemberStatus::New => "new",
+    };
+    let mut json = out.serialize_map(None)?;
+    json.serialize_entry("summary", &text)?;
+    json.serialize_entry("works", &spare.is_some())?;
+    json.serialize_entry("problems", &problems)?;
+    json.serialize_entry("notes", &notes)?;
+    json.serialize_entry("node", view.own_identity())?;
+    json.serialize_entry("role", status.role.as_str())?;
+    json.serialize_entry("leader", &view.leader())?;
+    json.serialize_entry("term", &status.term)?;
+    json.serialize_entry("commit", &status.commit_index)?;
+    json.serialize_entry("applied", &status.applied_index)?;
+    json.serialize_entry("last", &status.last_index)?;
+    json.serialize_entry("log_first", &status.log_start.index.next())?;
+    json.serialize_entry("snapshot", &snapshot)?;
+    json.serialize_entry("cluster", &status.cluster.map(|cluster| cluster.to_string()))?;
+    json.serialize_entry("configuration", &status.configuration_index)?;
+    json.serialize_entry("standing", member_status)?;
+    json.serialize_entry("disk_full", &status.is_full)?;
+    json.serialize_entry("leader_disk_full", &status.leader_is_full)?;
+    json.serialize_entry("keys", &status.keys)?;
+    json.serialize_entry("quorum", &(count / 2 + 1))?;
+    json.serialize_entry("failures_tolerated", &spare.unwrap_or_default())?;
+    json.serialize_entry("members", &view.members)?;
+    json.end()
+}
+
+/// The leader's name as text.
+pub(crate) fn leader(view: &NodeView<'_>) -> Response {
+    let detail = "this node does not know a leader; try again in a moment, or see /v1/cluster";
+    match view.leader() {
+        Some(leader) => Response::new(Status::OK, TEXT, format!("{leader}\n")),
+        None => Problem::new(Status::SERVICE_UNAVAILABLE, "no-leader", detail).to_response(),
+    }
+}
+
+/// The response to a request whose action was [`crate::api::Action::TransferLeader`].
+///
+/// # Panics
+/// If the outcome belongs to another kind of request.
+#[must_use]
+pub fn render_transfer(outcome: Outcome, view: &NodeView<'_>) -> Response {
+    let name = |id| view.identity(id).unwrap_or("another node");
+    let problem = match outcome {
+        Outcome::Transferred(leader) => {
+            return Response::new(Status::OK, TEXT, format!("{}\n", name(leader)));
+        }
+        Outcome::NotTransferred(_, TransferError::Busy) => {
+            let detail = "leadership is being transferred to another node already; try again later";
+            Problem::new(Status::SERVICE_UNAVAILABLE, "hand-over-busy", detail)
+        }
+        Outcome::NotTransferred(wanted, TransferError::NoSuccessor) => {
+            let subject = wanted.map_or("no other node can".into(), |id| format!("{} cannot", name(id)));
+            let detail = format!(
+                "{subject} take over: the new leader must have answered recently and must not need a snapshot; see /v1/cluster"
+            );
+            Problem::new(Status::SERVICE_UNAVAILABLE, "no-successor", detail)
+        }
+        // The outcome is unknown: the message that starts the election may still arrive.
+        Outcome::NotTransferred(wanted, TransferError::GivenUp) => {
+            let wanted = wanted.map_or("the other node", name);
+            let detail = format!("{wanted} did not take over in time; check /v1/cluster/leader, then retry");
+            Problem::new(Status::GATEWAY_TIMEOUT, "hand-over-failed", detail)
+        }
+        Outcome::NotApplied(reason) => not_applied(reason),
+        Outcome::OutcomeUnknown => {
+            let detail = "the transfer started, but no new leader was seen in time; check /v1/cluster/leader";
+            Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+        }
+        other => unreachable!("{other:?} is not the outcome of a leadership transfer"),
+    };
+    problem.to_response()
+}
+
+/// The response to a request to remove the member `name`.
+///
+/// # Panics
+/// If the outcome belongs to another kind of request.
+#[must_use]
+pub fn render_remove(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Response {
+    let problem = match outcome {
+        Outcome::Removed => return Response::new(Status::OK, JSON, DONE),
+        Outcome::NotApplied(reason) => not_applied(reason),
+        Outcome::NotRemoved(RemoveError::NotFound) => {
+            Problem { status: Status::NOT_FOUND, code: "no-such-node", ..no_such_node(name, view) }
+        }
+        Outcome::NotRemoved(RemoveError::VotesAlone) => {
+            Problem::new(Status::CONFLICT, "is-needed", format!("{name} is the only node that votes"))
+        }
+        Outcome::NotRemoved(RemoveError::IsNeeded) => {
+            let others = || view.voters().filter(|member| member.identity != name);
+            let names = |members: Vec<&str>| Some(members.join(" and ")).filter(|names| !names.is_empty());
+            let down = names(others().filter(|it| !it.is_up()).map(|it| it.identity).collect());
+            let behind = names(others().filter(|it| !it.counts()).map(|it| it.identity).collect());
+            let reason = match (down, behind) {
+                (Some(down), _) => {
+                    format!(" as long as {down} does not answer; bring {down} back, or remove that first")
+                }
+                (None, Some(slow)) => {
+                    format!(" until {slow} has caught up and has disk space; see keva status")
+                }
+                _ => {
+                    ": another node was down recently, is behind, or has a full disk; see keva status".into()
+                }
+            };
+            Problem::new(Status::CONFLICT, "is-needed", format!("{name} is needed{reason}"))
+        }
+        Outcome::OutcomeUnknown => {
+            let detail = "the removal was requested, but not confirmed in time; see GET /v1/cluster";
+            Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+        }
+        other => unreachable!("{other:?} is not the outcome of a removal"),
+    };
+    problem.to_response()
+}
+
+/// The error for a node name that no member has.
+#[must_use]
+pub fn no_such_node(wanted: &str, view: &NodeView<'_>) -> Problem {
+    let identities: Vec<&str> = view.members.iter().map(|member| member.identity).collect();
+    let (wanted, identities) = (shortened(wanted), identities.join(", "));
+    bad_parameter(format!("no node is called \"{wanted}\"; the nodes are {identities}"))
+}

@@ -1,0 +1,8 @@
+//! The routes that describe the node and its cluster, and those that change the members.
+
+pub(crate) mod cluster;
+pub(crate) mod health;
+pub(crate) mod metrics;
+pub(crate) mod page;
+pub(crate) mod summary;
+pub(crate) mod view;

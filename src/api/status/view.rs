@@ -1,0 +1,228 @@
+//! A node's view of itself and its cluster: the input of all status responses.
+
+use serde::{Serialize, Serializer};
+
+use crate::metrics::{Responses, StorageUse, Traffic, TurnTimes};
+use crate::peer::PeerLinkStatus;
+use crate::raft::members;
+use crate::raft::message::Trouble;
+use crate::raft::types::{Index, NodeId};
+use crate::replica::io::{InFlight, ReplicaStatus};
+use crate::secrets::Validity;
+use crate::util::loopback::is_loopback;
+use crate::util::time::Millis;
+
+/// A node's view of itself and its cluster.
+#[derive(Clone, Debug)]
+pub struct NodeView<'a> {
+    /// The replica's status.
+    pub status: ReplicaStatus,
+    /// All members, including this node, in display order.
+    pub members: Vec<Member<'a>>,
+    /// The names or addresses of the nodes that this node is configured to contact, each with the reason if the
+    /// connection was refused by either side.
+    pub named: Vec<(&'a str, Option<&'a str>)>,
+    /// Nodes of other clusters that began with the same data as this one.
+    pub relatives: Vec<&'a str>,
+    /// The requests in progress.
+    pub in_flight: InFlight,
+    /// The last entry that is durable on this node.
+    pub synced_index: Index,
+    /// A disk sync has been running for at least an election timeout.
+    pub is_disk_stalled: bool,
+    /// Bytes of the log that the newest snapshot does not cover.
+    pub log_bytes: u64,
+    /// Open client connections.
+    pub client_connections: usize,
+    /// Open watch streams and long polls.
+    pub watchers: usize,
+    /// Answered requests.
+    pub responses: &'a Responses,
+    /// Bytes from and to clients.
+    pub client_traffic: &'a Traffic,
+    /// Bytes from and to the other nodes.
+    pub peer_traffic: &'a Traffic,
+    /// The validity period of the operator's certificate, if there is one.
+    pub certificate: Option<Validity>,
+    /// This host's clock, in seconds since 1970.
+    pub second: u64,
+    /// Disk statistics.
+    pub storage: StorageUse,
+    /// The durations of event loop turns.
+    pub turns: &'a TurnTimes,
+}
+
+impl NodeView<'_> {
+    /// A member's name.
+    #[must_use]
+    pub fn identity(&self, id: NodeId) -> Option<&str> {
+        self.members.iter().find(|member| member.number == id).map(|member| member.identity)
+    }
+
+    /// This node's name.
+    #[must_use]
+    pub fn own_identity(&self) -> &str {
+        self.identity(self.status.id).unwrap_or("this node")
+    }
+
+    /// The members that vote in elections and count toward a commit.
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &Member<'_>> {
+        self.members.iter().filter(|member| member.votes)
+    }
+
+    /// Whether more than half of the voters answer.
+    pub(crate) fn has_majority(&self) -> bool {
+        2 * self.voters().filter(|voter| voter.is_up()).count() > self.voters().count()
+    }
+
+    /// The leader's name, if known.
+    #[must_use]
+    pub fn leader(&self) -> Option<&str> {
+        self.identity(self.status.leader?)
+    }
+}
+
+/// The state of a member in the configuration.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Debug)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum MemberState {
+    Voter,
+    /// A voter that lost its data. A new node with the same name is about to replace it.
+    Lost,
+    /// A learner that gets a vote once it has caught up.
+    Joining,
+    /// See [`members::Member::is_spare`].
+    #[serde(rename = "copy")]
+    Spare,
+    /// A learner with `votes = false`.
+    #[serde(rename = "copy")]
+    ReadOnly,
+}
+
+impl MemberState {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            MemberState::Voter => "voter",
+            MemberState::Lost => "lost",
+            MemberState::Joining => "joining",
+            MemberState::Spare | MemberState::ReadOnly => "copy",
+        }
+    }
+}
+
+/// A member as `/v1/cluster` shows it. Fields that this node does not know are null.
+#[derive(Clone, Serialize, Debug)]
+pub struct Member<'a> {
+    /// The node's name.
+    pub(crate) identity: &'a str,
+    /// The node's ID, which belongs to its working directory.
+    #[serde(serialize_with = "as_text")]
+    pub(crate) number: NodeId,
+    pub(crate) votes: bool,
+    pub(crate) state: MemberState,
+    /// This node knows its own role and the leader. While there is a leader, other connected members are shown as
+    /// followers. `None` for a member that is not connected.
+    pub(crate) role: Option<&'static str>,
+    pub(crate) address: &'a str,
+    pub(crate) keva_port: u16,
+    pub(crate) user_port: u16,
+    /// Whether this node is connected to the member, or is the member.
+    pub(crate) connected: bool,
+    /// The highest index known to be replicated on the member. The leader knows it for all members; other nodes know
+    /// only their own last index.
+    pub(crate) r#match: Option<u64>,
+    pub(crate) lag: Option<u64>,
+    pub(crate) last_contact_ms: Option<u64>,
+    pub(crate) version: Option<&'a str>,
+    /// The reason, if the connection was refused by either side.
+    #[serde(skip)]
+    pub(crate) refusal: Option<&'a str>,
+    /// The time since the last message from the member.
+    #[serde(skip)]
+    pub(crate) silent_ms: Option<u64>,
+    /// The problems that the leader reports for the member.
+    #[serde(skip)]
+    pub(crate) trouble: Trouble,
+}
+
+impl<'a> Member<'a> {
+    /// Describes the member `node`. `link` is the state of the connection to it, if it is another node.
+    #[must_use]
+    pub fn new(
+        now: Millis,
+        status: &ReplicaStatus,
+        members: &[members::Member],
+        node: &'a members::Member,
+        link: Option<PeerLinkStatus<'a>>,
+    ) -> Member<'a> {
+        let is_successor = |other: &members::Member| !other.votes && other.name == node.name;
+        let is_own = node.id == status.id;
+        // During bootstrap, connections close after the handshake, so a node that has been met counts as connected.
+        let is_met = !status.awaits.is_empty() && !status.awaits.contains(&node.name);
+        let connected = is_own || is_met || link.is_some_and(|link| link.is_connected);
+        let leader = status.leader.filter(|_| connected);
+        let peer = status.peers.iter().find(|peer| peer.id == node.id);
+        let known = if is_own { Some(status.last_index) } else { peer.map(|peer| peer.match_index) };
+        let answered = peer.and_then(|peer| peer.last_contact);
+        let heard = link.and_then(|link| link.last_contact);
+        Member {
+            identity: &node.name,
+            number: node.id,
+            votes: node.votes,
+            state: match (node.votes, node.may_vote) {
+                (true, _) if members.iter().any(is_successor) => MemberState::Lost,
+                (true, _) => MemberState::Voter,
+                _ if node.is_spare(members) => MemberState::Spare,
+                (false, true) => MemberState::Joining,
+                (false, false) => MemberState::ReadOnly,
+            },
+            refusal: link.and_then(|link| link.refusal),
+            role: match leader {
+                _ if is_own => Some(status.role.as_str()),
+                Some(leader) if leader == node.id => Some("leader"),
+                leader => leader.map(|_| "follower"),
+            },
+            // A node that moved may still announce its old address. A loopback address is useless to other hosts.
+            address: match link.and_then(|link| link.moved) {
+                Some([earlier, address]) if earlier == node.address && !is_loopback(address) => address,
+                _ => &node.address,
+            },
+            keva_port: node.keva_port,
+            user_port: node.user_port,
+            connected,
+            r#match: known.map(|index| index.0),
+            lag: known.map(|index| status.last_index.0.saturating_sub(index.0)),
+            last_contact_ms: if is_own { Some(0) } else { answered.or(heard).map(|time| now - time) },
+            version: if is_own { Some(env!("KEVA_VERSION")) } else { link.and_then(|link| link.version) },
+            silent_ms: answered.max(heard).map(|time| now - time),
+            trouble: Trouble::none(node.id),
+        }
+    }
+
+    /// Adds the leader's report on this member, if `troubles` has one.
+    #[must_use]
+    pub fn with(self, troubles: &[Trouble]) -> Member<'a> {
+        let trouble = troubles.iter().find(|trouble| trouble.id == self.number);
+        Member { trouble: trouble.copied().unwrap_or(self.trouble), ..self }
+    }
+
+    /// Whether the member is connected and answers the leader.
+    pub(crate) fn is_up(&self) -> bool {
+        self.connected && self.trouble.silent_ms.is_none()
+    }
+
+    /// Whether the member's disk is full.
+    pub(crate) fn is_full(&self) -> bool {
+        self.trouble.is_full || self.trouble.refuses
+    }
+
+    /// Whether the member counts toward fault tolerance: it answers, has caught up, and has disk space.
+    pub(crate) fn counts(&self) -> bool {
+        self.is_up() && self.trouble.lag.is_none() && !self.is_full()
+    }
+}
+
+/// IDs are written as strings, because many JSON parsers lose precision on 64-bit numbers.
+fn as_text<S: Serializer>(number: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(number)
+}

@@ -1,0 +1,4 @@
+//! Tools that speak their own protocols.
+
+pub(crate) mod patroni;
+pub(crate) mod terraform;

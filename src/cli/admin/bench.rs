@@ -1,0 +1,248 @@
+//! `keva bench`: measures writes, then reads. Each connection sends one request at a time, without retries or idempotency
+//! keys, so the results are what curl would get.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read as _};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+
+use crate::cli::client::Client;
+use crate::cli::client::connection::{Connection, describe_error};
+use crate::cli::client::endpoint::Endpoint;
+use crate::cli::client::request::{KEYS_PATH, Request, in_millis, key_path, random_name};
+use crate::cli::failure::Failure;
+use crate::cli::process::output::print;
+use crate::limits::VALUE_BYTES_MAX;
+
+/// Most keys that one connection writes in a loop. Each connection has its own keys, at least one.
+const KEYS_MAX: usize = 100;
+/// Approximate size of all values together, so that large values do not fill the nodes' memory.
+const DATA_BYTES: usize = 16 << 20;
+/// The keys expire this long after the benchmark, in case it is interrupted before it deletes them.
+const KEYS_LINGER: Duration = Duration::from_secs(60);
+/// Pause after an error, to avoid a busy loop against a node that refuses every request.
+const ERROR_PAUSE: Duration = Duration::from_millis(50);
+
+/// The arguments of `keva bench`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+pub struct Bench {
+    /// Number of parallel requests, spread over the endpoints
+    #[arg(long, value_name = "COUNT", default_value = "16", value_parser = clap::value_parser!(u16).range(1..=4096))]
+    connections: u16,
+
+    /// Duration of the write test, and of the read test
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = clap::value_parser!(u32).range(1..=86_400))]
+    seconds: u32,
+
+    /// Size of each value in bytes
+    #[arg(long, value_name = "BYTES", default_value = "256", value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX as i64))]
+    value_size: u32,
+}
+
+/// Latencies and errors of one kind of request.
+#[derive(Debug, Default)]
+struct Tally {
+    /// Number of replies by latency in microseconds. Latencies are rounded, so the table stays small.
+    answered: BTreeMap<u64, u64>,
+    /// In microseconds.
+    slowest: u64,
+    errors: u64,
+    /// The last error.
+    reason: String,
+}
+
+impl Tally {
+    fn add(&mut self, latency: Duration) {
+        let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
+        *self.answered.entry(rounded_up(micros)).or_default() += 1;
+        self.slowest = self.slowest.max(micros);
+    }
+
+    fn merge(&mut self, other: Tally) {
+        for (micros, count) in other.answered {
+            *self.answered.entry(micros).or_default() += count;
+        }
+        self.slowest = self.slowest.max(other.slowest);
+        self.errors += other.errors;
+        if other.errors > 0 {
+            self.reason = other.reason;
+        }
+    }
+
+    /// Number of successful requests.
+    fn count(&self) -> u64 {
+        self.answered.values().sum()
+    }
+
+    /// The latency at this percentile, in microseconds.
+    fn percentile(&self, percent: u64) -> u64 {
+        let wanted = (self.count() * percent).div_ceil(100);
+        let mut seen = 0;
+        let reached = self.answered.iter().find(|(_, count)| {
+            seen += *count;
+            seen >= wanted
+        });
+        reached.map_or(0, |(micros, _)| *micros).min(self.slowest)
+    }
+}
+
+/// Rounds up to five significant bits, which adds at most a sixteenth.
+fn rounded_up(micros: u64) -> u64 {
+    let others = (u64::BITS - micros.leading_zeros()).saturating_sub(5);
+    micros | ((1 << others) - 1)
+}
+
+impl Bench {
+    /// Runs the benchmark, prints the results and deletes its keys.
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        let prefix = format!("keva-bench/{}/", random_name());
+        let value = vec![b'x'; self.value_size as usize];
+        let bytes = usize::from(self.connections) * value.len().max(1);
+        let keys = (DATA_BYTES / bytes).clamp(1, KEYS_MAX);
+        let ttl = in_millis(2 * self.time() + KEYS_LINGER);
+        let put = |name: &str| {
+            let path = key_path(&format!("{prefix}{name}"));
+            Request::new("PUT", &path, value.clone()).parameter("ttl", &ttl)
+        };
+        let get = |name: &str| Request::get(&key_path(&format!("{prefix}{name}")));
+        let measured = self
+            .measure("writes", &client, keys, &put)
+            .and_then(|written| self.measure("reads", &client, written, &get));
+        if measured.as_ref().is_err_and(|failure| failure.code != 0) {
+            // No node replies. Any keys that were written will expire.
+            return measured.map(|_| ());
+        }
+        let deleted = client.execute(&Request::delete(KEYS_PATH).parameter("prefix", &prefix));
+        measured.and(deleted).map(|_| ())
+    }
+
+    fn time(&self) -> Duration {
+        Duration::from_secs(self.seconds.into())
+    }
+
+    /// Cycles through `keys` keys on each connection for the configured time, and prints the results. Returns how many keys
+    /// every connection reached, at least one.
+    fn measure(
+        &self,
+        title: &str,
+        client: &Client,
+        keys: usize,
+        request: &(dyn Fn(&str) -> Request + Sync),
+    ) -> Result<usize, Failure> {
+        let (endpoints, timeout) = (&client.endpoints, client.timeout);
+        let (mut sum, mut least) = (Tally::default(), keys);
+        let start = Instant::now();
+        thread::scope(|scope| {
+            let connections: Vec<_> = (0..usize::from(self.connections))
+                .map(|number| {
+                    let mut endpoint = endpoints[number % endpoints.len()].clone();
+                    endpoint.address_index = number / endpoints.len();
+                    let requests = (0..keys).cycle().map(move |key| request(&format!("{number}/{key}")));
+                    scope.spawn(move || load(&endpoint, requests, start + self.time(), timeout))
+                })
+                .collect();
+            for connection in connections {
+                let tally = connection.join().expect("a panic aborts the process");
+                least = least.min(usize::try_from(tally.count()).unwrap_or(keys));
+                sum.merge(tally);
+            }
+        });
+        report(title, &sum, start.elapsed())?;
+        Ok(least.max(1))
+    }
+}
+
+/// Sends requests one at a time over one connection, until `end`.
+fn load(
+    endpoint: &Endpoint,
+    requests: impl Iterator<Item = Request>,
+    end: Instant,
+    timeout: Duration,
+) -> Tally {
+    let mut tally = Tally::default();
+    let mut connection = None;
+    for request in requests {
+        let start = Instant::now();
+        if start >= end {
+            break;
+        }
+        match exchange(&mut connection, endpoint, &request, timeout) {
+            Ok(()) => tally.add(start.elapsed()),
+            Err(error) => {
+                connection = None;
+                tally.errors += 1;
+                tally.reason = format!("{endpoint}: {}", describe_error(&error));
+                thread::sleep(ERROR_PAUSE);
+            }
+        }
+    }
+    tally
+}
+
+/// Sends one request. Any status other than 200 is an error.
+fn exchange(
+    connection: &mut Option<Connection>,
+    endpoint: &Endpoint,
+    request: &Request,
+    timeout: Duration,
+) -> io::Result<()> {
+    let connection = match connection {
+        Some(connection) if connection.is_reusable() => connection,
+        _ => connection.insert(Connection::open(endpoint, timeout)?),
+    };
+    let head = connection.exchange(endpoint, request, timeout, timeout)?;
+    connection.read_to_end(&mut Vec::new())?;
+    if head.status == 200 { Ok(()) } else { Err(io::Error::other(format!("status {}", head.status))) }
+}
+
+fn report(title: &str, tally: &Tally, time: Duration) -> Result<(), Failure> {
+    let (count, errors, reason) = (tally.count(), tally.errors, &tally.reason);
+    if count == 0 {
+        return Err(Failure::failed(format!("none of the {title} was answered; the last error: {reason}")));
+    }
+    let per_second = u128::from(count) * 1000 / time.as_millis().max(1);
+    let (half, most) = (millis(tally.percentile(50)), millis(tally.percentile(99)));
+    let mut text = format!(
+        "{title}: {per_second} per second; half within {half}, 99 % within {most}, slowest {}; {errors} errors\n",
+        millis(tally.slowest)
+    );
+    if errors > 0 {
+        text += &format!("the last error: {reason}\n");
+    }
+    print(text.as_bytes())
+}
+
+/// Formats microseconds as milliseconds.
+fn millis(micros: u64) -> String {
+    format!("{}.{:02} ms", micros / 1000, micros % 1000 / 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_rounded_up_a_little() {
+        for micros in (0..5_000).chain([1 << 40, (1 << 40) + 1, u64::MAX - 1, u64::MAX]) {
+            let rounded = rounded_up(micros);
+            assert!(rounded >= micros && rounded - micros <= micros / 16, "{micros} becomes {rounded}");
+            assert_eq!(rounded_up(rounded), rounded);
+        }
+    }
+
+    #[test]
+    fn percentiles() {
+        let mut tally = Tally::default();
+        assert_eq!((tally.count(), tally.percentile(50), tally.slowest), (0, 0, 0));
+        for micros in 1..=10 {
+            tally.add(Duration::from_micros(micros));
+        }
+        let mut others = Tally::default();
+        others.add(Duration::from_secs(1));
+        tally.merge(others);
+        assert_eq!((tally.count(), tally.percentile(50), tally.percentile(90)), (11, 6, 10));
+        assert_eq!((tally.percentile(99), tally.slowest), (1_000_000, 1_000_000));
+    }
+}

@@ -1,0 +1,9 @@
+//! The commands for the operator: status, members, tokens and a benchmark.
+
+pub(crate) mod access;
+pub(crate) mod bench;
+pub(crate) mod founding;
+pub(crate) mod pending_file;
+pub(crate) mod remove;
+pub(crate) mod status;
+pub(crate) mod token;

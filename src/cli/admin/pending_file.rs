@@ -1,0 +1,169 @@
+//! `FILE.pending`: holds a new token from before the cluster is told of it until the cluster has confirmed it.
+//!
+//! So `FILE` keeps its old token if the cluster refuses the new one, and the new token is not lost with the reply or the
+//! process. The next run sends the same token again, which also makes a delayed first request harmless.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Access, OFlags, access};
+use rustix::process::geteuid;
+
+use crate::cli::client::request::random_name;
+use crate::cli::failure::Failure;
+use crate::secrets::{AccessFile, Pin, Token};
+use crate::util::files::{
+    claim, create_private, inherit_permissions, overwrite, replace, sync, sync_name, with_suffix,
+};
+
+/// The open and locked file. Dropping it deletes the file, unless the cluster may know its token.
+pub(crate) struct PendingFile {
+    /// `FILE` as the user gave it.
+    name: PathBuf,
+    /// `FILE` without symbolic links.
+    target: PathBuf,
+    path: PathBuf,
+    file: File,
+    /// The content of `FILE`, if it exists.
+    pub(crate) old: Option<AccessFile>,
+    /// The token that an earlier run has left. The cluster may know it.
+    pub(crate) token: Option<Token>,
+    is_kept: bool,
+    /// This file cannot get the owner and permissions of `FILE`, so its content is copied there.
+    must_overwrite: bool,
+}
+
+impl PendingFile {
+    /// Opens or creates the pending file for the access file `name`, and reads both.
+    pub(crate) fn open(name: &Path) -> Result<PendingFile, Failure> {
+        let existing = fs::metadata(name).ok();
+        let is_directory = name.as_os_str().as_encoded_bytes().last().is_none_or(|last| *last == b'/');
+        if is_directory || existing.as_ref().map_or(name.is_symlink(), |it| !it.is_file()) {
+            return Err(Failure::usage(format!(
+                "{} is not a regular file; name another file",
+                name.display()
+            )));
+        }
+        let target = fs::canonicalize(name).unwrap_or_else(|_| name.to_owned());
+        let path = with_suffix(&target, ".pending");
+        let shown = path.display();
+        // The user did not type the pending file's name, so it is shown only if that file is in the way.
+        let failed =
+            |error| Failure::cannot_write(if path.symlink_metadata().is_ok() { &path } else { name }, &error);
+        let (file, is_new) = open_or_create(&path).map_err(failed)?;
+        if !claim(&file, &path) {
+            return Err(Failure::failed(format!(
+                "another keva access add is using {shown}; wait for it to end"
+            )));
+        }
+
+        // In a shared directory, another user could choose the token, or read it.
+        let own = file.metadata().map_err(failed)?;
+        let is_trusted = is_new
+            || own.uid() == geteuid().as_raw()
+            || existing.is_some_and(|existing| existing.uid() == own.uid())
+            || owner_of_new_files(&path) == Some(own.uid());
+        if !own.is_file() || !is_trusted {
+            return Err(Failure::failed(format!("{shown} is not a file of this user; name another file")));
+        }
+
+        let token = AccessFile::read(&path).ok().map(|it| it.token);
+        let is_kept = token.is_some();
+        let mut pending = PendingFile {
+            name: name.to_owned(),
+            target,
+            path,
+            file,
+            old: None,
+            token,
+            is_kept,
+            must_overwrite: false,
+        };
+        if pending.target.exists() {
+            let problem =
+                "cannot be read as an access file, and stays as it is; name another file, or remove it first";
+            let old = AccessFile::read(name)
+                .map_err(|_| Failure::failed(format!("{} {problem}", name.display())))?;
+            // If the operator has finished an earlier run by copying this file, its token is no longer new.
+            pending.is_kept &= pending.token.take_if(|token| *token == old.token).is_none();
+            pending.old = Some(old);
+        }
+        Ok(pending)
+    }
+
+    /// Makes the new access file durable, with the owner and permissions of the old one. Returns its token.
+    pub(crate) fn prepare(&mut self, pins: Vec<Pin>) -> Result<Token, Failure> {
+        let access = AccessFile { token: self.token.clone().unwrap_or_else(Token::random), pins };
+        self.write(&access.content_for(&self.name))
+            .map_err(|error| Failure::cannot_write(&self.path, &error))?;
+        Ok(access.token)
+    }
+
+    fn write(&mut self, content: &[u8]) -> io::Result<()> {
+        if let Ok(old) = fs::metadata(&self.target)
+            && inherit_permissions(&self.file, &old).is_err()
+        {
+            // Fail now, before the cluster has a token that cannot be put in its place.
+            access(&self.target, Access::WRITE_OK)?;
+            self.must_overwrite = true;
+        }
+
+        // Truncating first could lose the token of an earlier run.
+        self.file.write_all(content)?;
+        if self.file.metadata()?.len() > content.len() as u64 {
+            self.file.set_len(content.len() as u64)?;
+        }
+        sync(&self.file)?;
+        sync_name(&self.path)
+    }
+
+    /// Puts the file in the place of the access file. Call it when the cluster has confirmed the token.
+    pub(crate) fn commit(mut self) -> Result<(), Failure> {
+        self.is_kept = true;
+        let put_in_place = if self.must_overwrite { overwrite } else { replace };
+        put_in_place(&self.path, &self.target).map_err(|error| {
+            let reason = Failure::cannot_write(&self.name, &error.cause).reason;
+            self.keep(&reason)
+        })
+    }
+
+    /// Keeps the file for the next run, and adds that to the reason for a failure.
+    pub(crate) fn keep(&mut self, reason: &str) -> Failure {
+        self.is_kept = true;
+        let shown = self.path.display();
+        Failure::failed(format!(
+            "{reason}; the new token is in {shown}: run the same command again to finish"
+        ))
+    }
+}
+
+/// Opens the file for writing. The flag says that it was created.
+fn open_or_create(path: &Path) -> io::Result<(File, bool)> {
+    match create_private(path) {
+        Ok(file) => Ok((file, true)),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
+            Ok((File::options().write(true).custom_flags(flags).open(path)?, false))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// The owner that this user's files get beside `path`. A share may map it to another user.
+fn owner_of_new_files(path: &Path) -> Option<u32> {
+    let probe = path.with_file_name(format!("keva-{}.tmp", random_name()));
+    let metadata = create_private(&probe).ok()?.metadata();
+    let _ = fs::remove_file(&probe);
+    Some(metadata.ok()?.uid())
+}
+
+impl Drop for PendingFile {
+    fn drop(&mut self) {
+        if !self.is_kept {
+            // The next run can use a file that is left.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! `keva token`: creates an access file without asking the cluster. `keva access` shares its options.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use crate::cli::failure::Failure;
+use crate::cli::process::output::{warn, warn_unless_private};
+use crate::config::{Config, ROOT, TokenSettings, pattern_hint};
+use crate::secrets::{AccessFile, Keyring, Pin, Token, is_public};
+use crate::util::files::read_small;
+use crate::util::text::decode;
+
+/// The options with which `keva ca`, `keva token` and `keva access` find the cluster's secret.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[group(required = true, multiple = true)]
+pub struct ClusterFiles {
+    /// The cluster's configuration file, which names the secret file
+    #[arg(long, value_name = "FILE", env = "KEVA_CONFIG_FILE", hide_env_values = true)]
+    pub config_file: Option<PathBuf>,
+
+    /// The secret file, if there is no configuration file or it does not name one
+    #[arg(long, value_name = "FILE", env = "KEVA_SECRET_FILE", hide_env_values = true)]
+    pub secret_file: Option<PathBuf>,
+}
+
+impl ClusterFiles {
+    /// Reads the configuration and the secret.
+    ///
+    /// # Errors
+    /// A file is unreadable or invalid.
+    pub fn read(&self) -> Result<Config, Failure> {
+        Config::from_files(self.config_file.as_deref(), self.secret_file.as_deref()).map_err(Failure::usage)
+    }
+}
+
+/// The options that give a token its rights.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+pub(crate) struct RightsOptions {
+    /// Allow reading keys with this prefix ('' means all keys); every token can also use keva status and /metrics, and has
+    /// the rights of clients without a token
+    #[arg(long, value_name = "PREFIX")]
+    pub(crate) read: Vec<String>,
+
+    /// Allow reading and writing keys with this prefix
+    #[arg(long, value_name = "PREFIX")]
+    pub(crate) write: Vec<String>,
+}
+
+impl RightsOptions {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.read.is_empty() && self.write.is_empty()
+    }
+
+    pub(crate) fn refuse_for_root(&self, name: &str) -> Result<(), Failure> {
+        if name == ROOT && !self.is_empty() {
+            return Err(Failure::usage("root has all rights; omit --read and --write"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn warn_of_patterns(&self) {
+        self.read.iter().chain(&self.write).filter_map(|it| pattern_hint(it)).for_each(|hint| warn(&hint));
+    }
+}
+
+/// The pins by which clients verify the nodes. There are none for the operator's own certificate, which has another key.
+pub(crate) fn pins(config: &Config) -> Vec<Pin> {
+    if config.access.certificate_files.is_some() { Vec::new() } else { config.secrets.pins() }
+}
+
+/// Whether this is the root token of one of the secrets.
+pub(crate) fn is_derived_root(token: &Token, secrets: &Keyring) -> bool {
+    secrets.iter().any(|secret| Token::root(secret) == *token)
+}
+
+/// `keva secret`: creates the secret file, or adds a new secret to it.
+///
+/// # Errors
+/// See [`Keyring::write_new`].
+pub fn write_secret(file: &Path, rotate: bool) -> Result<(), Failure> {
+    Keyring::write_new(file, rotate).map_err(Failure::failed)?;
+    warn_of_readers(file, !rotate);
+    Ok(())
+}
+
+/// Warns if other users can read a secret or an access file. The user may have shared an existing file with its group.
+pub(crate) fn warn_of_readers(path: &Path, is_new: bool) {
+    if is_new {
+        warn_unless_private(path);
+    } else if is_public(path).unwrap_or(false) {
+        warn(&format!("all users of this host can read {}; restrict it with chmod o-r", path.display()));
+    }
+}
+
+/// The arguments of `keva token`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+keva access add creates tokens that need no keva.toml and no restart.
+After keva access add root --replace, the nodes refuse the token that keva token root writes.")]
+pub struct TokenArguments {
+    /// The token's name; the token root has all rights and exists in every cluster that has a secret
+    #[arg(value_name = "NAME")]
+    name: String,
+
+    /// The access file to create, for curl -K and KEVA_ACCESS_FILE; if it has this token already, it is updated
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+
+    #[command(flatten)]
+    rights: RightsOptions,
+
+    #[command(flatten)]
+    cluster: ClusterFiles,
+}
+
+impl TokenArguments {
+    /// Writes the access file, and prints the table to add to keva.toml.
+    ///
+    /// # Errors
+    /// The arguments or the configuration are invalid, or the file cannot be written.
+    pub fn run(&self) -> Result<(), Failure> {
+        let config = self.cluster.read()?;
+        let old = AccessFile::read(&self.file).ok();
+        let RightsOptions { read, write } = &self.rights;
+        self.rights.refuse_for_root(&self.name)?;
+        if self.name == ROOT {
+            let missing = "there is no secret_file in keva.toml, and the root token needs a secret";
+            let secret = config.secrets.iter().next().ok_or_else(|| Failure::usage(missing))?;
+            if old.as_ref().is_some_and(|old| !is_derived_root(&old.token, &config.secrets)) {
+                return Err(Failure::failed(format!(
+                    "{} exists already and stays as it is; if its token is from keva access add, update it with that \
+                     command; otherwise name another file, or remove it first",
+                    self.file.display()
+                )));
+            }
+            return self.write_file(&config, Token::root(secret), old.as_ref());
+        }
+        let known = config.access.tokens.iter().find(|known| known.name == self.name);
+        if let Some(old) = old.filter(|old| known.is_some_and(|known| known.sha256 == old.token.hash())) {
+            let has_these = |it: &TokenSettings| it.rights.read == *read && it.rights.write == *write;
+            if !self.rights.is_empty() && !known.is_some_and(has_these) {
+                let advice = "change them there, or omit --read and --write";
+                return Err(Failure::usage(format!("keva.toml gives {} other rights; {advice}", self.name)));
+            }
+            return self.write_file(&config, old.token.clone(), Some(&old));
+        }
+        self.rights.warn_of_patterns();
+        let token = Token::random();
+        let list = |keys: &[String]| serde_json::to_string(keys).expect("strings are JSON");
+        // JSON strings and arrays are valid TOML too.
+        let (name, hash, read, write) = (&self.name, token.hash(), list(read), list(write));
+        let table =
+            format!("\n[[token]]\nname = '{name}'\nsha256 = '{hash}'\nread = {read}\nwrite = {write}\n");
+        // Report an invalid table now, not when the nodes restart.
+        let file = self.cluster.config_file.as_deref();
+        let bytes = file.map_or(Ok(Vec::new()), read_small).map_err(Failure::failed)?;
+        let text = decode(&bytes).map_err(Failure::usage)?;
+        Config::parse(&(text.into_owned() + &table), file.unwrap_or("keva.toml".as_ref()))
+            .map_err(Failure::usage)?;
+        self.write_file(&config, token, None)?;
+        std::io::stdout().write_all(table.as_bytes()).map_err(Failure::failed)
+    }
+
+    /// `old` is the current content of the file, if the file is to be replaced.
+    fn write_file(&self, config: &Config, token: Token, old: Option<&AccessFile>) -> Result<(), Failure> {
+        let (pins, has_own) = (pins(config), config.access.certificate_files.is_some());
+        let loses_pins = pins.is_empty() && old.is_some_and(|old| !old.pins.is_empty());
+        if loses_pins && !config.trusts_network && !has_own {
+            let missing = "there is no secret_file in keva.toml, which the client needs to verify the nodes; add --secret-file";
+            return Err(Failure::usage(missing));
+        }
+        AccessFile { token, pins }.write(&self.file, old.is_some()).map_err(Failure::failed)?;
+        warn_of_readers(&self.file, old.is_none());
+        Ok(())
+    }
+}

@@ -1,0 +1,377 @@
+//! A directory of backups, as `keva backup --keep` writes it: their names, their order, and which of them stay.
+//!
+//! A name is `keva-000042-2026-03-01T031700Z.backup`. The number gives the order: it is one more than the highest in the
+//! directory. The date is only for people, because clocks jump. Revisions give no order either: they start again in a new
+//! cluster.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, ErrorKind};
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
+use crate::cli::failure::Failure;
+use crate::cli::process::output::warn;
+use crate::cli::process::progress::Progress;
+
+/// The file that becomes the next backup. With one name for all runs, killed runs leave at most one file, and its lock
+/// keeps two runs from choosing the same number.
+pub(crate) const TEMP_NAME: &str = "keva-backup.part";
+/// The date in a name. Each 0 stands for a digit.
+const DATE_SHAPE: &str = "0000-00-00T000000Z";
+const MONTHS: [&str; 12] =
+    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+/// The last second of the year 9999.
+const SECONDS_MAX: u64 = 253_402_300_799;
+
+/// A backup counts as much smaller if it has less than half of the keys or bytes, and has lost at least this much. In a
+/// tiny cluster, a lock that comes and goes would otherwise cause warnings.
+const LOST_KEYS_MIN: u64 = 4;
+const LOST_BYTES_MIN: u64 = 64 << 10;
+
+/// What the first line of a backup says, and the size of the file.
+#[derive(Clone, Debug)]
+struct Summary {
+    revision: u64,
+    keys: u64,
+    bytes: u64,
+    cluster: Option<String>,
+}
+
+/// Why a newer backup may not be a replacement for an older one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Difference {
+    OtherCluster,
+    NoKeys,
+    LowerRevision,
+    MuchSmaller,
+}
+
+impl Summary {
+    /// A backup of an earlier release names no cluster, and counts for every cluster.
+    fn has_same_cluster(&self, other: &Summary) -> bool {
+        self.cluster.is_none() || other.cluster.is_none() || self.cluster == other.cluster
+    }
+
+    /// `None` if this backup can replace `older`.
+    fn difference(&self, older: &Summary) -> Option<Difference> {
+        let has_shrunk =
+            |now: u64, before: u64, lost_min: u64| now < before.div_ceil(2) && before - now >= lost_min;
+        if older.keys == 0 {
+            None
+        } else if self.keys == 0 {
+            Some(Difference::NoKeys)
+        } else if !self.has_same_cluster(older) {
+            Some(Difference::OtherCluster)
+        } else if self.revision < older.revision {
+            Some(Difference::LowerRevision)
+        } else if has_shrunk(self.keys, older.keys, LOST_KEYS_MIN)
+            || has_shrunk(self.bytes, older.bytes, LOST_BYTES_MIN)
+        {
+            Some(Difference::MuchSmaller)
+        } else {
+            None
+        }
+    }
+}
+
+impl Difference {
+    /// The middle of a sentence about the newer and the older backup.
+    fn comparison(self) -> &'static str {
+        match self {
+            Difference::OtherCluster => "is from another cluster than",
+            Difference::NoKeys => "has no keys, unlike",
+            Difference::LowerRevision => "has a lower revision than",
+            Difference::MuchSmaller => "is much smaller than",
+        }
+    }
+
+    /// The likely cause, as a question.
+    fn question(self) -> &'static str {
+        match self {
+            Difference::OtherCluster => "Was the cluster replaced, or do two clusters share this directory?",
+            Difference::NoKeys | Difference::LowerRevision => "Was the cluster emptied or replaced?",
+            Difference::MuchSmaller => "Were keys deleted by mistake?",
+        }
+    }
+}
+
+/// The path for a new backup. The caller holds the lock of [`TEMP_NAME`].
+pub(crate) fn next_path(directory: &Path) -> Result<PathBuf, Failure> {
+    let highest = numbered(directory)?.first().map_or(0, |(number, _)| *number);
+    let number = highest.checked_add(1).ok_or_else(|| {
+        Failure::failed(format!("no number follows {highest}; rename that backup in {}", directory.display()))
+    })?;
+    Ok(directory.join(name(number, SystemTime::now())))
+}
+
+/// Whether this is the first backup that its directory got.
+pub(crate) fn is_first(path: &Path) -> bool {
+    number_of(path) == Some(1)
+}
+
+/// Removes old backups after `new` was synced, and returns their paths. Backups after `new` belong to a later run, and are
+/// left to it.
+pub(crate) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<Vec<PathBuf>, Failure> {
+    let paths: Vec<PathBuf> = backups(directory)?.into_iter().skip_while(|path| path != new).collect();
+    let summaries = verify_all(&paths);
+    let Some(Some(newest)) = summaries.first() else {
+        if numbered(directory)?.first().map(|(number, _)| *number) > number_of(new) {
+            // A later run has finished meanwhile, and may have removed it.
+            return Ok(Vec::new());
+        }
+        let problem = "cannot be read back, so no older backup was removed; check the disk";
+        return Err(Failure::failed(format!("{} {problem}", new.display())));
+    };
+
+    for (index, difference) in irreplaceable(&summaries) {
+        // Warn on the first run after the change, and again when the user has a file to remove.
+        let newer = count_newer(&summaries, index, newest);
+        if newer == 1 || newer >= keep.get() {
+            warn(&format!(
+                "the new backup {} {}. {} That file stays, whatever --keep says; remove it if you do not need it",
+                difference.comparison(),
+                paths[index].display(),
+                difference.question()
+            ));
+        }
+    }
+
+    let surplus = surplus(&summaries, keep);
+    let surplus: Vec<PathBuf> = surplus.into_iter().map(|index| paths[index].clone()).collect();
+    // One file that cannot be removed must not make the others pile up.
+    let results: Vec<_> = surplus.iter().rev().map(|path| remove(path)).collect();
+    results.into_iter().collect::<Result<(), _>>().map(|()| surplus)
+}
+
+/// The newest backup that is intact. Says which one that is, and which ones were skipped.
+pub(crate) fn newest_intact(directory: &Path) -> Result<PathBuf, Failure> {
+    let refusal =
+        |path: &Path, reason| Failure::usage(format!("cannot restore {}: {reason}", path.display()));
+    let mut paths = backups(directory).map_err(Failure::usage)?.into_iter();
+    while let Some(path) = paths.next() {
+        let newest = match verify(&path, Progress::start("checking keys")) {
+            Ok(summary) => summary,
+            // The file is probably intact, so an older one would lose writes needlessly.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                return Err(refusal(&path, format!("{error}; use sudo, or run as the file's owner")));
+            }
+            Err(error) => {
+                warn(&format!("skipping {}: {error}", path.display()));
+                continue;
+            }
+        };
+        warn(&format!("restoring {}", path.display()));
+        warn_of_alternatives(newest, &paths.collect::<Vec<PathBuf>>());
+        return Ok(path);
+    }
+    let reason =
+        "the directory has no intact backup from keva backup --keep; name a file, or another directory";
+    Err(refusal(directory, reason.to_owned()))
+}
+
+/// Names the `older` backups that the user may have meant instead of `newest`.
+fn warn_of_alternatives(newest: Summary, older: &[PathBuf]) {
+    let mut summaries = vec![Some(newest)];
+    summaries.extend(older.iter().map(|path| open(path).ok().map(|(_, summary)| summary)));
+
+    for (index, difference) in irreplaceable(&summaries) {
+        warn(&format!(
+            "this backup {} {}. {} If you want the keys of that file, restore it instead",
+            difference.comparison(),
+            older[index - 1].display(),
+            difference.question()
+        ));
+    }
+}
+
+/// The backups that no newer one can replace, each with its position and its difference from the newest. `summaries` has
+/// the newest backup first, and `None` for a damaged one.
+fn irreplaceable(summaries: &[Option<Summary>]) -> Vec<(usize, Difference)> {
+    let Some(Some(newest)) = summaries.first() else { return Vec::new() };
+    let mut found = Vec::new();
+    for (index, older) in summaries.iter().enumerate() {
+        if let Some(older) = older
+            && let Some(difference) = newest.difference(older)
+            && summaries[..index].iter().flatten().all(|newer| newer.difference(older).is_some())
+        {
+            found.push((index, difference));
+        }
+    }
+    found
+}
+
+/// The positions of the backups to remove: those that are old, unless they are [`irreplaceable`].
+fn surplus(summaries: &[Option<Summary>], keep: NonZeroUsize) -> Vec<usize> {
+    let Some(Some(newest)) = summaries.first() else { return Vec::new() };
+    let spared: Vec<usize> = irreplaceable(summaries).into_iter().map(|(index, _)| index).collect();
+    let is_old = |index: usize| count_newer(summaries, index, newest) >= keep.get();
+    (0..summaries.len()).filter(|index| is_old(*index) && !spared.contains(index)).collect()
+}
+
+/// How many intact backups of the cluster of `own` are newer than the one at `index`.
+fn count_newer(summaries: &[Option<Summary>], index: usize, own: &Summary) -> usize {
+    summaries[..index].iter().flatten().filter(|newer| newer.has_same_cluster(own)).count()
+}
+
+fn remove(path: &Path) -> Result<(), Failure> {
+    match fs::remove_file(path) {
+        // A later run may have been faster.
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(Failure::failed(format!(
+            "the backup is saved, but the old backup {} cannot be removed: {error}; remove it yourself",
+            path.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Reads all these backups, and warns of those that are not intact.
+fn verify_all(paths: &[PathBuf]) -> Vec<Option<Summary>> {
+    let mut progress = Progress::start("checking backups");
+    let check = |(done, path): (u64, &PathBuf)| {
+        progress.report(done, paths.len() as u64);
+        let report = |error: &io::Error| {
+            if error.kind() != ErrorKind::NotFound {
+                warn(&format!("{} does not count as a backup: {error}", path.display()));
+            }
+        };
+        verify(path, Progress::default()).inspect_err(report).ok()
+    };
+    (0..).zip(paths).map(check).collect()
+}
+
+fn verify(path: &Path, progress: Progress) -> io::Result<Summary> {
+    let ((mut snapshot, summary), mut line) = (open(path)?, Vec::new());
+    snapshot.progress = progress;
+    while snapshot.read_line(&mut line).map_err(io::Error::other)? != Line::Last {}
+    snapshot.check_end().map(|()| summary).map_err(io::Error::other)
+}
+
+/// Opens a backup, and reads its first line.
+fn open(path: &Path) -> io::Result<(SnapshotFile<BufReader<File>>, Summary)> {
+    let file = File::open(path)?;
+    let bytes = file.metadata()?.len();
+    let mut snapshot = SnapshotFile::new(BufReader::new(file));
+    snapshot.read_line(&mut Vec::new()).map_err(io::Error::other)?;
+
+    let keys = snapshot.keys.unwrap_or_default();
+    let summary = Summary { revision: snapshot.revision, keys, bytes, cluster: snapshot.cluster.clone() };
+    Ok((snapshot, summary))
+}
+
+/// The backups, newest first. Keva makes no links or directories, so those are the user's, whatever their names.
+fn backups(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let paths = numbered(directory)?.into_iter().map(|(_, path)| path);
+    Ok(paths.filter(|path| path.symlink_metadata().is_ok_and(|it| it.is_file())).collect())
+}
+
+/// Everything that is named like a backup, highest number first.
+fn numbered(directory: &Path) -> Result<Vec<(u64, PathBuf)>, Failure> {
+    let failure = |error| Failure::failed(format!("cannot list {}: {error}", directory.display()));
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory).map_err(failure)? {
+        let path = entry.map_err(failure)?.path();
+        found.extend(number_of(&path).map(|number| (number, path)));
+    }
+    found.sort_by(|a, b| b.cmp(a));
+    Ok(found)
+}
+
+/// The name has no colons, because FAT and SMB refuse them.
+fn name(number: u64, time: SystemTime) -> String {
+    let seconds = time.duration_since(UNIX_EPOCH).map_or(0, |it| it.as_secs().min(SECONDS_MAX));
+    // As in "Sun, 06 Nov 1994 08:49:37 GMT".
+    let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds));
+    let month = 1 + MONTHS.iter().position(|month| *month == &date[8..11]).expect("HTTP has these months");
+    let (year, day, time) = (&date[12..16], &date[5..7], date[17..25].replace(':', ""));
+    format!("keva-{number:06}-{year}-{month:02}-{day}T{time}Z.backup")
+}
+
+/// The number in a file's name, if [`name`] can have made it.
+fn number_of(path: &Path) -> Option<u64> {
+    let name = path.file_name()?.to_str()?;
+    let (digits, date) = name.strip_prefix("keva-")?.strip_suffix(".backup")?.split_once('-')?;
+    let is_date = date.replace(|it: char| it.is_ascii_digit(), "0") == DATE_SHAPE;
+    digits.parse().ok().filter(|number| is_date && format!("{number:06}") == digits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAMAGED: Option<Summary> = None;
+
+    fn sized(keys: u64, bytes: u64) -> Option<Summary> {
+        Some(Summary { revision: 7, keys, bytes, cluster: None })
+    }
+
+    fn full(revision: u64) -> Option<Summary> {
+        Some(Summary { revision, ..sized(5, 100)? })
+    }
+
+    fn empty(revision: u64) -> Option<Summary> {
+        Some(Summary { revision, ..sized(0, 100)? })
+    }
+
+    fn of(cluster: &str, keys: u64) -> Option<Summary> {
+        Some(Summary { cluster: Some(cluster.into()), ..sized(keys, 100)? })
+    }
+
+    #[test]
+    fn old_backups_go_unless_the_newer_ones_cannot_replace_them() {
+        type Case<'a> = (&'a str, usize, &'a [Option<Summary>], &'a [usize]);
+        let cases: [Case<'_>; 21] = [
+            ("too few", 3, &[full(9), full(8)], &[]),
+            ("the oldest go", 2, &[full(9), full(8), full(7), full(6)], &[2, 3]),
+            ("no writes in between", 1, &[full(9), full(9)], &[1]),
+            ("damaged ones do not count", 2, &[full(9), DAMAGED, DAMAGED, full(6), full(5)], &[4]),
+            ("damaged ones go when they are old", 2, &[full(9), full(8), DAMAGED], &[2]),
+            ("the new one is damaged", 1, &[DAMAGED, full(8), full(7)], &[]),
+            ("emptied", 1, &[empty(9), empty(8), DAMAGED, full(6), full(5)], &[1, 2, 4]),
+            ("always empty", 1, &[empty(2), empty(8)], &[1]),
+            ("replaced", 2, &[full(3), full(2), full(1), full(90), full(80)], &[2, 4]),
+            ("replaced, then emptied", 1, &[empty(3), full(2), full(90), full(80)], &[3]),
+            ("replaced, then stale", 1, &[full(2), full(3), full(90), full(80)], &[3]),
+            ("restored or recovered", 1, &[full(1 << 40), full(90)], &[1]),
+            ("most keys were deleted", 1, &[sized(3, 0), sized(3, 0), sized(90, 0), sized(90, 0)], &[1, 3]),
+            ("most bytes were deleted", 1, &[sized(9, 900), sized(9, 1 << 20)], &[]),
+            ("half is left", 1, &[sized(45, 1 << 19), sized(90, 1 << 20)], &[1]),
+            ("a lock was released", 1, &[sized(1, 100), sized(3, 900)], &[1]),
+            ("the keys are back", 1, &[sized(90, 0), sized(3, 0), sized(90, 0)], &[1, 2]),
+            ("two clusters", 2, &[of("a", 5), of("b", 5), of("a", 5), of("b", 5), of("a", 5)], &[3, 4]),
+            ("the last of a cluster", 1, &[of("a", 5), of("a", 5), of("b", 5), of("b", 5)], &[1, 3]),
+            ("the last large one of another", 1, &[of("a", 90), of("b", 1), of("b", 90)], &[]),
+            ("an earlier release", 1, &[of("a", 5), sized(5, 100)], &[1]),
+        ];
+        for (case, keep, summaries, expected) in cases {
+            assert_eq!(surplus(summaries, NonZeroUsize::new(keep).expect("not 0")), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn every_clock_gives_a_name_that_is_recognized() {
+        let seconds = Duration::from_secs;
+        for (number, time, expected) in [
+            (42, UNIX_EPOCH + seconds(1_709_176_620), "keva-000042-2024-02-29T031700Z.backup"),
+            (1, UNIX_EPOCH - seconds(5), "keva-000001-1970-01-01T000000Z.backup"),
+            (1_000_000, UNIX_EPOCH + seconds(1 << 40), "keva-1000000-9999-12-31T235959Z.backup"),
+        ] {
+            assert_eq!((name(number, time).as_str(), number_of(expected.as_ref())), (expected, Some(number)));
+        }
+    }
+
+    #[test]
+    fn similar_names_are_not_backups() {
+        for name in [
+            TEMP_NAME,
+            "keva-000042-2024-02-29T031700Z.backup.gz",
+            "keva-000042-before-the-upgrade.backup",
+            "keva-42-2024-02-29T031700Z.backup",
+            "keva-+00042-2024-02-29T031700Z.backup",
+            "keva-2024-02-29.backup",
+        ] {
+            assert_eq!(number_of(name.as_ref()), None, "{name}");
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! `keva backup`.
+
+pub(crate) mod directory;
+pub(crate) mod restore;
+pub(crate) mod restore_in_use;
+pub(crate) mod restore_revisions;
+pub(crate) mod restore_tokens;
+pub(crate) mod restore_writer;
+pub(crate) mod snapshot_file;
+pub(crate) mod stopped_node;
+pub(crate) mod temp;
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, IsTerminal as _, Read, Write};
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use rustix::fs::{Access, access};
+
+use crate::cli::backup::directory::{TEMP_NAME, is_first, next_path, prune};
+use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
+use crate::cli::backup::stopped_node::{StoppedNodes, StoredKeys};
+use crate::cli::backup::temp::{busy, create_temp};
+use crate::cli::client::Client;
+use crate::cli::client::request::{Request, random_name};
+use crate::cli::failure::Failure;
+use crate::cli::process::output::{escape_json, print_line, warn, warn_unless_private};
+use crate::cli::process::progress::Progress;
+use crate::cli::process::signals::Signals;
+use crate::util::files::{has_name, replace, sync, with_suffix};
+
+/// A working node never pauses this long while it sends a snapshot.
+const SILENCE: Duration = Duration::from_secs(30);
+
+const HELP: &str = "\
+Regular backups (--keep), as a line of a crontab:
+  17 3 * * * keva backup --keep 14 /var/backups/keva
+
+  The directory must exist. Old backups are removed only after the new one is safely on disk. Without a terminal, only problems \
+are printed. keva restore DIRECTORY takes the newest intact backup. More: keva help disks
+
+Backup of a stopped node (--working-directory):
+  The directory is only read. This works even if the node cannot start: after a lost hard-state file, on a full disk, or with \
+the previous file format. Damage is reported. If the damage affects recent writes, --stale saves the state before them.
+
+  If you have several nodes, use the one with the highest term and, within that term, the highest entry. keva backup prints both. \
+A node that was killed may not have marked its last writes as committed. These writes are saved too, and counted.
+
+  Each key keeps the time to live that it had left when the node stopped. Keys do not age while no node runs.";
+
+/// The arguments of `keva backup`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = HELP)]
+pub struct Backup {
+    /// The file to write, or the directory for --keep; - means standard output [default: -]
+    file: Option<PathBuf>,
+
+    /// Add a file with the date in its name to the directory, and keep this many backups there
+    #[arg(long, value_name = "COUNT", requires = "file", value_parser = count)]
+    keep: Option<NonZeroUsize>,
+
+    /// Use this node's data without asking the other nodes; it may be out of date
+    #[arg(long)]
+    stale: bool,
+
+    /// Back up the stopped node in this directory instead of a running cluster
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(crate) working_directory: Option<PathBuf>,
+}
+
+fn count(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse().map_err(|_| "use a number of at least 1, because the new backup counts too")
+}
+
+impl Backup {
+    /// Writes all keys and values to a file, or to standard output.
+    pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+        let request = Request::get("/v1/snapshot").consistency(self.stale);
+        self.write(|| Ok(client.open(&request, SILENCE)?.1), signals)
+    }
+
+    /// Like [`Backup::run`], but reads the files of a stopped node.
+    pub(crate) fn save_stopped(
+        &self,
+        directory: &Path,
+        stopped: &impl StoppedNodes,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
+        let open = || {
+            let StoredKeys { snapshot, notes } = stopped.read(directory, self.stale)?;
+            if !self.is_quiet() || notes.len() > 1 {
+                notes.iter().for_each(|note| warn(note));
+            }
+            Ok(snapshot)
+        };
+        self.write(open, signals)
+    }
+
+    /// Whether only problems are printed, because cron mails all output.
+    fn is_quiet(&self) -> bool {
+        self.keep.is_some() && !io::stdout().is_terminal()
+    }
+
+    fn write<R: Read>(
+        &self,
+        open: impl FnOnce() -> Result<R, Failure>,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
+        let open = || {
+            let mut snapshot = SnapshotFile::new(BufReader::new(open()?));
+            snapshot.progress = Progress::start("saving keys");
+            Ok(snapshot)
+        };
+        if let (Some(directory), Some(keep)) = (&self.file, self.keep) {
+            return self.add_to(directory, keep, open, signals);
+        }
+        let mut snapshot = open()?;
+        match self.file.as_deref().filter(|path| *path != Path::new("-")) {
+            // A closed pipe is an error here. The reader's failure may go unnoticed, and half a backup is useless.
+            None => {
+                let is_terminal = io::stdout().is_terminal();
+                if is_terminal {
+                    snapshot.progress = Progress::default();
+                }
+                copy(&mut snapshot, io::stdout().lock(), is_terminal, |error| {
+                    Failure::failed(format!("cannot write to standard output: {error}"))
+                })
+            }
+            Some(path) if path.is_dir() => Err(Failure::failed(format!(
+                "cannot write {}: it is a directory; name a file, or add --keep 14 to keep 14 backups there",
+                path.display()
+            ))),
+            // Write into a device or a pipe. Replacing it with a file would break other programs on the host.
+            Some(path) if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) => {
+                let failure = |error| Failure::cannot_write(path, &error);
+                let device = File::create(path).map_err(failure)?;
+                copy(&mut snapshot, &device, device.is_terminal(), failure)
+            }
+            Some(path) => {
+                // Replace the target of a symbolic link, not the link.
+                let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf());
+                let (path, keys) = save(&temp_path(&path), || Ok((snapshot, path)), signals)?;
+                warn_unless_private(&path);
+                print_line(keys)
+            }
+        }
+    }
+
+    /// Adds a backup to `directory`, then removes old ones.
+    fn add_to<R: BufRead>(
+        &self,
+        directory: &Path,
+        keep: NonZeroUsize,
+        open: impl FnOnce() -> Result<SnapshotFile<R>, Failure>,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
+        // Creating it would hide a disk that is not mounted.
+        if let Err(error) = fs::read_dir(directory) {
+            return Err(Failure::failed(format!(
+                "cannot keep backups in {}: {error}; --keep needs a directory of this user: mount its disk, or create it \
+                 with mkdir -m 700",
+                directory.display()
+            )));
+        }
+        // Both happen under the lock, so that a higher number always has a later snapshot.
+        let begin = || Ok((open()?, next_path(directory)?));
+        let (path, keys) = save(&directory.join(TEMP_NAME), begin, signals)?;
+        // Cron would mail this every night.
+        if !self.is_quiet() || is_first(&path) {
+            warn_unless_private(&path);
+        }
+        let removed = prune(directory, &path, keep)?;
+        if self.is_quiet() {
+            return Ok(());
+        }
+        print_line(format!("saved {keys} {} in {}", if keys == 1 { "key" } else { "keys" }, path.display()))?;
+        removed.iter().try_for_each(|path| print_line(format!("removed {}", path.display())))
+    }
+}
+
+/// Where the backup for `path` is written first: beside it, unless this user may write the file but not its directory.
+fn temp_path(path: &Path) -> PathBuf {
+    let is_writable = |path: &Path| access(path, Access::WRITE_OK).is_ok();
+    if is_writable(path) && !path.parent().is_some_and(is_writable) {
+        return std::env::temp_dir().join(format!("keva-backup-{}.part", random_name()));
+    }
+    with_suffix(path, ".part")
+}
+
+/// Locks `temp`, and writes the snapshot from `begin` to it. Renames it to the path from `begin` once it is complete,
+/// verified and synced. Returns that path and the number of keys.
+fn save<R: BufRead>(
+    temp: &Path,
+    begin: impl FnOnce() -> Result<(SnapshotFile<R>, PathBuf), Failure>,
+    signals: &Signals,
+) -> Result<(PathBuf, u64), Failure> {
+    let failure = |error: io::Error| match error.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Failure::failed(format!(
+            "{}; older backups are unchanged. Make space for one more backup",
+            Failure::cannot_write(temp, &error)
+        )),
+        _ => Failure::cannot_write(temp, &error),
+    };
+    let file = signals.create_temp(temp, create_temp).map_err(failure)?;
+    let written = begin().and_then(|(mut snapshot, path)| {
+        copy(&mut snapshot, &file, false, failure)?;
+        sync(&file).map_err(failure)?;
+        Ok((path, snapshot.keys.unwrap_or_default()))
+    });
+
+    // A signal must not interrupt the overwriting of an old backup. After a failure, the command ends by itself.
+    signals.end_at_once(false);
+    // After the rename, a file of this name belongs to another run, and must not be removed.
+    signals.forget_temp();
+    // On a file system without locks, a second run takes the name over.
+    if !has_name(&file, temp) {
+        return Err(failure(busy()));
+    }
+    let (path, keys) = written.inspect_err(|_| {
+        // A partial backup is useless.
+        let _ = fs::remove_file(temp);
+    })?;
+
+    put_in_place(&file, temp, &path)?;
+    signals.end_at_once(true);
+    Ok((path, keys))
+}
+
+/// Makes the complete `file`, which is open at `temp`, the backup at `path`.
+fn put_in_place(file: &File, temp: &Path, path: &Path) -> Result<(), Failure> {
+    let Err(error) = replace(temp, path) else { return Ok(()) };
+    let mut failure = Failure::cannot_write(path, &error.cause);
+    if !has_name(file, temp) {
+        return Err(failure);
+    }
+
+    if error.is_target_touched {
+        failure.reason += &format!("; the complete backup is in {}: move it yourself", temp.display());
+    } else {
+        failure.reason += "; older backups are unchanged";
+        let _ = fs::remove_file(temp);
+    }
+    Err(failure)
+}
+
+/// Copies the snapshot line by line, and verifies it. Escapes would break the checksum, so only a terminal gets them.
+fn copy<R: BufRead>(
+    snapshot: &mut SnapshotFile<R>,
+    output: impl Write,
+    is_terminal: bool,
+    failure: impl Fn(io::Error) -> Failure,
+) -> Result<(), Failure> {
+    let (mut output, mut line) = (BufWriter::new(output), Vec::new());
+    loop {
+        let kind = snapshot.read_line(&mut line).map_err(|reason| {
+            Failure::failed(format!("the snapshot from the node is incomplete: {reason}; try again"))
+        })?;
+        if is_terminal {
+            line = escape_json(&line);
+        }
+        output.write_all(&line).map_err(&failure)?;
+        if kind == Line::Last {
+            return output.flush().map_err(&failure);
+        }
+    }
+}

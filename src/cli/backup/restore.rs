@@ -1,0 +1,267 @@
+//! `keva restore`.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, IsTerminal as _};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde::Deserialize;
+
+use crate::cli::backup::directory::newest_intact;
+use crate::cli::backup::restore_in_use::{InUse, has_keys};
+use crate::cli::backup::restore_revisions::{GAP_MAX, advance_revision};
+use crate::cli::backup::restore_tokens::SavedTokens;
+use crate::cli::backup::restore_writer::{KeyLine, KeyWriter, unfinished};
+use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
+use crate::cli::backup::stopped_node::{Founded, StoppedNodes};
+use crate::cli::client::Client;
+use crate::cli::client::request::Request;
+use crate::cli::failure::Failure;
+use crate::cli::process::output::{print_line, warn};
+use crate::cli::process::progress::Progress;
+use crate::config::pattern_hint;
+
+fn help() -> String {
+    format!(
+        "\
+Get some keys back, after a look at what would change:
+  keva restore --merge --prefix app/ --dry-run FILE
+  keva restore --merge --prefix app/ FILE
+
+A cluster without keys gets all keys of the backup. In any other cluster, these are skipped and named: the locks of Terraform, the \
+directory of a running Patroni, and keys with a time to live that exist now. Other keys with a time to live, such as released \
+locks, are created again and named.
+
+New revisions continue after the revision of the backup, so that clients that compare revisions, such as lock holders, keep working. \
+A running cluster can catch up by at most {GAP_MAX} revisions. If the gap is larger, the keys are written with a warning, and clients \
+that remember a revision must read the keys again. To avoid that, create a new cluster:
+  keva restore --working-directory DIRECTORY FILE
+Start this node as usual. Then start the other nodes with empty directories, and they join it."
+    )
+}
+
+/// The arguments of `keva restore`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = help())]
+pub struct Restore {
+    /// A backup file, created by keva backup; or a directory of keva backup --keep, for its newest intact backup
+    file: PathBuf,
+
+    /// Restore even if the cluster has keys; keys that are also in the backup are overwritten
+    #[arg(long)]
+    merge: bool,
+
+    /// Restore only the keys that begin with this prefix; --merge is needed only if the cluster has such keys
+    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    prefix: String,
+
+    /// Write nothing; print create, overwrite or skip for each key
+    #[arg(long, conflicts_with = "working_directory")]
+    dry_run: bool,
+
+    /// Also restore the tokens of keva access, even those that were removed since (--working-directory always does)
+    #[arg(long)]
+    tokens: bool,
+
+    /// Create the first node of a new cluster in this empty directory, instead of writing to a running cluster
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "merge")]
+    pub(crate) working_directory: Option<PathBuf>,
+
+    /// The identity of that node [default: the name of this host]
+    #[arg(long, value_name = "IDENTITY", requires = "working_directory")]
+    node_identity: Option<String>,
+}
+
+/// What a verified backup contains.
+struct Contents {
+    revision: u64,
+    cluster: Option<String>,
+    /// The number of keys with the prefix.
+    selected: u64,
+}
+
+/// The part of a node's status that names its cluster.
+#[derive(Deserialize)]
+struct StatusJson {
+    cluster: Option<String>,
+}
+
+impl Restore {
+    /// Writes the keys of a backup to the cluster. The whole file is verified before the first write.
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        if self.file.is_dir() {
+            return Restore { file: newest_intact(&self.file)?, ..self.clone() }.run(client);
+        }
+        let contents = self.verify()?;
+        let saved = self.saved_tokens()?;
+
+        let reached = self.check_cluster(&mut client)?;
+        self.continue_revisions(&client, reached, contents.revision)?;
+
+        // The revisions may have taken seconds, in which programs may have begun to use a new cluster.
+        let in_use = InUse::find(&mut client, &self.prefix).map_err(|reason| unfinished(&reason))?;
+        let may_lack_tokens = match in_use {
+            Some(_) => warn_of_other_cluster(&mut client, contents.cluster.as_deref()),
+            None => true,
+        };
+        let mut writer = KeyWriter::new(&mut client, in_use, self.dry_run);
+        for line in self.key_lines()? {
+            writer.add(line?)?;
+        }
+        let written = writer.finish()?;
+
+        if self.dry_run {
+            warn(&format!(
+                "dry run: would restore {written} of {} keys; nothing was written",
+                contents.selected
+            ));
+            if self.tokens {
+                saved.report_dry_run();
+            }
+            return Ok(());
+        }
+        if self.tokens {
+            saved.store(&mut client)?;
+            saved.report_restored();
+        } else if may_lack_tokens && self.prefix.is_empty() {
+            // The backup's own cluster has newer tokens, and a prefix asks only for some keys.
+            saved.report_not_restored();
+        }
+        print_count(written)
+    }
+
+    /// Creates the first node of a new cluster in `directory`.
+    pub(crate) fn bootstrap(&self, directory: &Path, stopped: &impl StoppedNodes) -> Result<(), Failure> {
+        if self.file.is_dir() {
+            return Restore { file: newest_intact(&self.file)?, ..self.clone() }
+                .bootstrap(directory, stopped);
+        }
+        let contents = self.verify()?;
+        let saved = self.saved_tokens()?;
+
+        let mut keys = self.key_lines()?.map(|line| line?.decode().map_err(|reason| self.refusal(reason)));
+        let identity = self.node_identity.as_deref();
+        let Founded { identity, revision } =
+            stopped.found(directory, identity, contents.revision, &saved.tokens, &mut keys)?;
+
+        saved.report_restored();
+        warn(&format!(
+            "{} is now the node \"{identity}\", and revisions continue after {revision}. Start this node as usual. Then start \
+             the other nodes with empty directories, and they join it",
+            directory.display()
+        ));
+        print_count(contents.selected)
+    }
+
+    /// Verifies the whole file.
+    fn verify(&self) -> Result<Contents, Failure> {
+        let mut snapshot = self.open()?;
+        snapshot.progress = Progress::start("checking keys");
+        let mut line = Vec::new();
+        let mut selected = 0;
+        loop {
+            match snapshot.read_line(&mut line).map_err(|reason| self.refusal(reason))? {
+                Line::First => {}
+                Line::Key => selected += u64::from(self.is_selected(&line)),
+                Line::Last => break,
+            }
+        }
+        let contents = Contents { revision: snapshot.revision, cluster: snapshot.cluster.clone(), selected };
+        snapshot.check_end().map_err(|reason| self.refusal(reason))?;
+
+        if selected == 0 && !self.prefix.is_empty() {
+            let plain = || format!("the backup has no key that begins with {}", self.prefix);
+            warn(&pattern_hint(&self.prefix).unwrap_or_else(plain));
+        }
+        Ok(contents)
+    }
+
+    /// Whether the key of this line has the prefix. A line that cannot be parsed is reported later, by the checksum.
+    fn is_selected(&self, line: &[u8]) -> bool {
+        self.prefix.is_empty()
+            || KeyLine::parse(line.to_vec()).is_ok_and(|line| line.key.starts_with(&self.prefix))
+    }
+
+    /// The keys of the file that have the prefix.
+    fn key_lines(&self) -> Result<impl Iterator<Item = Result<KeyLine, Failure>>, Failure> {
+        let mut snapshot = self.open()?;
+        snapshot.progress = Progress::start("restoring keys");
+        let mut next = move || loop {
+            let mut line = Vec::new();
+            match snapshot.read_line(&mut line)? {
+                Line::Key if self.is_selected(&line) => return KeyLine::parse(line).map(Some),
+                Line::First | Line::Key => {}
+                Line::Last => return Ok(None),
+            }
+        };
+        Ok(std::iter::from_fn(move || next().map_err(|reason| self.refusal(reason)).transpose()))
+    }
+
+    fn open(&self) -> Result<SnapshotFile<BufReader<File>>, Failure> {
+        let file = match fs::metadata(&self.file) {
+            Ok(metadata) if !metadata.is_file() => {
+                Err(io::Error::other("a pipe cannot be read twice: use a file"))
+            }
+            found => found.and_then(|_| File::open(&self.file)),
+        };
+        file.map(|file| SnapshotFile::new(BufReader::new(file))).map_err(|error| self.refusal(error))
+    }
+
+    fn saved_tokens(&self) -> Result<SavedTokens, Failure> {
+        SavedTokens::read(self.open()?).map_err(|reason| self.refusal(reason))
+    }
+
+    fn refusal(&self, reason: impl std::fmt::Display) -> Failure {
+        Failure::usage(format!("cannot restore {}: {reason}", self.file.display()))
+    }
+
+    /// Checks that the cluster may take the keys. Returns its revision.
+    fn check_cluster(&self, client: &mut Client) -> Result<u64, Failure> {
+        let found = has_keys(client, &self.prefix);
+        let (has_keys, revision) =
+            found.map_err(|reason| if self.merge { unfinished(&reason) } else { reason })?;
+        if has_keys && !self.merge {
+            let advice = "add --merge to keep them and overwrite those that are also in the backup";
+            if !self.dry_run {
+                return Err(Failure::failed(format!("the cluster has keys already; {advice}")));
+            }
+            warn(&format!("dry run: the cluster has keys already; for a real run, {advice}"));
+        }
+        Ok(revision)
+    }
+
+    /// Raises the cluster's revision from `reached` to that of the backup, or warns that the gap is too large.
+    fn continue_revisions(&self, client: &Client, reached: u64, saved: u64) -> Result<(), Failure> {
+        if saved.saturating_sub(reached) > GAP_MAX {
+            warn(&format!(
+                "revisions continue after {reached}, lower than the {saved} of the backup: clients that remember a revision \
+                 must read the keys again. keva restore --working-directory avoids that (see keva restore --help)"
+            ));
+            return Ok(());
+        }
+        if self.dry_run {
+            return Ok(());
+        }
+        advance_revision(client, reached, saved)
+    }
+}
+
+/// Warns if the backup is not from this cluster, and returns whether it did. That may be intended, so it never stops a restore.
+fn warn_of_other_cluster(client: &mut Client, saved: Option<&str>) -> bool {
+    let Some(saved) = saved else { return false };
+    let status = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());
+    let Ok(StatusJson { cluster: Some(own) }) = status else { return false };
+    if own == saved {
+        return false;
+    }
+    warn(&format!("this backup is from another cluster: it names {saved}, and this cluster is {own}"));
+    true
+}
+
+/// Prints the number of restored keys. Scripts get only the number.
+fn print_count(count: u64) -> Result<(), Failure> {
+    if !io::stdout().is_terminal() {
+        return print_line(count);
+    }
+    print_line(format!("restored {count} {}", if count == 1 { "key" } else { "keys" }))
+}

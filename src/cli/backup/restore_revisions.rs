@@ -1,0 +1,112 @@
+//! Raises a running cluster's revision to that of a backup, so that clients that compare revisions keep working.
+//!
+//! A revision is the index of a log entry, so only writes raise it. Thousands of empty transactions are sent at once, and
+//! share one disk sync.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use crate::cli::client::Client;
+use crate::cli::client::connection::Connection;
+use crate::cli::client::request::{Request, TXN_PATH};
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::output::warn;
+use crate::limits::PIPELINED_REQUESTS_MAX;
+
+/// Largest gap between the cluster's revision and the backup's that is closed with empty transactions.
+pub(crate) const GAP_MAX: u64 = 100_000;
+/// Most connections that send empty transactions.
+const WRITERS_MAX: u64 = 64;
+/// Empty transactions that one connection sends before it reads their replies.
+const PIPELINE_DEPTH: u64 = PIPELINED_REQUESTS_MAX as u64;
+/// How long a node may take for a pipeline. After that, a single request looks for a node that works.
+const PIPELINE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between progress messages.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The revisions that the cluster has to pass.
+struct Gap {
+    first: u64,
+    target: u64,
+    /// The highest revision that any writer has seen.
+    reached: AtomicU64,
+}
+
+/// Sends empty transactions until the cluster, which is at `first`, has reached `target`.
+pub(crate) fn advance_revision(client: &Client, first: u64, target: u64) -> Result<(), Failure> {
+    let gap = &Gap { first, target, reached: AtomicU64::new(first) };
+    let writer_count = gap.left().div_ceil(PIPELINE_DEPTH).min(WRITERS_MAX);
+
+    let results: Vec<Result<(), Failure>> = thread::scope(|scope| {
+        let mut writers = Vec::new();
+        for number in 0..writer_count {
+            let mut client = client.another();
+            // Only the first thread prints messages.
+            client.notice.is_off = number > 0;
+            writers.push(scope.spawn(move || gap.close(client)));
+        }
+        writers.into_iter().map(|writer| writer.join().expect("a panic aborts the process")).collect()
+    });
+
+    // Errors do not matter if the revision was reached: a node may accept fewer connections.
+    if gap.left() == 0 {
+        return Ok(());
+    }
+    results.into_iter().collect()
+}
+
+impl Gap {
+    fn left(&self) -> u64 {
+        self.target.saturating_sub(self.reached.load(Ordering::Relaxed))
+    }
+
+    fn record(&self, revision: u64) {
+        self.reached.fetch_max(revision, Ordering::Relaxed);
+    }
+
+    /// The work of one writer.
+    fn close(&self, mut client: Client) -> Result<(), Failure> {
+        // A duplicate is harmless, so there is no idempotency key.
+        let request = Request::new("POST", TXN_PATH, br#"{"then":[]}"#.to_vec());
+        while self.left() > 0 {
+            // A single request has retries and failover. It also reports what made the last pipeline fail.
+            let DoneJson { revision } = client.execute(&request)?.parse()?;
+            self.record(revision);
+            client.disconnect();
+
+            let _ = self.send_pipelines(&client, &request);
+        }
+        Ok(())
+    }
+
+    /// Sends pipelines to the client's current node, until the gap is closed or a request fails.
+    fn send_pipelines(&self, client: &Client, request: &Request) -> io::Result<()> {
+        let endpoint = client.endpoint();
+        let mut connection = Connection::open(endpoint, PIPELINE_TIMEOUT)?;
+        let mut report_at = BootTime::now() + REPORT_INTERVAL;
+
+        while self.left() > 0 {
+            let count = self.left().min(PIPELINE_DEPTH) as usize;
+            for reply in connection.pipeline(endpoint, request, count, PIPELINE_TIMEOUT)? {
+                let DoneJson { revision } = serde_json::from_slice(&reply)?;
+                self.record(revision);
+            }
+
+            if !client.notice.is_off && report_at.has_passed() {
+                let percent = 100 - 100 * self.left() / (self.target - self.first);
+                warn(&format!("bringing the revisions up to {}: {percent} %", self.target));
+                report_at = BootTime::now() + REPORT_INTERVAL;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The reply to a transaction that succeeded.
+#[derive(serde::Deserialize)]
+struct DoneJson {
+    revision: u64,
+}

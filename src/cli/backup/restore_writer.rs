@@ -1,0 +1,290 @@
+//! Writes the keys of a backup to a running cluster, in batches, and names those that it skips.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::cli::backup::restore_in_use::{InUse, Skip};
+use crate::cli::backup::snapshot_file::decode_value;
+use crate::cli::backup::stopped_node::SavedKey;
+use crate::cli::client::Client;
+use crate::cli::client::reply::Reply;
+use crate::cli::client::request::{Request, TXN_PATH, key_path};
+use crate::cli::duration::ttl;
+use crate::cli::failure::Failure;
+use crate::cli::process::output::{print_line, warn};
+use crate::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX};
+
+/// Size at which a batch is sent, in bytes. It is small so that other clients' writes are not delayed.
+const BATCH_BYTES: usize = 256 << 10;
+/// Longest line that fits into a transaction with a condition on its key. JSON escapes a control character as six bytes.
+const LINE_BYTES_MAX: usize = TRANSACTION_BODY_BYTES_MIN - 6 * KEY_BYTES_MAX - 100;
+/// Most warnings that name skipped keys.
+const WARNINGS_MAX: u64 = 100;
+/// Most keys that are named because they return with a time to live.
+const REVIVED_NAMES_MAX: u64 = 100;
+
+/// One key of a backup.
+pub(crate) struct KeyLine {
+    pub(crate) key: String,
+    has_ttl: bool,
+    /// The transaction operation that restores the key.
+    json: Vec<u8>,
+}
+
+/// The fields of a line that decide whether it is written.
+#[derive(Deserialize)]
+struct NameJson {
+    put: String,
+    ttl: Option<String>,
+}
+
+/// The other fields.
+#[derive(Deserialize)]
+struct ValueJson {
+    value: Option<String>,
+    value_base64: Option<String>,
+    content_type: Option<String>,
+    ttl: Option<String>,
+}
+
+impl KeyLine {
+    pub(crate) fn parse(json: Vec<u8>) -> Result<KeyLine, String> {
+        let NameJson { put, ttl } = serde_json::from_slice(&json).map_err(|error| error.to_string())?;
+        Ok(KeyLine { key: put, has_ttl: ttl.is_some(), json })
+    }
+
+    pub(crate) fn decode(&self) -> Result<SavedKey, String> {
+        let json: ValueJson = serde_json::from_slice(&self.json).map_err(|error| error.to_string())?;
+        let value = decode_value(json.value, json.value_base64)?;
+        let value = value.ok_or_else(|| format!("the key {:?} has no value", self.key))?;
+
+        let ttl = json.ttl.as_deref().map(ttl).transpose()?;
+        let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).expect("ten years at most"));
+        Ok(SavedKey { key: self.key.clone(), value, content_type: json.content_type, ttl_ms })
+    }
+}
+
+/// The writes of one restore.
+pub(crate) struct KeyWriter<'a> {
+    client: &'a mut Client,
+    /// `None` if the cluster had no keys: then nothing is skipped.
+    in_use: Option<InUse>,
+    /// Print what would happen to each key, and write nothing.
+    is_dry_run: bool,
+    batch: Vec<KeyLine>,
+    batch_bytes: usize,
+    written: u64,
+    skipped: u64,
+    warnings: u64,
+    /// The number of keys with a time to live that were created in a cluster that is in use.
+    revived: u64,
+    /// The Patroni directories that a warning has named.
+    named_directories: BTreeSet<String>,
+}
+
+impl KeyWriter<'_> {
+    pub(crate) fn new(client: &mut Client, in_use: Option<InUse>, is_dry_run: bool) -> KeyWriter<'_> {
+        KeyWriter {
+            client,
+            in_use,
+            is_dry_run,
+            batch: Vec::new(),
+            batch_bytes: 0,
+            written: 0,
+            skipped: 0,
+            warnings: 0,
+            revived: 0,
+            named_directories: BTreeSet::new(),
+        }
+    }
+
+    /// Adds a key to the batch. Sends the batch first if it is full, so a large value is always sent alone.
+    pub(crate) fn add(&mut self, line: KeyLine) -> Result<(), Failure> {
+        if self.batch.len() == TRANSACTION_OPERATIONS_MAX || self.batch_bytes + line.json.len() > BATCH_BYTES
+        {
+            self.flush()?;
+        }
+        self.batch_bytes += line.json.len();
+        self.batch.push(line);
+        Ok(())
+    }
+
+    /// Sends the last batch. Returns the number of keys that were written.
+    pub(crate) fn finish(mut self) -> Result<u64, Failure> {
+        self.flush()?;
+        if self.warnings > WARNINGS_MAX {
+            warn(&format!("skipped {} keys in total; --dry-run lists them all", self.skipped));
+        }
+        if self.revived > REVIVED_NAMES_MAX {
+            warn(&format!(
+                "{} more keys with a time to live are not named",
+                self.revived - REVIVED_NAMES_MAX
+            ));
+        }
+        Ok(self.written)
+    }
+
+    fn flush(&mut self) -> Result<(), Failure> {
+        self.batch_bytes = 0;
+        let batch = std::mem::take(&mut self.batch);
+        let lines = self.select(batch)?;
+        if self.is_dry_run {
+            self.count_written(&lines);
+            return Ok(());
+        }
+        self.write(&lines)
+    }
+
+    /// Returns the lines to write, and reports the others.
+    fn select(&mut self, batch: Vec<KeyLine>) -> Result<Vec<KeyLine>, Failure> {
+        let keys = batch.iter().map(|line| line.key.as_str()).collect();
+        let existing = match &self.in_use {
+            Some(in_use) => in_use.existing(self.client, &keys).map_err(|reason| unfinished(&reason))?,
+            None => Default::default(),
+        };
+
+        let mut selected = Vec::new();
+        for line in batch {
+            let has_ttl_now = existing.get(&line.key);
+            let mut reason = self.in_use.as_ref().and_then(|in_use| in_use.reason_to_skip(&line.key));
+            if reason.is_none() && has_ttl_now.is_some_and(|has_ttl_now| *has_ttl_now || line.has_ttl) {
+                reason = Some(Skip::HasTtl);
+            }
+
+            if self.is_dry_run {
+                let action = match (&reason, has_ttl_now) {
+                    (Some(_), _) => "skip",
+                    (None, Some(_)) => "overwrite",
+                    (None, None) => "create",
+                };
+                print_line(format!("{action} {}", line.key.replace(char::is_control, "?")))?;
+            }
+            match reason {
+                Some(reason) => self.skip(&line.key, reason),
+                None => selected.push(line),
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Writes the lines. Another client may have taken a lock since the listing, so a key with a time to live is written
+    /// only if it is still absent. If one is not, halving the batch finds it.
+    fn write(&mut self, lines: &[KeyLine]) -> Result<(), Failure> {
+        let is_guarded = self.in_use.is_some();
+        let request = match lines {
+            [] => return Ok(()),
+            [line] if line.json.len() > LINE_BYTES_MAX => write_alone(line, is_guarded)?,
+            _ => write_together(lines, is_guarded),
+        };
+        let reply = self.client.fetch(&request).and_then(Reply::condition_held);
+        let is_written = reply.map_err(|reason| unfinished(&reason))?;
+
+        if is_written {
+            self.count_written(lines);
+        } else if let [line] = lines {
+            self.skip(&line.key, Skip::HasTtl);
+        } else {
+            let (front, back) = lines.split_at(lines.len() / 2);
+            self.write(front)?;
+            self.write(back)?;
+        }
+        Ok(())
+    }
+
+    /// Counts the keys, and names those that may be locks which their holders have released since the backup.
+    fn count_written(&mut self, lines: &[KeyLine]) {
+        self.written += lines.len() as u64;
+        if self.in_use.is_none() {
+            return;
+        }
+
+        let verb = if self.is_dry_run { "would create" } else { "created" };
+        for line in lines.iter().filter(|line| line.has_ttl) {
+            self.revived += 1;
+            if self.revived <= REVIVED_NAMES_MAX {
+                let key = line.key.replace(char::is_control, "?");
+                warn(&format!(
+                    "{verb} {key} again, with a time to live. If it is a released lock, delete it after the restore"
+                ));
+            }
+        }
+    }
+
+    fn skip(&mut self, key: &str, reason: Skip) {
+        self.skipped += 1;
+        let warning = match reason {
+            Skip::TerraformLock => format!("skipping {key}: it is a lock of Terraform"),
+            Skip::HasTtl => format!(
+                "skipping {key}: it exists and has a time to live, as locks do. To restore it, delete it first"
+            ),
+            Skip::Patroni(directory) => {
+                if !self.named_directories.insert(directory.clone()) {
+                    return;
+                }
+                format!(
+                    "skipping the keys in {directory}: Patroni is running there. To restore them, stop Patroni on all \
+                     hosts first"
+                )
+            }
+        };
+
+        self.warnings += 1;
+        if self.warnings <= WARNINGS_MAX {
+            warn(&warning);
+        }
+    }
+}
+
+fn write_together(lines: &[KeyLine], is_guarded: bool) -> Request {
+    let mut conditions = Vec::new();
+    let mut operations = Vec::new();
+    for line in lines {
+        if is_guarded && line.has_ttl {
+            conditions.push(json!({"key": line.key, "absent": true}));
+        }
+        operations.push(line.json.trim_ascii_end());
+    }
+
+    let mut body = format!("{{\"if\":{},\"then\":[", json!(conditions)).into_bytes();
+    body.extend(operations.join(&b","[..]));
+    body.extend(b"]}");
+    Request::write("POST", TXN_PATH, body)
+}
+
+/// A PUT for a value that is too large for a transaction. Raw bytes are much shorter than JSON.
+fn write_alone(line: &KeyLine, is_guarded: bool) -> Result<Request, Failure> {
+    let saved = line.decode().map_err(|reason| unfinished(&Failure::failed(reason)))?;
+    let mut request = Request::write("PUT", &key_path(&saved.key), saved.value);
+    if let Some(ttl_ms) = saved.ttl_ms {
+        request = request.parameter("ttl", format!("{ttl_ms}ms"));
+        if is_guarded {
+            request = request.header("If-None-Match", "*");
+        }
+    }
+
+    // Older versions stored forms unparsed. Dropping the content type keeps their bytes unchanged.
+    let is_raw = |name: &String| !name.to_ascii_lowercase().starts_with("multipart/form-data");
+    Ok(request.maybe_header("Content-Type", saved.content_type.filter(is_raw)))
+}
+
+pub(crate) fn unfinished(reason: &Failure) -> Failure {
+    Failure::failed(format!(
+        "not everything was restored: {reason}; fix that, then run the same command with --merge"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Without an idempotency key, a delayed duplicate would overwrite newer writes.
+    #[test]
+    fn every_write_is_done_once() {
+        let line = KeyLine::parse(br#"{"put":"a","value":"1"}"#.to_vec()).expect("a key");
+        for request in [write_alone(&line, false).expect("a key"), write_together(&[line], false)] {
+            assert!(request.headers.iter().any(|(name, _)| *name == "Idempotency-Key"), "{request:?}");
+        }
+    }
+}

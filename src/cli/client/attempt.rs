@@ -1,0 +1,85 @@
+//! Attempts that wait for a node's reply. The client cannot tell a slow node from one that hangs, so it keeps waiting for
+//! one node while it asks the next.
+
+use std::io::{self, ErrorKind, Read as _};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::time::Timespec;
+
+use crate::cli::client::connection::Connection;
+use crate::cli::client::reply::Reply;
+use crate::cli::process::boot_time::BootTime;
+
+/// Largest reply held in memory, in bytes. The largest transaction result fits, even in base64.
+const REPLY_BYTES_MAX: u64 = 64 << 20;
+/// Longest single wait. Then the caller looks for signals, and at a clock that counts suspended time.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// One address of one endpoint.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct NodePosition {
+    pub(crate) endpoint: usize,
+    pub(crate) address: usize,
+}
+
+/// A request to one node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Attempt {
+    pub(crate) node: NodePosition,
+    pub(crate) begun: BootTime,
+    /// It uses the connection of an earlier request, which the node may just have closed.
+    pub(crate) is_reused: bool,
+}
+
+/// Why an attempt got no reply.
+#[derive(Debug)]
+pub(crate) enum AttemptError {
+    /// No byte of the request was sent.
+    NotSent(io::Error),
+    /// The request may have taken effect.
+    Unknown(io::Error),
+}
+
+/// An attempt whose request was sent.
+#[derive(Debug)]
+pub(crate) struct OpenAttempt {
+    pub(crate) attempt: Attempt,
+    pub(crate) connection: Connection,
+    /// When the node counts as silent.
+    pub(crate) ends_at: BootTime,
+}
+
+impl OpenAttempt {
+    /// Reads the reply of an attempt that has ended. With `is_stream`, the body of a successful reply is left unread.
+    pub(crate) fn receive(&mut self, is_stream: bool) -> io::Result<Reply> {
+        if !self.connection.has_input() {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        let head = self.connection.receive_head()?;
+        let mut body = Vec::new();
+        if is_stream && head.status == 200 {
+            return Ok(Reply { head, body });
+        }
+
+        (&mut self.connection).take(REPLY_BYTES_MAX + 1).read_to_end(&mut body)?;
+        if body.len() as u64 > REPLY_BYTES_MAX {
+            return Err(io::Error::new(ErrorKind::InvalidData, "the reply is too long to come from Keva"));
+        }
+        Ok(Reply { head, body })
+    }
+}
+
+/// Takes an attempt whose reply has begun or whose time is up. Without one, waits a moment, but not beyond `until`.
+pub(crate) fn take_ended(open: &mut Vec<OpenAttempt>, until: Option<BootTime>) -> Option<OpenAttempt> {
+    let time = until.map_or(LOOK_INTERVAL, BootTime::time_left).min(LOOK_INTERVAL);
+    let mut sockets: Vec<PollFd<'_>> =
+        open.iter().map(|attempt| PollFd::new(attempt.connection.tcp(), PollFlags::IN)).collect();
+    // After an error, such as an interruption, the caller comes back.
+    let _ = poll(&mut sockets, Some(&Timespec::try_from(time).expect("the time is short")));
+
+    let has_ended =
+        |attempt: &mut OpenAttempt| attempt.connection.has_input() || attempt.ends_at.has_passed();
+    let position = open.iter_mut().position(has_ended)?;
+    Some(open.remove(position))
+}

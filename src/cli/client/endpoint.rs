@@ -1,0 +1,222 @@
+//! The address of a node, and how to connect to it.
+
+use std::fmt::{self, Debug};
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::sync::mpsc::channel;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use crate::cli::failure::Failure;
+use crate::config::{host_and_port, parse_host_and_port};
+use crate::limits::USER_PORT_DEFAULT;
+use crate::secrets::AccessFile;
+#[cfg(feature = "tls")]
+use crate::secrets::tls::{self, ClientStream};
+use crate::util::loopback::is_loopback;
+
+/// The node to use without `--endpoint`.
+pub(crate) const ENDPOINT_DEFAULT: &str = "127.0.0.1:8380";
+
+/// A connection that may be encrypted.
+pub(crate) trait Transport: Read + Write + Send + Debug {
+    /// The underlying socket, for setting timeouts.
+    fn tcp(&self) -> &TcpStream;
+}
+
+impl Transport for TcpStream {
+    fn tcp(&self) -> &TcpStream {
+        self
+    }
+}
+
+#[cfg(feature = "tls")]
+impl Transport for ClientStream {
+    fn tcp(&self) -> &TcpStream {
+        &self.sock
+    }
+}
+
+/// A host and its `user_port`. A name may have several addresses, and each may be another node.
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoint {
+    /// A host name or an IP address, without IPv6 brackets.
+    host: String,
+    port: u16,
+    /// The scheme that the user gave. `None`: use TLS if there is a token, even on this host, where another user could
+    /// listen on the port of a stopped node.
+    is_encrypted: Option<bool>,
+    /// The client's token and the nodes' pinned keys. Without pins, the node's certificate must be signed by a CA that the
+    /// system trusts or that is in the file `SSL_CERT_FILE`.
+    pub(crate) access: Option<AccessFile>,
+    /// Which of the host's addresses is tried next.
+    pub(crate) address_index: usize,
+    /// The result of the last successful name lookup.
+    known: Arc<Mutex<Vec<SocketAddr>>>,
+}
+
+impl Endpoint {
+    /// Parses `host`, `host:port`, `http://host:port` or `https://host:port`. IPv6 addresses need brackets.
+    pub(crate) fn parse(text: &str, access: Option<AccessFile>) -> Result<Endpoint, Failure> {
+        let advice = "write host:port, with commas between several";
+        let refuse = || Failure::usage(format!("\"{text}\" is not a valid endpoint; {advice}"));
+        let address = text.trim();
+        let encrypted = address.strip_prefix("https://");
+        if cfg!(not(feature = "tls")) && encrypted.is_some() {
+            return Err(Failure::usage(format!("{address}: keva was built without TLS; use http://")));
+        }
+        let plain = address.strip_prefix("http://");
+        let is_encrypted = encrypted.map(|_| true).or(plain.map(|_| false));
+        let address = encrypted.or(plain).unwrap_or(address).trim_end_matches('/');
+        let (host, port) = parse_host_and_port(address, USER_PORT_DEFAULT).ok_or_else(refuse)?;
+        Ok(Endpoint { host, port, is_encrypted, access, address_index: 0, known: Arc::default() })
+    }
+
+    fn is_local(&self) -> bool {
+        self.host == "localhost" || is_loopback(&self.host)
+    }
+
+    /// Whether `http://` was chosen for another host, although this program has TLS.
+    pub(crate) fn is_exposed(&self) -> bool {
+        cfg!(feature = "tls") && self.is_encrypted == Some(false) && !self.is_local()
+    }
+
+    /// Connects to the first of the host's addresses that accepts, starting with the current one.
+    pub(crate) fn connect(&self, timeout: Duration) -> io::Result<Box<dyn Transport>> {
+        self.look_up(timeout)?;
+        let mut result = self.connect_to(self.address_index, timeout);
+        for step in 1..self.address_count() {
+            result = result.or_else(|_| self.connect_to(self.address_index + step, timeout));
+        }
+        result
+    }
+
+    /// Connects to one of the known addresses. With TLS, also verifies the node's identity.
+    pub(crate) fn connect_to(
+        &self,
+        address_index: usize,
+        timeout: Duration,
+    ) -> io::Result<Box<dyn Transport>> {
+        let addresses = self.addresses();
+        if addresses.is_empty() {
+            return Err(io::Error::new(ErrorKind::NotFound, "the host has no address"));
+        }
+        let stream = TcpStream::connect_timeout(&addresses[address_index % addresses.len()], timeout)?;
+        stream.set_nodelay(true)?;
+        #[cfg(feature = "tls")]
+        if self.is_encrypted.unwrap_or(self.access.is_some()) {
+            stream.set_read_timeout(Some(timeout))?;
+            let pins = self.access.as_ref().map_or(&[][..], |access| &access.pins);
+            return Ok(Box::new(tls::connect(stream, &self.host, pins)?));
+        }
+        Ok(Box::new(stream))
+    }
+
+    /// Another node, with the same credentials and scheme. Exception: `http://` for a local node does not carry over to a
+    /// remote node.
+    pub(crate) fn for_node(&self, address: &str) -> Result<Endpoint, Failure> {
+        let other = Endpoint::parse(address, self.access.clone())?;
+        let is_encrypted = self.is_encrypted.filter(|it| *it || !self.is_local() || other.is_local());
+        Ok(Endpoint { is_encrypted, ..other })
+    }
+
+    /// How many nodes the endpoint stands for: one for each known address, and at least one.
+    pub(crate) fn address_count(&self) -> usize {
+        self.addresses().len().max(1)
+    }
+
+    fn addresses(&self) -> Vec<SocketAddr> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Resolves the host name. If the lookup fails or times out, the previous result is used. A late result is kept for the
+    /// next attempt.
+    pub(crate) fn look_up(&self, timeout: Duration) -> io::Result<()> {
+        let (host, port, known) = (self.host.clone(), self.port, Arc::clone(&self.known));
+        let (sender, reply) = channel();
+        thread::Builder::new().spawn(move || {
+            let found = (host.as_str(), port).to_socket_addrs().map(|found| {
+                update_addresses(&mut known.lock().unwrap_or_else(PoisonError::into_inner), found.collect());
+            });
+            // The caller may have stopped waiting.
+            let _ = sender.send(found);
+        })?;
+        let late = || io::Error::new(ErrorKind::TimedOut, "the lookup of the host name timed out");
+        let found = reply.recv_timeout(timeout).unwrap_or_else(|_| Err(late()));
+        if self.addresses().is_empty() { found } else { Ok(()) }
+    }
+
+    /// An endpoint whose name has these addresses, whatever a name server says.
+    #[cfg(test)]
+    pub(crate) fn with_addresses(addresses: Vec<SocketAddr>) -> Endpoint {
+        let endpoint = Endpoint::parse("name", None).expect("a name");
+        // The C library refuses this name without asking a name server.
+        Endpoint { host: String::from("no name"), known: Arc::new(Mutex::new(addresses)), ..endpoint }
+    }
+}
+
+/// Known addresses keep their order, so that each gets its turn even if a name server rotates them.
+fn update_addresses(known: &mut Vec<SocketAddr>, found: Vec<SocketAddr>) {
+    known.retain(|address| found.contains(address));
+    for address in found {
+        if !known.contains(&address) {
+            known.push(address);
+        }
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&host_and_port(&self.host, self.port))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::failure::EXIT_USAGE;
+
+    /// The client keeps working while name servers are down.
+    #[test]
+    fn resolved_addresses_are_cached() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let endpoint = Endpoint::parse("http://name.invalid", None).expect("a name");
+        assert!(endpoint.connect(Duration::from_millis(1)).is_err());
+        endpoint.known.lock().expect("no panic").push(listener.local_addr().expect("it has one"));
+        endpoint.connect(Duration::from_secs(5)).expect("it connects");
+    }
+
+    #[test]
+    fn a_lookup_keeps_the_order_of_known_addresses() {
+        let addresses = |ports: [u16; 3]| ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port))).to_vec();
+        let mut known = addresses([1, 2, 3]);
+        update_addresses(&mut known, addresses([4, 3, 1]));
+        assert_eq!(known, addresses([1, 3, 4]));
+    }
+
+    #[test]
+    fn forms_of_endpoints() {
+        let rows = [
+            ("host1", "host1:8380"),
+            ("host1:80", "host1:80"),
+            (" http://192.0.2.1:8381/ ", "192.0.2.1:8381"),
+            ("[::1]", "[::1]:8380"),
+            ("http://[::1]:81", "[::1]:81"),
+            #[cfg(feature = "tls")]
+            ("https://host1/", "host1:8380"),
+        ];
+        for (text, expected) in rows {
+            assert_eq!(
+                Endpoint::parse(text, None).map(|endpoint| endpoint.to_string()),
+                Ok(expected.to_owned())
+            );
+        }
+        for bad in
+            ["", "host:", "host:0", "host:x", "host:99999", "::1", "[::1", "[::1]80", "a b", "u@h", "h/p"]
+        {
+            assert!(Endpoint::parse(bad, None).is_err_and(|failure| failure.code == EXIT_USAGE), "{bad}");
+        }
+        assert_eq!(Endpoint::parse("https://h", None).is_ok(), cfg!(feature = "tls"));
+    }
+}

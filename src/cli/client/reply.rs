@@ -1,0 +1,136 @@
+//! A complete reply from a node, and whether the request should be retried.
+
+use serde::Deserialize;
+
+use crate::cli::client::connection::ReplyHead;
+use crate::cli::failure::Failure;
+
+/// Longest plain-text error body that is shown to the user, in bytes.
+const TEXT_BYTES_MAX: usize = 500;
+
+/// Error codes for an unknown path or parameter. A node of the same version knows all that these commands send.
+const UNKNOWN: [&str; 2] = ["no-such-path", "unknown-parameter"];
+/// Error codes that another node, or the same one a moment earlier, may not have given.
+const PASSING: [&str; 4] = ["is-needed", "nodes-too-old", "authentication-off", "unknown-parameter"];
+/// The status for a missing or unknown token.
+pub(crate) const UNAUTHORIZED: u16 = 401;
+const OTHER_VERSION: &str =
+    "the node runs another version of Keva: update the nodes, or use the keva command of their version";
+
+/// An HTTP response with its whole body.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Reply {
+    pub(crate) head: ReplyHead,
+    pub(crate) body: Vec<u8>,
+}
+
+/// The body of an error (RFC 9457).
+#[derive(Deserialize)]
+struct ProblemJson {
+    detail: Option<String>,
+    code: Option<String>,
+}
+
+impl Reply {
+    /// Whether the request succeeded.
+    pub(crate) fn is_success(&self) -> bool {
+        self.head.status < 300
+    }
+
+    /// Whether a conditional write was applied. Errors other than 412 are failures.
+    pub(crate) fn condition_held(self) -> Result<bool, Failure> {
+        match self.head.status {
+            412 => Ok(false),
+            _ if self.is_success() => Ok(true),
+            _ => Err(self.into_failure()),
+        }
+    }
+
+    /// Parses the body as JSON.
+    pub(crate) fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Failure> {
+        serde_json::from_slice(&self.body)
+            .map_err(|error| Failure::failed(format!("cannot parse the reply ({error}); {OTHER_VERSION}")))
+    }
+
+    /// Turns an error reply into a failure with the right exit code.
+    pub(crate) fn into_failure(self) -> Failure {
+        let reason = self.reason();
+        // 414: the key is too long even for a URL.
+        if matches!(self.head.status, 400 | 414) { Failure::usage(reason) } else { Failure::failed(reason) }
+    }
+
+    /// The error message for the user.
+    pub(crate) fn reason(&self) -> String {
+        self.detail().unwrap_or_else(|| {
+            let text = self.plain_text().map_or(String::new(), |text| format!(": {text}"));
+            format!("the node answers with status {}{text}", self.head.status)
+        })
+    }
+
+    /// The status and the error code, without the node's sentence about what was changed.
+    pub(crate) fn short_reason(&self) -> String {
+        let code = self.code().map_or(String::new(), |code| format!(" ({})", code.escape_debug()));
+        format!("status {}{code}", self.head.status)
+    }
+
+    fn code(&self) -> Option<String> {
+        serde_json::from_slice::<ProblemJson>(&self.body).ok()?.code
+    }
+
+    /// The `detail` field, which every error from Keva has.
+    fn detail(&self) -> Option<String> {
+        let problem: ProblemJson = serde_json::from_slice(&self.body).ok()?;
+        // The server may not be a Keva node, so it must not send control characters to the terminal.
+        let detail = problem.detail?.replace(char::is_control, " ");
+        let is_other = problem.code.is_some_and(|code| UNKNOWN.contains(&code.as_str()));
+        Some(if is_other { format!("{detail}; {OTHER_VERSION}") } else { detail })
+    }
+
+    /// The body, if it is one printable line. Other programs send such errors, and so does a node on its `keva_port`.
+    fn plain_text(&self) -> Option<&str> {
+        let is_plain = self.head.header("content-type").is_some_and(|kind| kind.starts_with("text/plain"));
+        let text = std::str::from_utf8(&self.body).ok().filter(|_| is_plain)?.trim();
+        let is_line = (1..=TEXT_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
+        is_line.then_some(text)
+    }
+
+    /// Classifies the reply for the retry loop.
+    pub(crate) fn retry_class(&self) -> RetryClass {
+        match self.head.status {
+            400 if self.detail().is_none() => RetryClass::NotHere,
+            400 | 409 if self.code().is_some_and(|code| PASSING.contains(&code.as_str())) => {
+                RetryClass::NotNow
+            }
+            status => RetryClass::of(status),
+        }
+    }
+}
+
+/// What a reply means for the retry loop.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RetryClass {
+    /// Every node would give this reply.
+    Final,
+    /// Final, unless another attempt may have taken effect: this refusal knows nothing about that one.
+    NotNow,
+    /// This node refused the request and will refuse it again. Another node may accept it.
+    NotHere,
+    /// The request had no effect. A retry may succeed.
+    NotDone,
+    /// The request may have taken effect, or may still do so.
+    Unknown,
+}
+
+impl RetryClass {
+    /// What a status means, whatever the body says.
+    #[must_use]
+    pub fn of(status: u16) -> RetryClass {
+        match status {
+            408 | 429 | 503 => RetryClass::NotDone,
+            500 | 502 | 504 => RetryClass::Unknown,
+            // A full disk, a lower limit, a proxy, or another program or version on that port.
+            401 | 403 | 404 | 405 | 413 | 421 | 501 | 505 | 507 => RetryClass::NotHere,
+            _ => RetryClass::Final,
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! The retry state of one request: the times of each attempt, which replies are final, and the error at the deadline.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use crate::cli::client::attempt::{Attempt, AttemptError, NodePosition};
+use crate::cli::client::connection::describe_error;
+use crate::cli::client::endpoint::{ENDPOINT_DEFAULT, Endpoint};
+use crate::cli::client::reply::{Reply, RetryClass, UNAUTHORIZED};
+use crate::cli::client::request::Request;
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
+use crate::limits::IDEMPOTENCY_MS_MIN;
+
+/// Longest timeout that a node is given. It also bounds the number of open attempts.
+const ATTEMPT_MAX: Duration = Duration::from_secs(60);
+/// Shortest timeout that a node is given, and shortest wait before the next node is asked.
+const ATTEMPT_MIN: Duration = Duration::from_millis(100);
+/// Longest wait for the reply to a small request before the next node is asked too.
+const PATIENCE_MAX: Duration = Duration::from_secs(5);
+/// A large body gets a second more for this many bytes. Each further attempt is copied to all nodes again.
+const BODY_BYTES_PER_SECOND: usize = 1 << 20;
+/// Most time for a reply to arrive after the node's timeout.
+const GRACE_MAX: Duration = Duration::from_secs(2);
+/// A write with an unknown outcome is not retried after this time, because the cluster may have forgotten its idempotency
+/// key.
+const RETRY_WINDOW: Duration = Duration::from_millis(IDEMPOTENCY_MS_MIN / 2);
+/// The status for a full disk.
+const FULL: u16 = 507;
+/// The statuses for "no leader" and "no reply from the leader in time".
+const LEADERLESS: [u16; 2] = [503, 504];
+
+/// The times of one attempt.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AttemptTimes {
+    /// The limit for each step of connecting.
+    pub(crate) connect: Duration,
+    /// The longest pause while the request is sent or the reply is read.
+    pub(crate) silence: Duration,
+    /// The timeout that the node is given: nearly all the time that is left.
+    pub(crate) node: Duration,
+    /// From the end of the request until the next node is asked too.
+    pub(crate) patience: Duration,
+    /// From the end of the request until the attempt is given up.
+    pub(crate) reply: Duration,
+}
+
+/// What the latest attempt at a node has shown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Verdict {
+    /// The node refuses the request, with this status.
+    Refuses(u16),
+    Unreachable,
+    /// The node may still do it.
+    Undecided,
+}
+
+/// How much an error tells the user, least first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+enum Usefulness {
+    #[default]
+    PortClosed,
+    NoReply,
+    Reply,
+}
+
+/// The most useful recent error.
+#[derive(Debug, Default)]
+struct Reason {
+    usefulness: Usefulness,
+    endpoint: String,
+    text: String,
+    /// Replaces `text` after an unknown outcome. A reply may say that nothing was changed, but it knows only one attempt.
+    text_in_doubt: String,
+}
+
+/// The state of the attempts to get one reply.
+#[derive(Debug, Default)]
+pub(crate) struct RetryState {
+    is_write: bool,
+    timeout: Duration,
+    deadline: BootTime,
+    /// The attempts that have begun.
+    pub(crate) count: usize,
+    /// The longest wait for a reply so far. Once a node was slow, no other gets less.
+    slowest: Duration,
+    /// When the first attempt of a write with an unknown outcome began.
+    unknown_since: Option<BootTime>,
+    verdicts: BTreeMap<NodePosition, Verdict>,
+    /// The refusal with the highest status, so that a full disk is reported rather than a wrong port.
+    refusal: Option<Reply>,
+    reason: Reason,
+}
+
+impl RetryState {
+    /// Retries for `timeout`, and at least until `retry_until`.
+    pub(crate) fn new(request: &Request, timeout: Duration, retry_until: BootTime) -> RetryState {
+        let deadline = retry_until.max(BootTime::now() + timeout + request.wait);
+        RetryState { is_write: request.method != "GET", timeout, deadline, ..RetryState::default() }
+    }
+
+    /// The times for the next attempt. The next of the `nodes` is asked after half of this one's share of the time.
+    pub(crate) fn times(&self, request: &Request, nodes: usize) -> AttemptTimes {
+        let left = self.deadline.time_left().min(self.timeout);
+        let untried = u32::try_from(nodes - self.count % nodes).unwrap_or(u32::MAX);
+        let share = (left / untried / 2).max(self.slowest).clamp(ATTEMPT_MIN, PATIENCE_MAX);
+        let for_body = Duration::from_secs((request.body.len() / BODY_BYTES_PER_SECOND) as u64);
+        let grace = (self.timeout / 4).clamp(ATTEMPT_MIN, GRACE_MAX);
+        let node = left.saturating_sub(grace).clamp(ATTEMPT_MIN, ATTEMPT_MAX);
+        AttemptTimes {
+            connect: 2 * share,
+            silence: share + grace,
+            node,
+            patience: request.wait + share.max(for_body.min(left / 2)),
+            reply: request.wait + node + grace,
+        }
+    }
+
+    /// Records that a node has not replied within its share of the time.
+    pub(crate) fn on_slow(&mut self, node: NodePosition, waited: Duration) {
+        self.slowest = self.slowest.max(waited);
+        self.verdicts.insert(node, Verdict::Undecided);
+    }
+
+    /// Records that an attempt may have taken effect, or may still do so.
+    pub(crate) fn on_unknown(&mut self, attempt: Attempt) {
+        if self.is_write {
+            self.unknown_since =
+                Some(self.unknown_since.map_or(attempt.begun, |since| since.min(attempt.begun)));
+        }
+    }
+
+    /// Whether a write may have taken effect. `has_open`: other attempts still wait for their replies.
+    pub(crate) fn is_in_doubt(&self, has_open: bool) -> bool {
+        self.unknown_since.is_some() || self.is_write && has_open
+    }
+
+    /// Records a reply. Returns it if it is final.
+    pub(crate) fn on_reply(
+        &mut self,
+        attempt: Attempt,
+        endpoint: &Endpoint,
+        reply: Reply,
+        has_open: bool,
+    ) -> Option<Reply> {
+        let status = reply.head.status;
+        let verdict = match reply.retry_class() {
+            RetryClass::Final => return Some(reply),
+            RetryClass::NotNow if !self.is_in_doubt(has_open) => return Some(reply),
+            RetryClass::NotHere => Verdict::Refuses(status),
+            RetryClass::NotNow | RetryClass::NotDone => Verdict::Undecided,
+            RetryClass::Unknown => {
+                self.on_unknown(attempt);
+                Verdict::Undecided
+            }
+        };
+        self.verdicts.insert(attempt.node, verdict);
+
+        let text_in_doubt = if LEADERLESS.contains(&status) {
+            String::from("no majority of the nodes answers")
+        } else {
+            format!("the last attempt got {}", reply.short_reason())
+        };
+        let endpoint = endpoint.to_string();
+        self.reason = Reason { usefulness: Usefulness::Reply, endpoint, text: reply.reason(), text_in_doubt };
+        let is_highest = self.refusal.as_ref().is_none_or(|refusal| refusal.head.status <= status);
+        if verdict == Verdict::Refuses(status) && is_highest {
+            self.refusal = Some(reply);
+        }
+        None
+    }
+
+    /// Records an attempt that got no reply.
+    pub(crate) fn on_error(&mut self, attempt: Attempt, endpoint: &Endpoint, error: &AttemptError) {
+        let (verdict, error) = match error {
+            AttemptError::NotSent(error) => (Verdict::Unreachable, error),
+            AttemptError::Unknown(error) => {
+                self.on_unknown(attempt);
+                (Verdict::Undecided, error)
+            }
+        };
+        self.verdicts.insert(attempt.node, verdict);
+
+        let is_closed = error.kind() == ErrorKind::ConnectionRefused;
+        let usefulness = if is_closed { Usefulness::PortClosed } else { Usefulness::NoReply };
+        if usefulness >= self.reason.usefulness {
+            let text = describe_error(error);
+            self.reason =
+                Reason { usefulness, endpoint: endpoint.to_string(), text_in_doubt: text.clone(), text };
+        }
+    }
+
+    /// The client has other credentials now, so the nodes must be asked again.
+    pub(crate) fn forget_refusals(&mut self) {
+        self.verdicts.clear();
+        self.refusal = None;
+    }
+
+    /// The refusal, if none of the `nodes` can be expected to do better. A refusal says that nothing was changed, so it
+    /// settles nothing while a write is in doubt.
+    pub(crate) fn final_refusal(&self, nodes: usize, has_open: bool) -> Option<&Reply> {
+        let refusal = self.refusal.as_ref()?;
+        if self.is_in_doubt(has_open) || self.verdicts.len() < nodes {
+            return None;
+        }
+        let count = |wanted: Verdict| self.verdicts.values().filter(|verdict| **verdict == wanted).count();
+        // One node may be wrong about a token, or unable to tell. That must not hide what most nodes say.
+        if refusal.head.status == UNAUTHORIZED && 2 * count(Verdict::Refuses(UNAUTHORIZED)) > nodes {
+            return Some(refusal);
+        }
+        // An unreachable node counts as refusing too. The exception is a full disk: that node may return with free space.
+        if count(Verdict::Undecided) > 0 || refusal.head.status == FULL && self.has_unreachable_endpoint() {
+            return None;
+        }
+        Some(refusal)
+    }
+
+    /// Whether an endpoint is unreachable at all its addresses. Few hosts listen at both IPv4 and IPv6.
+    fn has_unreachable_endpoint(&self) -> bool {
+        let is_reachable = |endpoint: usize| {
+            self.verdicts
+                .iter()
+                .any(|(node, verdict)| node.endpoint == endpoint && *verdict != Verdict::Unreachable)
+        };
+        self.verdicts.keys().any(|node| !is_reachable(node.endpoint))
+    }
+
+    /// The time after which no attempt begins.
+    pub(crate) fn end(&self) -> BootTime {
+        match self.unknown_since {
+            Some(since) => self.deadline.min(since + RETRY_WINDOW),
+            None => self.deadline,
+        }
+    }
+
+    /// The most useful recent error, with its node.
+    pub(crate) fn reason(&self, has_open: bool) -> String {
+        let Reason { endpoint, text, text_in_doubt, .. } = &self.reason;
+        if endpoint.is_empty() {
+            return String::from("no node has answered yet");
+        }
+        format!("{endpoint}: {}", if self.is_in_doubt(has_open) { text_in_doubt } else { text })
+    }
+
+    pub(crate) fn failure(&self, has_open: bool) -> Failure {
+        let (effect, advice) = match (self.is_write, self.is_in_doubt(has_open)) {
+            (false, _) => ("", ""),
+            (true, false) => ("; nothing was changed", ""),
+            (true, true) => ("; whether it was done is unknown", "; see keva status"),
+        };
+        let is_default_down =
+            self.reason.endpoint == ENDPOINT_DEFAULT && self.reason.usefulness == Usefulness::PortClosed;
+        let hint = if is_default_down { "; set the nodes with --endpoint or KEVA_ENDPOINT" } else { "" };
+        let reason = self.reason(has_open);
+        Failure::failed(format!("no node completed the request in time{effect}; {reason}{advice}{hint}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Otherwise the write could be applied twice.
+    #[test]
+    fn a_write_is_not_repeated_when_it_may_be_forgotten() {
+        let day = Duration::from_secs(86_400);
+        let begun = BootTime::now();
+        let attempt = Attempt { node: NodePosition { endpoint: 0, address: 0 }, begun, is_reused: false };
+
+        let mut write = RetryState::new(&Request::write("POST", "/x", Vec::new()), day, begun);
+        assert_eq!(write.end(), write.deadline, "nothing was done yet");
+        write.on_unknown(attempt);
+        assert!(write.end() < begun + Duration::from_millis(IDEMPOTENCY_MS_MIN));
+
+        let mut read = RetryState::new(&Request::get("/"), day, begun);
+        read.on_unknown(attempt);
+        assert_eq!(read.end(), read.deadline);
+    }
+
+    /// A slow cluster needs the time in one piece, however many nodes there are.
+    #[test]
+    fn the_first_node_gets_nearly_all_the_time() {
+        let request = Request::write("POST", "/x", Vec::new());
+        let retry = RetryState::new(&request, Duration::from_secs(40), BootTime::now() + ATTEMPT_MAX * 60);
+        let times = retry.times(&request, 9);
+        assert_eq!((times.node.as_secs(), times.reply.as_secs(), times.patience.as_secs()), (38, 40, 2));
+    }
+}

@@ -1,0 +1,76 @@
+//! Tells the user when no node has replied for a while. A terminal gets this notice. A script gets only the final error,
+//! unless the command retries without a limit.
+
+use std::io::{IsTerminal as _, stderr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use crate::cli::client::endpoint::Endpoint;
+use crate::cli::process::output::warn;
+
+/// Delay before the notice. Users do not notice a shorter wait.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+/// Decides whether and when a notice is printed.
+#[derive(Debug, Default)]
+pub(crate) struct WaitNotice {
+    /// A notice was printed since the last reply.
+    has_warned: Arc<AtomicBool>,
+    /// Never print a notice, because another thread or process uses the terminal.
+    pub(crate) is_off: bool,
+    /// Set for commands that retry without a limit: print the notice after this time even without a terminal, and report
+    /// when a node replies again.
+    pub(crate) timeout: Option<Duration>,
+}
+
+/// The pending notice for one request. Dropping it cancels the notice.
+pub(crate) struct PendingNotice {
+    text: Arc<Mutex<String>>,
+    _end: mpsc::Sender<()>,
+}
+
+impl WaitNotice {
+    /// Records that a node replied.
+    pub(crate) fn on_reply(&self) {
+        if self.has_warned.swap(false, Ordering::SeqCst) && self.timeout.is_some() {
+            warn("a node answers again");
+        }
+    }
+
+    /// Starts the timer for one request. `time` is how long a healthy node may take.
+    pub(crate) fn wait(&self, time: Duration) -> PendingNotice {
+        let (text, (end, ended)) = (Arc::<Mutex<String>>::default(), mpsc::channel());
+        let is_wanted = self.timeout.is_some() || stderr().is_terminal();
+        if is_wanted && !self.is_off && !self.has_warned.load(Ordering::SeqCst) {
+            let silence = self.timeout.unwrap_or(SILENCE_MAX);
+            let intro = if self.timeout.is_some() { "no node answers: " } else { "" };
+            let (text, has_warned) = (Arc::clone(&text), Arc::clone(&self.has_warned));
+            thread::spawn(move || {
+                if ended.recv_timeout(time + silence) == Err(RecvTimeoutError::Timeout) {
+                    has_warned.store(true, Ordering::SeqCst);
+                    let text = text.lock().unwrap_or_else(PoisonError::into_inner);
+                    warn(&format!("{intro}{text}; still trying"));
+                }
+            });
+        }
+        PendingNotice { text, _end: end }
+    }
+}
+
+impl PendingNotice {
+    /// Records which node is being tried. An earlier error from the same node is more useful, and is kept.
+    pub(crate) fn on_attempt(&self, endpoint: &Endpoint) {
+        let mut text = self.text.lock().unwrap_or_else(PoisonError::into_inner);
+        if !text.starts_with(&endpoint.to_string()) {
+            *text = format!("{endpoint} has not answered yet");
+        }
+    }
+
+    /// Records why the attempt failed.
+    pub(crate) fn on_error(&self, reason: &str) {
+        reason.clone_into(&mut self.text.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+}

@@ -1,0 +1,10 @@
+//! The commands that read, write and watch keys.
+
+pub(crate) mod delete;
+pub(crate) mod edit;
+pub(crate) mod get;
+pub(crate) mod list;
+pub(crate) mod put;
+pub(crate) mod txn;
+pub(crate) mod watch;
+pub(crate) mod watch_progress;

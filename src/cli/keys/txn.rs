@@ -1,0 +1,45 @@
+//! `keva txn`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde::Deserialize;
+
+use crate::cli::client::Client;
+use crate::cli::client::request::{Request, TXN_PATH};
+use crate::cli::failure::Failure;
+use crate::cli::process::input::read_input;
+use crate::cli::process::output::print_json;
+
+/// The arguments of `keva txn`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+Example:
+  echo '{\"if\": [{\"key\": \"a\", \"absent\": true}], \"then\": [{\"put\": \"a\", \"value\": \"1\"}]}' | keva txn
+
+Exit codes:
+  0  all conditions were true, and \"then\" was run
+  1  a condition was false: \"else\" was run and its results are printed, or nothing was done
+  2  the transaction is malformed")]
+pub struct Txn {
+    /// A file with the transaction as JSON [default: standard input]
+    file: Option<PathBuf>,
+}
+
+/// The part of the reply that decides the exit code.
+#[derive(Deserialize)]
+struct OutcomeJson {
+    succeeded: bool,
+}
+
+impl Txn {
+    /// Runs a transaction and prints its results.
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        let transaction = read_input(self.file.as_deref())?;
+        let reply = client.execute(&Request::write("POST", TXN_PATH, transaction))?;
+        let OutcomeJson { succeeded } = reply.parse()?;
+        let printed = print_json(&reply.body);
+        // A closed output must not hide a failed condition.
+        if succeeded { printed } else { Err(Failure::failed("a condition does not hold: \"else\" was done")) }
+    }
+}

@@ -1,0 +1,109 @@
+//! `keva lock`.
+
+pub(crate) mod hold;
+pub(crate) mod lock_key;
+pub(crate) mod once;
+pub(crate) mod renewer;
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::client::Client;
+use crate::cli::duration::{duration_or_zero, lock_ttl};
+use crate::cli::failure::Failure;
+use crate::cli::lock::lock_key::{LockKey, RELEASE_TIMEOUT};
+use crate::cli::lock::renewer::Renewer;
+use crate::cli::process::running_command::RunningCommand;
+use crate::cli::process::signals::Signals;
+
+const HELP: &str = "\
+The lock is a key. keva creates it if it does not exist, renews it while the command runs, and deletes it at the end. Its value \
+is unique for each run. The command gets these environment variables:
+  KEVA_LOCK_KEY    the key
+  KEVA_LOCK_VALUE  the value; a transaction that requires it succeeds only while the lock is held
+
+If the lock cannot be renewed, keva stops the command and its child processes (SIGTERM, then SIGKILL) before the lock expires. \
+If the host was suspended for too long, keva stops them when it wakes up.
+
+A signal that asks keva to stop is passed to the command and its child processes. The children get 5 more seconds after the command \
+exits. Other signals that would end keva, such as SIGHUP, go only to the command. If the command exits by itself, its children continue without the lock.
+
+If keva is killed with SIGKILL, Linux kills the command: with its process group, unless it runs in a terminal.
+
+keva cannot stop processes of other users, such as those under sudo. It waits until they exit.
+
+In a terminal, Ctrl-C and Ctrl-Z reach the command directly. A job that is suspended for longer than --ttl loses the lock, and \
+is stopped when it resumes. If only keva is suspended, as with kill -STOP or kill -TSTP, the command runs on without the lock.
+
+Exit codes (as for env and timeout): the command's own code, or 128 + the signal that ended it, or
+  124  another client holds the lock, and --wait has run out
+  125  keva failed: invalid usage, no node answers, or the lock was lost and the command stopped
+  126  the command cannot be started (127: it was not found); nothing was done";
+
+/// The arguments of `keva lock`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = HELP)]
+pub struct Lock {
+    /// The key to use as the lock
+    key: String,
+
+    /// Time to live of the lock: it expires after this time unless it is renewed; at least 1s
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = lock_ttl)]
+    ttl: Duration,
+
+    /// How long to wait for the lock (0s: do not wait); up to --timeout longer if no majority answers [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
+    wait: Option<Duration>,
+
+    /// The command to run, with its arguments
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+impl Lock {
+    /// Runs a command while holding a lock.
+    pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+        let timeout = client.timeout;
+        let started = self.start(client, signals).inspect_err(|_| {
+            // If a signal prevented the start, exit with that signal.
+            signals.end_at_once(true);
+        });
+        let (renewer, mut command) = started?;
+        let kill_switch = command.kill_switch();
+        if !command.wait(signals, || renewer.time_left()) {
+            // The lock cannot be kept.
+            let is_ended = command.end(signals, renewer.kill_at());
+            return Err(renewer.loss(is_ended));
+        }
+        // Processes that the command has left in the background continue.
+        drop(kill_switch);
+
+        renewer.release(if command.asked.is_some() { RELEASE_TIMEOUT } else { timeout }, signals)?;
+        command.exit_result()
+    }
+
+    /// Takes the lock and starts the command.
+    fn start(&self, client: Client, signals: &Signals) -> Result<(Renewer, RunningCommand), Failure> {
+        let mut lock = LockKey::new(client, &self.key, self.ttl);
+        lock.take(self.wait, signals)?;
+        let value = lock.value.clone();
+        let renewer = Renewer::start(lock, signals)?;
+        let environment = [("KEVA_LOCK_KEY", self.key.as_str()), ("KEVA_LOCK_VALUE", &value)];
+        let command = if signals.is_pending() || renewer.time_left().is_none() {
+            let key = &self.key;
+            Err(Failure::failed(format!("the lock \"{key}\" came too late, so the command was not started")))
+        } else {
+            RunningCommand::start(&self.command, |command| command.envs(environment))
+        };
+        match command {
+            Ok(command) => Ok((renewer, command)),
+            Err(failure) => {
+                // Nothing has relied on the lock.
+                let _ = renewer.release(RELEASE_TIMEOUT, signals);
+                Err(failure)
+            }
+        }
+    }
+}

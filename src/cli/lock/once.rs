@@ -1,0 +1,94 @@
+//! `keva once`.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::client::Client;
+use crate::cli::duration::ttl;
+use crate::cli::failure::Failure;
+use crate::cli::lock::lock_key::{LockKey, RELEASE_TIMEOUT};
+use crate::cli::process::output::warn;
+use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
+use crate::cli::process::signals::Signals;
+
+const HELP: &str = "\
+Use this for a job that is in the crontab of many hosts. The first host to create the key runs the command. The other hosts do \
+nothing and exit with 0. The key stays until it expires, even if that host fails, so the command does not run twice.
+
+--ttl must be shorter than the time between two runs, and longer than any host may be late. The default suits a daily job. \
+For other jobs, set --ttl, or put the time of the run into the key and use a long --ttl. In a crontab, write % as \\%:
+  keva once \"report/$(date -u +%F-%H)\" --ttl 7d -- make-report
+
+To get one successful run a day, let all hosts try every hour:
+  keva once \"report/$(date -u +%F)\" --until-success --ttl 7d -- make-report
+
+Exit codes (as for env and timeout): the command's own code, or 128 + the signal that ended it, or
+  0    the key exists already, so the command was not run
+  125  keva failed: invalid usage, or no node answers
+  126  the command cannot be started (127: it was not found); nothing was done";
+
+/// The arguments of `keva once`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = HELP)]
+pub struct Once {
+    /// The key that records the run
+    key: String,
+
+    /// Time to live of the key; after it expires, the command can run again
+    #[arg(long, value_name = "TIME", default_value = "20h", value_parser = ttl)]
+    ttl: Duration,
+
+    /// Delete the key if the command fails, so that the next host tries again
+    #[arg(long)]
+    until_success: bool,
+
+    /// The command to run, with its arguments
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+impl Once {
+    /// Runs the command if this process is the first to create the key.
+    pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+        let timeout = client.timeout;
+        let mut key = LockKey::new(client, &self.key, self.ttl);
+        // A signal must not leave the key behind without the command having run.
+        signals.end_at_once(false);
+        let taken = key.try_take(signals);
+        let is_first = matches!(taken, Ok(true));
+        if signals.is_pending() || !is_first {
+            if is_first {
+                release(&mut key, RELEASE_TIMEOUT);
+            }
+            signals.end_at_once(true);
+            return taken.map(|_| ());
+        }
+        let mut command = RunningCommand::start(&self.command, |command| command);
+        if let Ok(command) = &mut command {
+            // There is no time limit.
+            command.wait(signals, || Some(IDLE_WAIT));
+        }
+        let is_to_be_repeated =
+            command.as_ref().map_or(true, |command| self.until_success && !command.has_succeeded());
+        if is_to_be_repeated {
+            let is_asked =
+                signals.is_pending() || command.as_ref().is_ok_and(|command| command.asked.is_some());
+            // No host retries until the key is gone. A new signal cuts the wait for the deletion short.
+            signals.end_at_once(!is_asked);
+            release(&mut key, if is_asked { RELEASE_TIMEOUT } else { timeout });
+        }
+        command?.exit_result()
+    }
+}
+
+/// Deletes the key, unless another client has written it since.
+fn release(key: &mut LockKey, timeout: Duration) {
+    if let Err(reason) = key.release(timeout) {
+        warn(&format!(
+            "cannot delete the key \"{}\", so no host retries until it expires: {reason}",
+            key.key
+        ));
+    }
+}

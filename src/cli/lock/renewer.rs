@@ -1,0 +1,141 @@
+//! A thread that renews a lock. The main thread never waits for the network, so it can stop the command in time.
+
+use std::io::Write as _;
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread;
+use std::time::Duration;
+
+use crate::cli::failure::Failure;
+use crate::cli::lock::lock_key::LockKey;
+use crate::cli::process::boot_time::{BootTime, wait_readable};
+use crate::cli::process::output::warn;
+use crate::cli::process::signals::Signals;
+
+/// Shortest pause before a renewal. It limits retries after a temporary error, such as a full disk.
+const PAUSE: Duration = Duration::from_millis(200);
+/// A signal within this time after the command's exit may be the one that ended the command. A later signal means that the
+/// user does not want to wait for the release.
+const ABORT_AFTER: Duration = Duration::from_secs(1);
+const OVERWRITTEN: &str = "another client deleted or overwrote the key";
+
+/// The main thread's handle to the renewal thread.
+#[derive(Debug)]
+pub(crate) struct Renewer {
+    key: String,
+    state: Arc<Mutex<SharedState>>,
+    /// Closing this socket wakes the thread.
+    pause: UnixStream,
+}
+
+/// The state that both threads share.
+#[derive(Debug)]
+struct SharedState {
+    /// The deadlines that follow from the last renewal.
+    give_up_at: BootTime,
+    kill_at: BootTime,
+    /// Set when the main thread wants the lock released: the timeout for that.
+    release_within: Option<Duration>,
+    /// The thread's result. `Ok(true)`: the lock was released. `Ok(false)`: another client deleted or overwrote the key. An
+    /// error: no node replied in time.
+    end: Option<Result<bool, Failure>>,
+}
+
+impl Renewer {
+    /// Starts the thread. It interrupts [`Signals::pause`] when the lock is lost or released.
+    pub(crate) fn start(mut lock: LockKey, signals: &Signals) -> Result<Renewer, Failure> {
+        let waker = signals.waker()?;
+        lock.disable_notices();
+        let (pause, paused) = UnixStream::pair()
+            .map_err(|error| Failure::failed(format!("cannot create a socket pair: {error}")))?;
+        let (give_up_at, kill_at) = (lock.give_up_at(), lock.kill_at());
+        let state =
+            Arc::new(Mutex::new(SharedState { give_up_at, kill_at, release_within: None, end: None }));
+        let (key, own) = (lock.key.clone(), Arc::clone(&state));
+        thread::spawn(move || renew_loop(lock, &own, &paused, waker));
+        Ok(Renewer { key, state, pause })
+    }
+
+    /// How long the lock is safe to use without another renewal. `None`: it is no longer safe.
+    pub(crate) fn time_left(&self) -> Option<Duration> {
+        let state = lock_state(&self.state);
+        let left = state.give_up_at.time_left();
+        Some(left).filter(|left| state.end.is_none() && !left.is_zero())
+    }
+
+    /// The time at which the command must be killed.
+    pub(crate) fn kill_at(&self) -> BootTime {
+        lock_state(&self.state).kill_at
+    }
+
+    /// The error for a lost lock. `is_ended`: the command and all its children were stopped in time.
+    pub(crate) fn loss(&self, is_ended: bool) -> Failure {
+        let state = lock_state(&self.state);
+        let reason = match &state.end {
+            Some(Ok(false)) => OVERWRITTEN,
+            Some(Err(failure)) => &failure.reason,
+            Some(Ok(true)) | None => "no node renewed it in time",
+        };
+        let effect = if is_ended {
+            "stopped the command and its child processes"
+        } else {
+            "could not stop all child processes: they continued without the lock"
+        };
+        Failure::failed(format!("lost the lock \"{}\", and {effect}; {reason}", self.key))
+    }
+
+    /// Releases the lock. Fails if the lock was already lost.
+    pub(crate) fn release(self, timeout: Duration, signals: &Signals) -> Result<(), Failure> {
+        let begun = BootTime::now();
+        // A renewal in progress may retry for much longer than this.
+        let end = begun + 2 * timeout;
+        lock_state(&self.state).release_within = Some(timeout);
+        drop(self.pause);
+        loop {
+            // After `kill_at` the lock is about to expire anyway.
+            let left = match &*lock_state(&self.state) {
+                SharedState { end: Some(Ok(true)), .. } => return Ok(()),
+                SharedState { end: Some(Ok(false)), .. } => {
+                    let lost = format!("lost the lock \"{}\" while the command ran", self.key);
+                    return Err(Failure::failed(format!("{lost}: {OVERWRITTEN}")));
+                }
+                SharedState { end: Some(Err(_)), .. } => break,
+                state => state.kill_at.min(end).time_left(),
+            };
+            let is_aborted = signals.is_pending() && (begun + ABORT_AFTER).has_passed();
+            if left.is_zero() || is_aborted {
+                break;
+            }
+            signals.pause(left);
+        }
+        warn(&format!("cannot release the lock \"{}\"; it will expire", self.key));
+        Ok(())
+    }
+}
+
+fn lock_state(state: &Mutex<SharedState>) -> MutexGuard<'_, SharedState> {
+    state.lock().expect("no thread panics while it holds this mutex")
+}
+
+/// Renews the lock until it is lost or must be released.
+fn renew_loop(mut lock: LockKey, state: &Mutex<SharedState>, paused: &UnixStream, mut waker: UnixStream) {
+    let end = loop {
+        // The shared state tells why the wait ended.
+        wait_readable(paused, lock.until_renewal().max(PAUSE));
+        let release_within = lock_state(state).release_within;
+        if let Some(timeout) = release_within {
+            break lock.release(timeout);
+        }
+        match lock.renew(lock.give_up_at().time_left()) {
+            Ok(true) => {
+                let mut state = lock_state(state);
+                (state.give_up_at, state.kill_at) = (lock.give_up_at(), lock.kill_at());
+            }
+            Err(_) if lock.give_up_at().time_left() > PAUSE => {}
+            end => break end,
+        }
+    };
+    lock_state(state).end = Some(end);
+    // The main thread may have stopped listening.
+    let _ = waker.write_all(&[0]);
+}

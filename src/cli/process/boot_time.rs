@@ -1,0 +1,68 @@
+//! A clock that keeps running while the host is suspended. Locks expire during a suspend, but `Instant` and socket timeouts
+//! stand still.
+
+use std::ops::Add;
+use std::os::fd::AsFd;
+use std::thread;
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::Errno;
+use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
+use rustix::time::{timerfd_create, timerfd_settime};
+
+use crate::util::uptime::uptime;
+
+/// Polling interval when no timer can be created.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A point in time, counted from the boot of the host.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct BootTime(Duration);
+
+impl BootTime {
+    pub(crate) fn now() -> BootTime {
+        BootTime(uptime())
+    }
+
+    /// The time until this point, or zero if it has passed.
+    pub(crate) fn time_left(self) -> Duration {
+        self.0.saturating_sub(BootTime::now().0)
+    }
+
+    pub(crate) fn has_passed(self) -> bool {
+        self.time_left().is_zero()
+    }
+
+    /// The time since this point.
+    pub(crate) fn elapsed(self) -> Duration {
+        BootTime::now().0.saturating_sub(self.0)
+    }
+}
+
+impl Add<Duration> for BootTime {
+    type Output = BootTime;
+
+    fn add(self, time: Duration) -> BootTime {
+        BootTime(self.0 + time)
+    }
+}
+
+/// Waits until `source` is readable, a signal arrives, or `time` has passed. Time in suspend counts.
+pub(crate) fn wait_readable(source: impl AsFd, time: Duration) {
+    if !matches!(poll_until(source, time), Ok(()) | Err(Errno::INTR)) {
+        // Out of file descriptors: sleep briefly, and let the caller check again.
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn poll_until(source: impl AsFd, time: Duration) -> Result<(), Errno> {
+    let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?;
+    let nothing = Timespec { tv_sec: 0, tv_nsec: 0 };
+    // A time of zero would disarm the timer.
+    let time = time.max(Duration::from_millis(1));
+    let it_value = Timespec::try_from(time).unwrap_or(Timespec { tv_sec: i64::MAX, tv_nsec: 0 });
+    timerfd_settime(&timer, TimerfdTimerFlags::empty(), &Itimerspec { it_interval: nothing, it_value })?;
+    poll(&mut [PollFd::new(&source, PollFlags::IN), PollFd::new(&timer, PollFlags::IN)], None)?;
+    Ok(())
+}

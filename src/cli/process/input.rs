@@ -1,0 +1,93 @@
+//! Reads values from files and standard input, and exchanges them with child processes.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, PipeReader, Read as _, Seek as _, Write as _};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::io::ioctl_fionbio;
+
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::wait_readable;
+use crate::limits::VALUE_BYTES_MAX;
+
+/// How often to check whether a silent command has exited.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// After the command has exited, its output is complete when the pipe is silent for this long.
+const QUIET: Duration = Duration::from_secs(1);
+
+/// Reads a file. `None` and `-` mean standard input.
+///
+/// # Errors
+/// The input cannot be read.
+pub(crate) fn read_input(file: Option<&Path>) -> Result<Vec<u8>, Failure> {
+    let file = file.filter(|path| *path != Path::new("-"));
+    let mut bytes = Vec::new();
+    // Read one byte more than the limit, so that the node reports the error.
+    let most = VALUE_BYTES_MAX as u64 + 1;
+    let read = match file {
+        Some(path) => File::open(path).and_then(|file| file.take(most).read_to_end(&mut bytes)),
+        None => io::stdin().lock().take(most).read_to_end(&mut bytes),
+    };
+    let name = file.unwrap_or(Path::new("standard input")).display();
+    read.map(|_| bytes).map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))
+}
+
+/// Refuses an empty value. It usually means that the program that should produce the value has failed.
+///
+/// # Errors
+/// The value is empty.
+pub(crate) fn refuse_empty(value: &[u8], key: &str) -> Result<(), Failure> {
+    if !value.is_empty() {
+        return Ok(());
+    }
+    let advice = "use --allow-empty to write an empty value";
+    Err(Failure::usage(format!("the input is empty, so \"{key}\" was not changed; {advice}")))
+}
+
+/// An in-memory file with these bytes, as a command's standard input. Unlike a pipe, it never blocks the writer.
+///
+/// # Errors
+/// There is not enough memory.
+pub(crate) fn memory_file(bytes: &[u8]) -> Result<File, Failure> {
+    let write = || {
+        let mut file = File::from(memfd_create("value", MemfdFlags::CLOEXEC)?);
+        file.write_all(bytes)?;
+        file.rewind()?;
+        Ok(file)
+    };
+    write().map_err(|error: io::Error| Failure::failed(format!("cannot keep a value in memory: {error}")))
+}
+
+/// Reads a command's output until the command exits, even if its children keep the pipe open.
+///
+/// # Errors
+/// The pipe cannot be read.
+pub(crate) fn read_output(mut pipe: PipeReader, has_ended: &AtomicBool) -> io::Result<Vec<u8>> {
+    ioctl_fionbio(&pipe, true)?;
+    let (mut bytes, mut part, mut is_quiet) = (Vec::new(), [0; 16 << 10], false);
+    loop {
+        let is_over = has_ended.load(Ordering::SeqCst);
+        match pipe.read(&mut part) {
+            Ok(0) => return Ok(bytes),
+            // Keep just more than the limit, so that the node reports the error.
+            Ok(count) if bytes.len() <= VALUE_BYTES_MAX => {
+                bytes.extend_from_slice(&part[..count]);
+                is_quiet = false;
+            }
+            Ok(_) if is_over => return Ok(bytes),
+            Ok(_) => {}
+            Err(error) if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                return Err(error);
+            }
+            Err(_) if is_quiet => return Ok(bytes),
+            Err(_) => {
+                // A child of the command may still be writing.
+                is_quiet = is_over;
+                wait_readable(&pipe, if is_over { QUIET } else { POLL_INTERVAL });
+            }
+        }
+    }
+}

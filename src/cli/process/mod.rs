@@ -1,0 +1,9 @@
+//! What a command needs from the operating system: input, output, signals, child processes and time.
+
+pub(crate) mod boot_time;
+pub(crate) mod input;
+pub(crate) mod output;
+pub(crate) mod progress;
+pub(crate) mod running_command;
+pub(crate) mod signals;
+pub(crate) mod system_signals;

@@ -1,0 +1,85 @@
+//! Writes to standard output and standard error.
+
+use std::fmt::Display;
+use std::io::{self, ErrorKind, IsTerminal as _, Write};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::{env, process, thread};
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+
+use crate::cli::failure::Failure;
+use crate::logging::write_warning;
+
+/// Writes bytes to standard output and flushes them.
+///
+/// # Errors
+/// The reader has closed the pipe, or the write fails.
+pub(crate) fn print(bytes: &[u8]) -> Result<(), Failure> {
+    let mut output = io::stdout().lock();
+    output.write_all(bytes).and_then(|()| output.flush()).map_err(|error| match error.kind() {
+        ErrorKind::BrokenPipe => Failure::output_closed(),
+        _ => Failure::failed(format!("cannot write to standard output: {error}")),
+    })
+}
+
+/// Like [`print()`], with a newline.
+pub(crate) fn print_line(line: impl Display) -> Result<(), Failure> {
+    print(format!("{line}\n").as_bytes())
+}
+
+/// Prints JSON with the same meaning, but without characters that control a terminal.
+pub(crate) fn print_json(json: &[u8]) -> Result<(), Failure> {
+    print(&escape_json(json))
+}
+
+/// JSON allows the control characters from U+007F on unescaped, but a terminal may obey them. In valid JSON they occur only
+/// in strings, and no other control character but whitespace occurs at all.
+pub(crate) fn escape_json(json: &[u8]) -> Vec<u8> {
+    let mut escaped = String::with_capacity(json.len());
+    for character in String::from_utf8_lossy(json).chars() {
+        if character.is_control() && !matches!(character, '\t' | '\n' | '\r') {
+            escaped += &format!("\\u{:04x}", u32::from(character));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped.into_bytes()
+}
+
+/// Whether standard output is a terminal that shows colours, and the user has not turned them off (<https://no-color.org>).
+pub(crate) fn has_colours() -> bool {
+    io::stdout().is_terminal()
+        && env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+        && env::var_os("TERM").is_none_or(|name| name != "dumb")
+}
+
+/// Exits as soon as the reader closes standard output, even while there is nothing to print. Otherwise `keva watch | head
+/// -1` would run until the next change.
+pub(crate) fn exit_when_output_closes() {
+    thread::spawn(|| {
+        let output = io::stdout();
+        // `poll` reports a closed pipe even when no event is requested.
+        let mut events = [PollFd::new(&output, PollFlags::empty())];
+        if retry_on_intr(|| poll(&mut events, None)).is_ok() {
+            process::exit(0);
+        }
+    });
+}
+
+/// Prints a warning to standard error. Write errors are ignored.
+pub(crate) fn warn(line: &str) {
+    write_warning(&format!("keva: {line}"));
+}
+
+/// Warns if other users can read a file that was just created for its owner alone.
+pub(crate) fn warn_unless_private(path: &Path) {
+    if path.metadata().is_ok_and(|metadata| metadata.mode() & 0o044 != 0) {
+        warn(&format!(
+            "other users can read {}, because it could not be made private there; protect it in another way, or move it \
+             and run chmod 600",
+            path.display()
+        ));
+    }
+}

@@ -1,0 +1,34 @@
+//! Tells a user at a terminal how far a long task is. Scripts and cron get nothing.
+
+use std::io::{IsTerminal as _, stderr};
+use std::time::{Duration, Instant};
+
+use crate::cli::process::output::warn;
+
+/// Delay before the first message. A shorter task needs none.
+const DELAY: Duration = Duration::from_secs(1);
+/// Interval between messages. Each is a whole line, so that warnings and signals cannot garble it.
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// The progress of one task. The default prints nothing.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    task: &'static str,
+    /// When the next message is due. `None` without a terminal.
+    due: Option<Instant>,
+}
+
+impl Progress {
+    pub(crate) fn start(task: &'static str) -> Progress {
+        Progress { task, due: stderr().is_terminal().then(|| Instant::now() + DELAY) }
+    }
+
+    /// Prints a message if one is due.
+    pub(crate) fn report(&mut self, done: u64, total: u64) {
+        if self.due.is_some_and(|due| due <= Instant::now()) {
+            let percent = done.saturating_mul(100) / total.max(1);
+            warn(&format!("{}: {done} of {total} ({percent} %)", self.task));
+            self.due = Some(Instant::now() + INTERVAL);
+        }
+    }
+}

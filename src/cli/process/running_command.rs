@@ -1,0 +1,289 @@
+//! Supervises the user's command: forwards signals to it, and can stop it with all its descendants.
+//!
+//! This process is a child subreaper, so orphans become its children instead of children of process 1. All descendants can
+//! therefore be found, and none is left once this process has no children.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::io::Errno;
+use rustix::process::{
+    Pid, Signal, WaitOptions, WaitStatus, getpgrp, getpid, kill_process, set_child_subreaper, wait,
+};
+use rustix::termios::tcgetpgrp;
+
+use crate::cli::failure::{EXIT_NOT_FOUND, EXIT_NOT_STARTED, EXIT_SIGNAL, Failure};
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::output::warn;
+use crate::cli::process::signals::{Signals, end_by, signal_text};
+use crate::cli::process::system_signals::{KillSwitch, signal_of};
+
+/// Interval between rounds of SIGKILL, which catch processes that were forked in the meantime.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Wake-up interval when there is no deadline to check.
+pub(crate) const IDLE_WAIT: Duration = Duration::from_secs(3600);
+/// How long descendants may keep running after a signal has ended the command.
+const CHILD_GRACE: Duration = Duration::from_secs(5);
+/// The signals that ask a process to stop.
+const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
+
+/// A child process and its descendants.
+#[derive(Debug)]
+pub(crate) struct RunningCommand {
+    pid: Pid,
+    name: String,
+    /// Set when the command has exited.
+    status: Option<WaitStatus>,
+    /// With a terminal, the command stays in the shell's job, so that it can read input and gets Ctrl-C and Ctrl-Z. Without
+    /// one, it has its own process group, so that a signal to this process's group does not reach it twice.
+    terminal: Option<File>,
+    /// The last signal that asked it to stop.
+    pub(crate) asked: Option<Signal>,
+    /// Processes that were already sent SIGTERM. Many programs skip their cleanup on a second one.
+    terminated: Vec<Pid>,
+    /// Descendants that existed before the command, such as a daemon that an earlier command started.
+    unrelated: Vec<Pid>,
+}
+
+impl RunningCommand {
+    /// Starts the command `words`. It inherits input, output and environment, unless `prepare` changes them.
+    pub(crate) fn start(
+        words: &[OsString],
+        prepare: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Result<RunningCommand, Failure> {
+        let (program, arguments) = words.split_first().expect("the command line requires a command");
+        let terminal = File::open("/dev/tty").ok();
+        let mut command = Command::new(program);
+        prepare(command.args(arguments));
+        if terminal.is_none() {
+            command.process_group(0);
+        }
+        // Needed to find orphans. It cannot fail on Linux.
+        let _ = set_child_subreaper(Some(getpid()));
+        let name = program.to_string_lossy().into_owned();
+        let unrelated = descendants(&[]);
+        let child = command.spawn().map_err(|error| {
+            let code = if error.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_STARTED };
+            Failure { code, reason: format!("cannot start {name}: {error}; nothing was done") }
+        })?;
+        let pid = Pid::from_child(&child);
+        Ok(RunningCommand {
+            pid,
+            name,
+            status: None,
+            terminal,
+            asked: None,
+            terminated: Vec::new(),
+            unrelated,
+        })
+    }
+
+    /// Starts a command and waits for it. A signal that stops the command also ends this process.
+    pub(crate) fn run(
+        words: &[OsString],
+        signals: &Signals,
+        prepare: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Result<RunningCommand, Failure> {
+        signals.end_at_once(false);
+        let mut command = RunningCommand::start(words, prepare)?;
+        command.wait(signals, || Some(IDLE_WAIT));
+        // The command may have handled Ctrl-C from the terminal and then succeeded.
+        let is_typed = |signal| [Signal::INT, Signal::QUIT].contains(&signal) && command.is_in_foreground();
+        if let Some(signal) = command.asked.filter(|signal| !(is_typed(*signal) && command.has_succeeded())) {
+            end_by(signal);
+        }
+        signals.end_at_once(true);
+        Ok(command)
+    }
+
+    /// Makes Linux kill the command if this process dies, for as long as the result exists. That includes its process
+    /// group, except in a terminal: there the group also holds the user's shell script or pipeline.
+    pub(crate) fn kill_switch(&self) -> Option<KillSwitch> {
+        let pid = self.pid.as_raw_nonzero().get();
+        // This is only a last resort, and some sandboxes do not offer it.
+        KillSwitch::new(if self.terminal.is_some() { pid } else { -pid }).ok()
+    }
+
+    /// Waits for the command and forwards signals. `watch` returns the time until it must be called again, or `None` to
+    /// stop waiting. Returns whether the command has exited.
+    pub(crate) fn wait(&mut self, signals: &Signals, mut watch: impl FnMut() -> Option<Duration>) -> bool {
+        loop {
+            while let Some(signal) = signals.take() {
+                self.forward(signal);
+            }
+            let has_more = self.has_more();
+            // A command that was ended by a signal could not clean up its children, so that is done below.
+            if self.status.is_some_and(|status| !has_more || self.asked.is_none() && !status.signaled()) {
+                return true;
+            }
+            let Some(time) = watch() else { return false };
+            if self.status.is_some() {
+                self.end(signals, BootTime::now() + time.min(CHILD_GRACE));
+                return true;
+            }
+            signals.pause(time);
+        }
+    }
+
+    /// Stops the command and its descendants: SIGTERM now, SIGKILL at `kill_at`. Processes that start in between, perhaps
+    /// to clean up, get no SIGTERM. Returns `false` if a process of another user could not be killed and had to be waited
+    /// for.
+    pub(crate) fn end(&mut self, signals: &Signals, kill_at: BootTime) -> bool {
+        self.terminate();
+        let mut is_refused = false;
+        while self.has_more() {
+            // Further signals change nothing.
+            while signals.take().is_some() {}
+            let left = kill_at.time_left();
+            if !left.is_zero() {
+                signals.pause(left);
+                continue;
+            }
+            for pid in self.process_tree() {
+                if kill_process(pid, Signal::KILL) == Err(Errno::PERM) && !is_refused {
+                    is_refused = true;
+                    warn(&format!("process {pid} belongs to another user and cannot be stopped; waiting"));
+                }
+            }
+            signals.pause(POLL_INTERVAL);
+        }
+        !is_refused
+    }
+
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.status.is_some_and(|status| status.exit_status() == Some(0))
+    }
+
+    /// Turns the command's exit status into this process's result.
+    pub(crate) fn exit_result(&self) -> Result<(), Failure> {
+        let Some(status) = self.status else { return Ok(()) };
+        let code = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
+        match (status.exit_status(), status.terminating_signal()) {
+            (Some(0), _) => Ok(()),
+            (Some(number), _) => Err(Failure { code: code(number), reason: String::new() }),
+            (None, number) => {
+                let number = number.unwrap_or_default();
+                let signal = signal_of(number);
+                let is_typed = signal == Some(Signal::INT) && self.is_in_foreground();
+                // Die from the same signal. Then a shell stops its script after Ctrl-C, and a service manager sees a clean
+                // stop.
+                if let Some(signal) = signal.filter(|_| is_typed || signal == self.asked) {
+                    end_by(signal);
+                }
+                let reason =
+                    format!("{} was ended by {}", self.name, signal.map_or(number.to_string(), signal_text));
+                Err(Failure { code: EXIT_SIGNAL + code(number), reason })
+            }
+        }
+    }
+
+    /// Reaps exited children. Returns whether any of the command's processes remain.
+    fn has_more(&mut self) -> bool {
+        loop {
+            match wait(WaitOptions::NOHANG) {
+                Ok(Some((pid, status))) if pid == self.pid => self.status = Some(status),
+                // Its process ID may be reused.
+                Ok(Some((pid, _))) => self.unrelated.retain(|other| *other != pid),
+                Err(Errno::INTR) => {}
+                Ok(None) => return self.unrelated.is_empty() || !self.process_tree().is_empty(),
+                Err(_) => return false,
+            }
+        }
+    }
+
+    fn forward(&mut self, signal: Signal) {
+        self.asked = Some(signal).filter(|signal| STOP_SIGNALS.contains(signal)).or(self.asked);
+        let is_typed = [Signal::INT, Signal::QUIT].contains(&signal);
+        // The terminal has sent Ctrl-C and Ctrl-\ to the command already.
+        if is_typed && self.is_in_foreground() {
+            return;
+        }
+        if signal == Signal::TERM {
+            self.terminated.clear();
+            return self.terminate();
+        }
+        // Signals such as SIGHUP may mean "reload", and would kill children that do not handle them.
+        for pid in if is_typed { self.process_tree() } else { vec![self.pid] } {
+            // The process may have just exited.
+            let _ = kill_process(pid, signal);
+        }
+    }
+
+    /// Whether the command is in the terminal's foreground job.
+    fn is_in_foreground(&self) -> bool {
+        self.terminal.as_ref().is_some_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()))
+    }
+
+    /// Sends SIGTERM to each process that has not received it yet.
+    fn terminate(&mut self) {
+        for pid in self.process_tree() {
+            if !self.terminated.contains(&pid) {
+                // A suspended process handles the signal only after SIGCONT.
+                let _ = kill_process(pid, Signal::TERM).and_then(|()| kill_process(pid, Signal::CONT));
+                self.terminated.push(pid);
+            }
+        }
+    }
+
+    /// The command and its descendants.
+    fn process_tree(&self) -> Vec<Pid> {
+        let process_tree = descendants(&self.unrelated);
+        // The child has not been reaped, so its process ID is still valid.
+        if process_tree.is_empty() && self.status.is_none() { vec![self.pid] } else { process_tree }
+    }
+}
+
+/// All descendants of this process, parents first, in any process group or session. Skips `unrelated` and their
+/// descendants. Empty if `/proc` is missing.
+fn descendants(unrelated: &[Pid]) -> Vec<Pid> {
+    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
+    let pairs: Vec<(Pid, Pid)> = entries
+        .filter_map(|entry| {
+            let pid = entry.ok()?.file_name().to_str()?.parse().ok().and_then(Pid::from_raw)?;
+            // The kernel truncates process names, even in the middle of a UTF-8 character.
+            let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+            Some((pid, parent(&String::from_utf8_lossy(&stat))?))
+        })
+        .filter(|(pid, _)| !unrelated.contains(pid))
+        .collect();
+    let (mut process_tree, mut next) = (vec![getpid()], 0);
+    while let Some(parent) = process_tree.get(next).copied() {
+        process_tree.extend(pairs.iter().filter(|(_, its)| *its == parent).map(|(pid, _)| *pid));
+        next += 1;
+    }
+    process_tree.split_off(1)
+}
+
+/// The parent process ID in `/proc/PID/stat`. It follows the process ID, the name (which may contain any character) and the
+/// state.
+fn parent(stat: &str) -> Option<Pid> {
+    let (_, rest) = stat.rsplit_once(") ")?;
+    rest.split(' ').nth(1)?.parse().ok().and_then(Pid::from_raw)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The kernel truncates this name in the middle of its last character.
+    #[test]
+    fn names_do_not_hide_processes() {
+        let directory = tempfile::tempdir().expect("a scratch directory");
+        let program = directory.path().join("fourteen-bytesé");
+        std::os::unix::fs::symlink("/bin/sleep", &program).expect("a name that is free");
+        let mut child = std::process::Command::new(&program).arg("60").spawn().expect("it starts");
+        assert!(descendants(&[]).contains(&Pid::from_child(&child)));
+        child.kill().and_then(|()| child.wait()).expect("it ends");
+    }
+
+    #[test]
+    fn names_do_not_hide_parents() {
+        assert_eq!(parent("12 (a) R 3) S 7 12 12 0"), Pid::from_raw(7));
+        assert_eq!(parent("1 (init) S 0 1 1 0"), None);
+        assert_eq!(parent(""), None);
+    }
+}

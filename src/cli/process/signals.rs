@@ -1,0 +1,195 @@
+//! Signal handling for commands: delays termination while cleanup is needed, and offers a pause that any signal interrupts.
+//!
+//! A separate thread receives the signals, whatever the main thread is doing. Default actions are not used, because process
+//! 1 (as in a container) has none.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fs, process, thread};
+
+use rustix::process::{Signal, WaitOptions, wait};
+use signal_hook::{iterator, low_level};
+
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::wait_readable;
+use crate::cli::process::system_signals::{
+    FAULTS, catch_if_sent, real_time_signals, signal_of, take_sent_fault,
+};
+use crate::logging::write_final_message;
+use crate::util::signals::{ENDING, IgnoredSignals};
+
+/// Signals that end a process by default. They usually report a defect, but any process can send them.
+const DEFECTS: [Signal; 3] = [Signal::ABORT, Signal::TRAP, Signal::SYS];
+/// Signals that suspend a process by default, and can be caught.
+const SUSPENDING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+
+/// The handle to the signal thread.
+#[derive(Debug)]
+pub struct Signals {
+    state: Arc<Mutex<SignalState>>,
+    /// Receives a byte for every signal, including SIGCHLD.
+    wakes: UnixStream,
+    waker: UnixStream,
+}
+
+#[derive(Debug)]
+struct SignalState {
+    /// The signals that have not been handled yet, oldest first, each once.
+    pending: VecDeque<Signal>,
+    /// Whether a signal ends the process immediately, because only the temporary file needs cleanup.
+    ends_at_once: bool,
+    /// A temporary file to remove in that case.
+    temp: Option<PathBuf>,
+}
+
+impl Signals {
+    /// Installs the handlers. Ignored signals, as under `nohup`, stay ignored. The others end the process.
+    ///
+    /// # Errors
+    /// The handlers cannot be installed.
+    pub fn take_over() -> Result<Signals, Failure> {
+        Signals::register().map_err(|error| Failure::failed(format!("cannot handle signals: {error}")))
+    }
+
+    /// Creates the handle without installing handlers.
+    pub(crate) fn new() -> io::Result<Signals> {
+        let (wakes, waker) = UnixStream::pair()?;
+        // The signal thread must not block on a full socket, and a pause must not outlast its time.
+        waker.set_nonblocking(true)?;
+        wakes.set_nonblocking(true)?;
+        let state =
+            Arc::new(Mutex::new(SignalState { pending: VecDeque::new(), ends_at_once: true, temp: None }));
+        Ok(Signals { state, wakes, waker })
+    }
+
+    fn register() -> io::Result<Signals> {
+        let ignored = IgnoredSignals::read();
+        let is_wanted = |signal: &Signal| !ignored.contains(*signal);
+        let mut caught = [&ENDING[..], &DEFECTS].concat();
+        // In a terminal, Ctrl-Z suspends the whole job. Elsewhere the user's command would run on while its lock expires.
+        if File::open("/dev/tty").is_err() {
+            caught.extend(SUSPENDING);
+        }
+        let mut incoming = iterator::Signals::new(caught.into_iter().filter(is_wanted).map(Signal::as_raw))?;
+        for signal in real_time_signals().filter(is_wanted) {
+            // Valgrind and emulators reserve some of these signals.
+            let _ = incoming.add_signal(signal.as_raw());
+        }
+        incoming.add_signal(Signal::CHILD.as_raw())?;
+        FAULTS.into_iter().filter(is_wanted).try_for_each(catch_if_sent)?;
+
+        let signals = Signals::new()?;
+        let (state, waker) = (Arc::clone(&signals.state), signals.waker.try_clone()?);
+        thread::spawn(move || {
+            for signal in incoming.forever().filter_map(signal_of) {
+                for signal in take_sent_fault().into_iter().chain([signal]) {
+                    lock(&state).receive(signal);
+                }
+                let _ = (&waker).write(&[0]);
+            }
+        });
+        Ok(signals)
+    }
+
+    /// Sets whether a signal ends the process immediately. If so, a pending signal takes effect now.
+    pub(crate) fn end_at_once(&self, ends: bool) {
+        let mut state = lock(&self.state);
+        state.ends_at_once = ends;
+        state.maybe_end();
+    }
+
+    /// Creates a temporary file that is removed if a signal ends the process. No signal is handled between creation and
+    /// registration.
+    pub(crate) fn create_temp(
+        &self,
+        temp: &Path,
+        make: impl FnOnce(&Path) -> io::Result<File>,
+    ) -> io::Result<File> {
+        let mut state = lock(&self.state);
+        let file = make(temp)?;
+        state.temp = Some(temp.to_owned());
+        Ok(file)
+    }
+
+    /// Stops tracking the temporary file.
+    pub(crate) fn forget_temp(&self) {
+        lock(&self.state).temp = None;
+    }
+
+    /// Whether a signal is pending.
+    pub(crate) fn is_pending(&self) -> bool {
+        !lock(&self.state).pending.is_empty()
+    }
+
+    /// Takes the oldest pending signal.
+    pub(crate) fn take(&self) -> Option<Signal> {
+        lock(&self.state).pending.pop_front()
+    }
+
+    /// A socket for other threads: writing a byte to it interrupts the pause.
+    pub(crate) fn waker(&self) -> Result<UnixStream, Failure> {
+        self.waker.try_clone().map_err(|error| Failure::failed(format!("cannot copy a socket: {error}")))
+    }
+
+    /// Waits for `time` or until a signal arrives. A signal since the last pause also counts.
+    pub(crate) fn pause(&self, time: Duration) {
+        wait_readable(&self.wakes, time);
+        // There is nothing to read after a timeout.
+        let _ = (&self.wakes).read(&mut [0; 64]);
+    }
+}
+
+impl SignalState {
+    fn receive(&mut self, signal: Signal) {
+        if signal == Signal::CHILD {
+            // If no command is running, these are orphans that this process inherited as process 1.
+            while self.ends_at_once && matches!(wait(WaitOptions::NOHANG), Ok(Some(_))) {}
+        } else if SUSPENDING.contains(&signal) {
+            if self.ends_at_once {
+                let _ = low_level::emulate_default_handler(signal.as_raw());
+            }
+        } else if !self.pending.contains(&signal) {
+            self.pending.push_back(signal);
+            self.maybe_end();
+        }
+    }
+
+    /// Ends the process if a signal is pending and may take effect immediately.
+    fn maybe_end(&mut self) {
+        if !self.ends_at_once {
+            return;
+        }
+        // SIGXFSZ is skipped, because the write that caused it returns an error.
+        let Some(signal) = self.pending.drain(..).find(|signal| *signal != Signal::XFSZ) else { return };
+        if let Some(temp) = &self.temp {
+            // A partial file is useless.
+            let _ = fs::remove_file(temp);
+        }
+        end_by(signal)
+    }
+}
+
+/// Prints a message, then dies from the signal's default action, so that the shell sees the signal.
+pub(crate) fn end_by(signal: Signal) -> ! {
+    let number = signal.as_raw();
+    write_final_message(&format!("keva: ended by {}", signal_text(signal)));
+    if process::id() != 1 {
+        let _ = low_level::emulate_default_handler(number);
+    }
+    process::exit(128 + number)
+}
+
+/// A signal's name, or its number.
+pub(crate) fn signal_text(signal: Signal) -> String {
+    let number = signal.as_raw();
+    low_level::signal_name(number).map_or_else(|| format!("signal {number}"), String::from)
+}
+
+fn lock(state: &Mutex<SignalState>) -> MutexGuard<'_, SignalState> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}

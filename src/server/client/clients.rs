@@ -1,0 +1,645 @@
+//! The table of client connections: their requests, responses and resource limits.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+
+use crate::api::{Action, Grant, Render};
+use crate::http::response::Response;
+use crate::limits::{
+    CLIENT_IDLE_MS_MIN, CLIENT_READ_BYTES_PER_TURN_MAX, CLIENT_WRITE_BYTES_PER_TURN_MAX,
+    CLIENTS_MEMORY_BYTES_MAX, CLIENTS_READ_BYTES_PER_TURN_MAX, CLIENTS_REFUSED_MAX, IDEMPOTENCY_MS_MIN,
+    READ_BYTES_MAX, WATCHERS_PER_TURN_MAX,
+};
+use crate::net::slab::{Key, Slab};
+use crate::net::socket::{Readiness, Socket};
+use crate::net::source::Source;
+use crate::net::throttle::Throttle;
+use crate::replica::io::Ticket;
+use crate::server::client::socket::ClientSocket;
+use crate::server::client::{Call, CallId, ClientConnection, ClientContext};
+use crate::server::system::clock::Standstill;
+use crate::util::time::Millis;
+use crate::watch::Outlets;
+
+/// All client connections.
+///
+/// Calling order in a turn: [`Clients::handle_event`] and [`Clients::accept`], [`Clients::read`], [`Clients::take_call`]
+/// until it returns `None`, [`Clients::handle_deadline`], [`Clients::respond`] for each response, [`Clients::write`].
+/// Then the caller empties `cancelled` and `drained`.
+///
+/// A [`Key`] in this file is a connection's position in the table, not a key of the store. The work lists may contain
+/// duplicates and closed connections. These have no effect.
+#[derive(Debug)]
+pub struct Clients {
+    context: Rc<ClientContext>,
+    connections_max: usize,
+    table: Slab<ClientSocket>,
+    /// Connections that want input and whose sockets may have some.
+    readable: Vec<Key>,
+    /// Connections that were active in this turn. [`Clients::write`] sends their output and updates their state.
+    touched: Vec<Key>,
+    /// Streams with new events, each listed once. One change may go to thousands of streams, so this can take several
+    /// turns.
+    streams: VecDeque<Key>,
+    /// Connections with a request that is ready to start.
+    with_calls: VecDeque<Key>,
+    pub(crate) waiting: FxHashMap<Ticket, PendingRequest>,
+    next_ticket: u64,
+    /// Tickets whose clients have disconnected.
+    pub(crate) cancelled: Vec<Ticket>,
+    /// Streams that have buffer space again.
+    pub(crate) drained: Vec<Ticket>,
+    /// The next deadline of each connection. Each request moves a deadline, usually to a later time. To save work, a
+    /// stored deadline is only moved to an earlier time, and one that fires too early is inserted again. Idle
+    /// connections cost nothing in a turn.
+    deadlines: BTreeSet<(Millis, Key)>,
+    memory_bytes: usize,
+    warnings: Throttle,
+    standstill: Standstill,
+    scratch: Vec<u8>,
+}
+
+/// A request that has no response yet, or whose response is an open stream.
+#[derive(Debug)]
+pub(crate) struct PendingRequest {
+    client: Key,
+    call: CallId,
+    /// How long the request may have waited unread during a standstill.
+    pub(crate) standstill_ms: u64,
+    /// How to render the replica's reply. `None`: the replica was not asked, or the stream has started.
+    pub(crate) render: Option<Render>,
+    /// See [`Call::revocable`].
+    pub(crate) revocable: Option<Rc<Grant>>,
+}
+
+impl Clients {
+    /// A table for up to `connections_max` connections.
+    #[must_use]
+    pub fn new(context: Rc<ClientContext>, connections_max: usize) -> Clients {
+        Clients {
+            context,
+            connections_max,
+            table: Slab::default(),
+            readable: Vec::new(),
+            touched: Vec::new(),
+            streams: VecDeque::new(),
+            with_calls: VecDeque::new(),
+            waiting: FxHashMap::default(),
+            next_ticket: 1,
+            cancelled: Vec::new(),
+            drained: Vec::new(),
+            deadlines: BTreeSet::new(),
+            memory_bytes: 0,
+            warnings: Throttle::default(),
+            standstill: Standstill::default(),
+            scratch: vec![0; READ_BYTES_MAX],
+        }
+    }
+
+    /// Whether another connection can be accepted, even if only to refuse it with 503. May close connections to make that
+    /// possible.
+    pub fn can_accept(&mut self, now: Millis) -> bool {
+        let most = self.connections_max + CLIENTS_REFUSED_MAX;
+        if self.table.count() >= most {
+            self.close_least_valuable(now);
+        }
+        if self.table.count() >= most {
+            // Close the surplus connections (accepted only to be refused with 503) that are done. If they stayed open,
+            // thousands of clients that never disconnect would keep a health check waiting in the listen backlog.
+            let spent = self.table.iter().filter(|(_, it)| it.connection.is_closable_surplus(now));
+            let surplus: Vec<Key> = spent.map(|(key, _)| key).collect();
+            surplus.into_iter().for_each(|key| self.close(key));
+        }
+        self.table.count() < most
+    }
+
+    /// Closes the least valuable connection. A large table closes several at once, because the scan is expensive. The
+    /// order is:
+    ///
+    /// 1. connections that have not sent a required token within [`CLIENT_IDLE_MS_MIN`], idle or not, oldest first;
+    /// 2. connections that have been idle for at least that time, longest idle first;
+    /// 3. younger connections that have not sent their token yet. These join the first group if more than half of the
+    ///    allowed connections have no token.
+    fn close_least_valuable(&mut self, now: Millis) {
+        let without_token =
+            self.table.iter().filter(|(_, it)| it.connection.unauthenticated_since().is_some()).count();
+        let new_rank = if 2 * without_token > self.connections_max { 0 } else { 2 };
+        let order = |(key, socket): (Key, &ClientSocket)| {
+            let is_old = |since: &Millis| now - *since >= CLIENT_IDLE_MS_MIN;
+            let idle = socket.connection.idle_since().filter(|since| !socket.wants_read() && is_old(since));
+            let unauthenticated = socket.connection.unauthenticated_since();
+            let unauthenticated =
+                unauthenticated.map(|since| (if is_old(&since) { 0 } else { new_rank }, since, key));
+            unauthenticated.or_else(|| Some((1, idle?, key)))
+        };
+        let mut closable: Vec<(u8, Millis, Key)> = self.table.iter().filter_map(order).collect();
+        closable.sort_unstable();
+        for (.., key) in closable.into_iter().take(1 + self.connections_max / 1024) {
+            self.close(key);
+        }
+    }
+
+    /// Adds a connection that was accepted on `user_port`. At the limit, a connection that is idle or lacks a required
+    /// token is closed for it. If there is none, the new connection is refused with 503.
+    pub fn accept(&mut self, now: Millis, socket: Box<dyn Socket>) {
+        let context = Rc::clone(&self.context);
+        if self.table.count() >= self.connections_max {
+            self.close_least_valuable(now);
+        }
+        let is_too_many = self.table.count() >= self.connections_max;
+        if is_too_many && self.warnings.permits(now) {
+            log::warn!(
+                "refusing clients: there are {} connections already, and none is idle; raise client_connections in \
+                 keva.toml to allow more",
+                self.connections_max
+            );
+        }
+        let new = if is_too_many { ClientConnection::surplus } else { ClientConnection::new };
+        let key = self.table.insert(ClientSocket::new(socket, new(now, context)));
+        let client = self.table.get_mut(key).expect("just inserted");
+        match client.socket.register(Source::Client(key), self.context.limits.stall_timeout_ms) {
+            Ok(()) => self.touch(key),
+            Err(error) => {
+                log::debug!("cannot set up a client's connection: {error}");
+                self.table.remove(key);
+            }
+        }
+    }
+
+    /// Handles a poll event for a connection. The data is read later, by [`Clients::read`].
+    pub fn handle_event(&mut self, now: Millis, key: Key, readiness: Readiness) {
+        let Some(client) = self.table.get_mut(key) else { return };
+        // Both directions are closed, so the client cannot read a response.
+        if readiness.is_over {
+            return self.close(key);
+        }
+        client.handle_event(now, readiness);
+        self.list_if_readable(key);
+        self.touch(key);
+    }
+
+    /// Reads from the readable connections, up to a limit for each and a limit for all.
+    ///
+    /// After a standstill of more than half the time for which idempotency keys are kept, all existing connections are
+    /// closed. An unread request may be a retry whose key is about to be forgotten, and could then run twice.
+    pub fn read(&mut self, now: Millis) {
+        if self.standstill.update(now) > IDEMPOTENCY_MS_MIN / 2 {
+            self.table.keys().into_iter().for_each(|key| self.close(key));
+        }
+        let mut budget = CLIENTS_READ_BYTES_PER_TURN_MAX;
+        let listed = take_list(&mut self.readable);
+        for (position, key) in listed.iter().copied().enumerate() {
+            if budget == 0 {
+                // The remaining connections come first in the next turn.
+                self.readable.splice(0..0, listed[position..].iter().copied());
+                break;
+            }
+            let Some(client) = self.table.get_mut(key) else { continue };
+            client.is_listed = false;
+            let most = CLIENT_READ_BYTES_PER_TURN_MAX.min(budget);
+            let (count, is_over) = client.read(now, &mut self.scratch, most);
+            budget = budget.saturating_sub(count);
+            if is_over {
+                self.close(key);
+                continue;
+            }
+            self.list_if_readable(key);
+            self.list_if_has_call(key);
+            self.touch(key);
+        }
+    }
+
+    /// The next request to start, with its ticket. Connections are served round-robin.
+    pub fn take_call(&mut self) -> Option<(Ticket, Action)> {
+        while let Some(key) = self.with_calls.pop_front() {
+            let Some(client) = self.table.get_mut(key) else { continue };
+            let Some((read_at, Call { id: call, action, revocable })) = client.take_call() else { continue };
+            let ticket = Ticket(self.next_ticket);
+            self.next_ticket += 1;
+            client.tickets.push(ticket);
+            if matches!(&action, Action::Submit { render: Render::Watch(_) | Render::Wait(_), .. }) {
+                client.set_send_timeout(self.context.limits.stall_timeout_ms);
+            }
+            let standstill_ms = self.standstill.standstill_ms(read_at);
+            self.waiting
+                .insert(ticket, PendingRequest { client: key, call, standstill_ms, render: None, revocable });
+            return Some((ticket, action));
+        }
+        None
+    }
+
+    /// Sets whether the later requests of this request's connection must wait.
+    pub(crate) fn set_held(&mut self, ticket: Ticket, is_held: bool) {
+        if let Some((_, client)) = self.streaming(ticket) {
+            client.is_held = is_held;
+        }
+    }
+
+    /// Records how to render the replica's reply to a request.
+    ///
+    /// # Panics
+    /// If the ticket is unknown. Call this right after taking the request or its reply.
+    pub fn expect_reply(&mut self, ticket: Ticket, render: Render) {
+        let waiting = self.waiting.get_mut(&ticket).expect("the request is pending");
+        waiting.render = Some(render);
+        let key = waiting.client;
+        self.list_if_has_call(key);
+    }
+
+    /// Takes the [`Render`] that was recorded for a request. `None` if the client has disconnected or is receiving a
+    /// stream.
+    pub fn take_render(&mut self, ticket: Ticket) -> Option<Render> {
+        self.waiting.get_mut(&ticket)?.render.take()
+    }
+
+    /// All requests that wait for a reply, in no particular order.
+    pub fn waiting(&self) -> impl Iterator<Item = (Ticket, &Render)> {
+        self.waiting.iter().filter_map(|(ticket, waiting)| Some((*ticket, waiting.render.as_ref()?)))
+    }
+
+    /// The number of requests without a complete response.
+    #[must_use]
+    pub fn pending_count(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Queues the response to a request. [`Clients::write`] sends it.
+    pub fn respond(&mut self, now: Millis, ticket: Ticket, response: Response) {
+        let Some(PendingRequest { client: key, call, .. }) = self.waiting.remove(&ticket) else { return };
+        let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
+        client.tickets.retain(|open| *open != ticket);
+        client.respond(now, ticket, call, response);
+        self.collect_calls(now, key);
+    }
+
+    /// Answers a request with a stream. Its ticket stays open until the connection ends.
+    pub fn begin_stream(&mut self, now: Millis, ticket: Ticket, response: Response) {
+        let Some(&PendingRequest { client: key, call, .. }) = self.waiting.get(&ticket) else { return };
+        let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
+        client.begin_stream(ticket);
+        client.connection.respond(now, call, response);
+        self.collect_calls(now, key);
+    }
+
+    /// Handles the deadlines that are due.
+    pub fn handle_deadline(&mut self, now: Millis) {
+        while self.next_deadline().is_some_and(|deadline| deadline <= now) {
+            let (_, key) = self.deadlines.pop_first().expect("a deadline is due");
+            let client = self.table.get_mut(key).expect("closed connections have no deadline");
+            client.deadline = Millis::NEVER;
+            // The next deadline is inserted at the end of the turn.
+            client.handle_deadline(now);
+            self.collect_calls(now, key);
+        }
+    }
+
+    /// When [`Clients::handle_deadline`] is due.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Millis> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// Writes queued output, and updates the state of each connection that was active in this turn.
+    pub fn write(&mut self, now: Millis) {
+        for key in take_list(&mut self.touched) {
+            self.service(now, key);
+        }
+        for _ in 0..WATCHERS_PER_TURN_MAX {
+            let Some(key) = self.streams.pop_front() else { break };
+            self.table.get_mut(key).into_iter().for_each(|client| client.is_queued = false);
+            self.service(now, key);
+        }
+        if self.memory_bytes > CLIENTS_MEMORY_BYTES_MAX {
+            self.close_largest(now);
+        }
+    }
+
+    fn service(&mut self, now: Millis, key: Key) {
+        let Some(client) = self.table.get_mut(key) else { return };
+        let Ok(has_more) = client.write(now, CLIENT_WRITE_BYTES_PER_TURN_MAX) else { return self.close(key) };
+        if client.connection.is_finished() {
+            return self.close(key);
+        }
+        let held = client.connection.memory_bytes();
+        self.memory_bytes = self.memory_bytes + held - std::mem::replace(&mut client.memory_bytes, held);
+        let deadline = client.connection.next_deadline();
+        if deadline < client.deadline {
+            self.deadlines.remove(&(client.deadline, key));
+            self.deadlines.insert((deadline, key));
+            client.deadline = deadline;
+        }
+        self.drained.extend(client.drained_stream());
+        if has_more {
+            self.touch(key);
+        }
+        self.list_if_readable(key);
+        self.list_if_has_call(key);
+    }
+
+    /// Closes the largest connections until the total memory is within its limit. They usually belong to clients that do
+    /// not read their responses.
+    fn close_largest(&mut self, now: Millis) {
+        let mut largest: Vec<(usize, Key)> =
+            self.table.iter().map(|(key, client)| (client.memory_bytes, key)).collect();
+        largest.sort_unstable_by(|one, other| other.cmp(one));
+        let held = self.memory_bytes;
+        for (bytes, key) in largest {
+            if self.memory_bytes <= CLIENTS_MEMORY_BYTES_MAX {
+                break;
+            }
+            if self.warnings.permits(now) {
+                log::warn!(
+                    "closed a client's connection that held {bytes} bytes, because all connections held {held}, more than \
+                     {CLIENTS_MEMORY_BYTES_MAX}; look for a client that does not read its responses"
+                );
+            }
+            self.close(key);
+        }
+    }
+
+    /// Closes a connection.
+    fn close(&mut self, key: Key) {
+        let Some(client) = self.table.remove(key) else { return };
+        self.memory_bytes -= client.memory_bytes;
+        self.deadlines.remove(&(client.deadline, key));
+        for ticket in client.tickets {
+            self.waiting.remove(&ticket);
+            self.cancelled.push(ticket);
+        }
+    }
+
+    /// Whether work is left that no poll event will announce.
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        !(self.readable.is_empty()
+            && self.touched.is_empty()
+            && self.streams.is_empty()
+            && self.with_calls.is_empty())
+    }
+
+    /// Makes each connection answer the requests that it has received, and then close.
+    pub fn start_shutdown(&mut self, now: Millis) {
+        for key in self.table.keys() {
+            self.table.get_mut(key).expect("just listed").connection.start_shutdown(now);
+            self.collect_calls(now, key);
+        }
+    }
+
+    /// The number of connections.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.table.count()
+    }
+
+    /// Call this after a connection's state has changed: it may have new complete requests or new output.
+    fn collect_calls(&mut self, now: Millis, key: Key) {
+        self.table.get_mut(key).expect("the connection is open").collect_calls(now);
+        self.list_if_has_call(key);
+        self.touch(key);
+    }
+
+    fn list_if_has_call(&mut self, key: Key) {
+        if self.table.get(key).is_some_and(ClientSocket::has_call) {
+            self.with_calls.push_back(key);
+        }
+    }
+
+    fn touch(&mut self, key: Key) {
+        // Many responses in a row may be for the same connection.
+        if self.touched.last() != Some(&key) {
+            self.touched.push(key);
+        }
+    }
+
+    fn list_if_readable(&mut self, key: Key) {
+        if let Some(client) = self.table.get_mut(key).filter(|it| it.wants_read() && !it.is_listed) {
+            client.is_listed = true;
+            self.readable.push(key);
+        }
+    }
+
+    fn streaming(&mut self, ticket: Ticket) -> Option<(Key, &mut ClientSocket)> {
+        let key = self.waiting.get(&ticket)?.client;
+        self.table.get_mut(key).map(|client| (key, client))
+    }
+}
+
+/// Takes this turn's list. The replacement is preallocated, because the next turn's list is probably about as long.
+fn take_list(list: &mut Vec<Key>) -> Vec<Key> {
+    std::mem::replace(list, Vec::with_capacity(2 * list.len()))
+}
+
+/// Delivers watch events and backups to clients.
+impl Outlets for Clients {
+    fn unsent_bytes(&self, id: Ticket) -> Option<usize> {
+        self.table.get(self.waiting.get(&id)?.client)?.connection.stream_unsent_bytes()
+    }
+
+    fn send(&mut self, now: Millis, id: Ticket, event: &Arc<[u8]>) {
+        let Some((key, client)) = self.streaming(id) else { return };
+        client.send_piece(now, event);
+        if !std::mem::replace(&mut client.is_queued, true) {
+            self.streams.push_back(key);
+        }
+    }
+
+    fn close(&mut self, id: Ticket) {
+        let Some((key, client)) = self.streaming(id) else { return };
+        log::debug!("aborted a client's stream");
+        client.connection.abort_stream();
+        self.touch(key);
+    }
+
+    fn end(&mut self, now: Millis, id: Ticket) {
+        let Some((key, client)) = self.streaming(id) else { return };
+        client.connection.end_stream(now);
+        self.touch(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{Ipv4Addr, Shutdown};
+
+    use mio::net::TcpStream;
+    use mio::{Events, Poll};
+
+    use super::*;
+    use crate::http::response::TEXT;
+    use crate::http::status::Status;
+    use crate::net::socket::Tcp;
+
+    const NOW: Millis = Millis(1_000);
+
+    /// The table, and a listener for making connections to it.
+    struct World {
+        poll: Poll,
+        tcp: Tcp,
+        clients: Clients,
+        listener: std::net::TcpListener,
+    }
+
+    impl World {
+        fn new() -> World {
+            let poll = Poll::new().unwrap();
+            let tcp = Tcp(Rc::new(poll.registry().try_clone().unwrap()));
+            let clients = Clients::new(Rc::default(), 100);
+            let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+            World { poll, tcp, clients, listener }
+        }
+
+        fn connect(&mut self) -> std::net::TcpStream {
+            let client = std::net::TcpStream::connect(self.listener.local_addr().unwrap()).unwrap();
+            let (stream, _) = self.listener.accept().unwrap();
+            stream.set_nonblocking(true).unwrap();
+            self.clients.accept(NOW, self.tcp.socket(TcpStream::from_std(stream)));
+            client
+        }
+
+        /// A turn without the node: reads the input and writes the output.
+        fn turn(&mut self) -> (Vec<(Ticket, Action)>, Vec<Ticket>) {
+            let mut events = Events::with_capacity(64);
+            self.poll.poll(&mut events, Some(std::time::Duration::from_millis(1))).unwrap();
+            for event in &events {
+                if let Source::Client(key) = Source::of(event.token()) {
+                    self.clients.handle_event(NOW, key, event.into());
+                }
+            }
+            self.clients.read(NOW);
+            let calls = std::iter::from_fn(|| self.clients.take_call()).collect();
+            self.clients.write(NOW);
+            (calls, std::mem::take(&mut self.clients.cancelled))
+        }
+
+        fn call(&mut self) -> (Ticket, Action) {
+            std::iter::repeat_with(|| self.turn().0).take(100_000).flatten().next().expect("a request")
+        }
+    }
+
+    /// A request that was sent before a long standstill is not executed after it.
+    #[test]
+    fn requests_from_before_a_long_standstill_are_dropped() {
+        for (pause, left) in [(IDEMPOTENCY_MS_MIN / 4, 1), (IDEMPOTENCY_MS_MIN, 0)] {
+            let mut world = World::new();
+            world.connect().write_all(b"DELETE /v1/storage/key/k HTTP/1.1\r\nhost: k\r\n\r\n").unwrap();
+            world.clients.read(NOW.after(pause));
+            assert_eq!(world.clients.count(), left);
+        }
+    }
+
+    /// Refused connections are closed in favour of new ones, which may be health checks.
+    #[test]
+    fn surplus_connections_do_not_block_the_queue() {
+        let mut world = World::new();
+        let _clients: Vec<_> = (0..100 + CLIENTS_REFUSED_MAX).map(|_| world.connect()).collect();
+        assert!(!world.clients.can_accept(NOW));
+        assert!(world.clients.can_accept(NOW.after(crate::limits::SURPLUS_TIMEOUT_MS)));
+        assert_eq!(world.clients.count(), 100);
+    }
+
+    #[test]
+    fn streams_are_written_in_several_turns() {
+        let mut world = World::new();
+        world.clients.connections_max = 1_000;
+        let mut streams = Vec::new();
+        for _ in 0..=WATCHERS_PER_TURN_MAX {
+            let mut socket = world.connect();
+            socket.write_all(b"GET /v1/storage/keys?watch HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+            let (ticket, Action::Submit { render: Render::Watch(watch), .. }) = world.call() else {
+                panic!("a watch")
+            };
+            world.clients.begin_stream(NOW, ticket, watch.stream.response(Default::default()));
+            streams.push((ticket, socket));
+        }
+        world.turn();
+        streams.iter().for_each(|(ticket, _)| world.clients.send(NOW, *ticket, &Arc::from(&b"event"[..])));
+        for left in [1, 0] {
+            assert!(world.clients.has_work());
+            world.clients.write(NOW);
+            assert_eq!(
+                streams.iter().filter(|(id, _)| world.clients.unsent_bytes(*id) > Some(0)).count(),
+                left
+            );
+        }
+    }
+
+    /// A client that sends a lot still has only one entry in the queue.
+    #[test]
+    fn a_connection_is_queued_only_once() {
+        let mut world = World::new();
+        let mut client = world.connect();
+        client
+            .write_all(b"PUT /v1/storage/key/k HTTP/1.1\r\nhost: k\r\ncontent-length: 16777216\r\n\r\n")
+            .unwrap();
+        for _ in 0..100 {
+            client.write_all(&[b'v'; 100_000]).unwrap();
+            world.turn();
+            assert!(world.clients.readable.len() <= 1);
+        }
+    }
+
+    /// The memory of all connections stays within [`CLIENTS_MEMORY_BYTES_MAX`] in every turn.
+    #[test]
+    fn the_largest_connections_are_closed() {
+        const LARGE: usize = 16 << 20;
+        let mut world = World::new();
+        let mut sockets: Vec<_> =
+            (0..2 * CLIENTS_MEMORY_BYTES_MAX / LARGE).map(|_| world.connect()).collect();
+        sockets.push(world.connect());
+        let mut asked = Vec::new();
+        for socket in &mut sockets {
+            socket.write_all(b"GET /v1/storage/key/k HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+            asked.push(world.call());
+        }
+        let count = asked.len();
+        for (position, (ticket, _)) in asked.into_iter().enumerate() {
+            let bytes = if position + 1 == count { 100_000 } else { LARGE };
+            world.clients.respond(NOW, ticket, Response::new(Status::OK, TEXT, vec![0; bytes]));
+        }
+        world.turn();
+        assert!(world.clients.memory_bytes <= CLIENTS_MEMORY_BYTES_MAX, "{}", world.clients.memory_bytes);
+        let left = world.clients.count();
+        assert!((count / 2 - 1..count / 2 + 2).contains(&left), "{left} of {count}");
+        let held = world.clients.table.iter().map(|(_, socket)| socket.memory_bytes);
+        assert_eq!(world.clients.memory_bytes, held.sum::<usize>());
+        assert!(sockets.pop().unwrap().read(&mut [0; 100]).unwrap() > 0, "a small connection stays open");
+    }
+
+    /// A client that closes its side while it waits for a change is dropped at once. That holds even if it asked to close
+    /// the connection, or has pipelined so many requests that reading is paused.
+    #[test]
+    fn a_waiting_client_that_half_closes_is_dropped() {
+        let wait = "GET /v1/storage/key/k?wait=5m HTTP/1.1\r\nHost: localhost\r\n";
+        let list = "GET /v1/storage/keys?wait=5m HTTP/1.1\r\nHost: localhost\r\nIf-None-Match: \"1\"\r\n";
+        for request in [
+            format!("{wait}\r\n"),
+            format!("{wait}Connection: close\r\n\r\n"),
+            format!("{list}\r\n"),
+            format!("{wait}\r\n{}", "GET /v1/storage/key/k HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(100)),
+        ] {
+            let mut world = World::new();
+            let mut socket = world.connect();
+            socket.write_all(request.as_bytes()).unwrap();
+            let (ticket, action) = world.call();
+            let Action::Submit { render, .. } = action else { panic!("{action:?}") };
+            world.clients.expect_reply(ticket, render);
+            assert_eq!((world.turn().1, world.clients.count()), (vec![], 1));
+            socket.shutdown(Shutdown::Write).unwrap();
+            let cancelled = std::iter::repeat_with(|| world.turn().1).take(100_000).flatten().next();
+            assert_eq!(cancelled, Some(ticket), "{request}");
+            assert!(world.clients.count() == 0 && world.clients.waiting.is_empty());
+        }
+    }
+
+    /// A connection that only watches should take at most 2 KiB. This checks its socket and its pending request, which
+    /// must leave the rest for its share of the hub.
+    #[test]
+    fn an_idle_connection_is_small() {
+        let (socket, waiting) = (size_of::<ClientSocket>(), size_of::<PendingRequest>());
+        assert!(socket + 2 * (waiting + size_of::<Ticket>()) <= 1400, "{socket} and {waiting} bytes");
+    }
+}

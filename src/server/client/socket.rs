@@ -1,0 +1,362 @@
+//! One client's socket and its HTTP connection.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+use crate::api::Action;
+use crate::http::response::Response;
+use crate::http::status::Status;
+use crate::limits::{CLIENT_WRITE_BYTES_PER_TURN_MAX, WATCH_BUFFER_BYTES_MAX};
+use crate::net::socket::{Readiness, Socket};
+use crate::replica::io::{Request, Ticket};
+use crate::server::client::{Call, CallId, ClientConnection};
+use crate::util::time::Millis;
+
+/// Moves bytes between a socket and its [`ClientConnection`], and orders the connection's requests.
+///
+/// "The table" below is [`Clients`](crate::server::client::clients::Clients), which holds all of these sockets.
+#[derive(Debug)]
+pub(crate) struct ClientSocket {
+    pub(crate) socket: Box<dyn Socket>,
+    pub(crate) connection: ClientConnection,
+    /// Complete requests that have not started yet, each with the time at which it was read.
+    calls: VecDeque<(Millis, Call)>,
+    /// The time of the last read.
+    read_at: Millis,
+    /// Requests in progress, including an open stream. Either all of them are writes, or none is.
+    pub(crate) tickets: Vec<Ticket>,
+    /// The requests in `tickets` are writes to the store. This is not about writing to the socket.
+    is_writing: bool,
+    /// A request waits until its token is confirmed. Later ones must not overtake it.
+    pub(crate) is_held: bool,
+    /// Set if the last response is a stream.
+    stream: Option<Stream>,
+    /// The connection is in the table's `readable` list. It is read once in a turn.
+    pub(crate) is_listed: bool,
+    /// The connection is in the table's `streams` queue.
+    pub(crate) is_queued: bool,
+    /// The socket may have more to read. Events are edge-triggered, so this is reported only once.
+    is_readable: bool,
+    /// The socket may accept more bytes.
+    is_writable: bool,
+    is_write_shut: bool,
+    /// The connection's memory when it was last serviced, in bytes.
+    pub(crate) memory_bytes: usize,
+    /// The connection's entry in the table's `deadlines`.
+    pub(crate) deadline: Millis,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Stream {
+    ticket: Ticket,
+    /// The watch or backup that fills this stream must be told when the buffer has space. Set when the stream starts and
+    /// whenever data is queued, even if the buffer is not really full.
+    is_full: bool,
+}
+
+impl ClientSocket {
+    pub(crate) fn new(socket: Box<dyn Socket>, connection: ClientConnection) -> ClientSocket {
+        ClientSocket {
+            socket,
+            connection,
+            calls: VecDeque::new(),
+            read_at: Millis(0),
+            tickets: Vec::new(),
+            is_writing: false,
+            is_held: false,
+            stream: None,
+            is_listed: false,
+            is_queued: false,
+            is_readable: false,
+            is_writable: true,
+            is_write_shut: false,
+            memory_bytes: 0,
+            deadline: Millis::NEVER,
+        }
+    }
+
+    /// Sets a send timeout for a client that watches or waits. If its host vanishes, TCP would otherwise retransmit the
+    /// next event or response for 15 minutes. Other clients get no such timeout, so they can pause while they read a
+    /// value.
+    pub(crate) fn set_send_timeout(&self, stall_ms: u64) {
+        if let Err(error) = self.socket.expect_reader(stall_ms) {
+            log::debug!("cannot set the send timeout of a client's connection: {error}");
+        }
+    }
+
+    /// Handles a poll event.
+    pub(crate) fn handle_event(&mut self, now: Millis, readiness: Readiness) {
+        self.is_readable |= readiness.is_readable || readiness.is_read_closed;
+        self.is_writable |= readiness.is_writable;
+        self.socket.handle_event(readiness);
+        if readiness.is_read_closed {
+            // Data that the client sent before it closed its side may still be unread.
+            self.connection.announce_end(now);
+        }
+    }
+
+    /// Whether the socket may have data and the connection wants it.
+    pub(crate) fn wants_read(&self) -> bool {
+        self.is_readable && self.connection.wants_input()
+    }
+
+    /// Reads up to about `budget` bytes, and collects the complete requests. Returns the cost in bytes (including
+    /// [`Socket::take_effort`]), and whether the socket has failed.
+    pub(crate) fn read(&mut self, now: Millis, scratch: &mut [u8], budget: usize) -> (usize, bool) {
+        let (mut total, mut is_over) = (0, false);
+        while total < budget && self.wants_read() && !is_over {
+            match self.socket.read(scratch) {
+                Ok(0) => {
+                    self.is_readable = false;
+                    self.connection.receive_end(now);
+                }
+                Ok(count) => {
+                    total += count;
+                    self.read_at = now;
+                    self.connection.set_plaintext(!self.socket.is_private());
+                    self.connection.set_tls(self.socket.is_tls());
+                    self.connection.receive(now, &scratch[..count]);
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_readable = false,
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(_) => is_over = true,
+            }
+            self.collect_calls(now);
+        }
+        (total + self.socket.take_effort(), is_over)
+    }
+
+    /// Collects the requests that are complete.
+    pub(crate) fn collect_calls(&mut self, now: Millis) {
+        let calls = std::iter::from_fn(|| self.connection.next_call(now));
+        self.calls.extend(calls.map(|call| (self.read_at, call)));
+    }
+
+    /// Whether the next request may start. A read waits for earlier writes, and a write waits for earlier reads, so that
+    /// pipelined requests have the same effect as sequential ones (RFC 9112, section 9.3.2). The log keeps writes in
+    /// order, and the order among reads does not matter.
+    pub(crate) fn has_call(&self) -> bool {
+        let is_next = |call: &Call| self.tickets.is_empty() || self.is_writing == is_write(call);
+        !self.is_held && self.calls.front().is_some_and(|(_, call)| is_next(call))
+    }
+
+    /// Takes the next request that may start, with the time at which it was read.
+    pub(crate) fn take_call(&mut self) -> Option<(Millis, Call)> {
+        if !self.has_call() {
+            return None;
+        }
+        let (read_at, call) = self.calls.pop_front()?;
+        self.is_writing = is_write(&call);
+        Some((read_at, call))
+    }
+
+    /// Writes up to about `budget` bytes, and collects the requests that were held back by unsent output. Returns whether
+    /// the budget ran out before the output did.
+    pub(crate) fn write(&mut self, now: Millis, budget: usize) -> io::Result<bool> {
+        let mut total = 0;
+        while self.is_writable && !self.connection.output().is_empty() {
+            if total >= budget {
+                return Ok(true);
+            }
+            match self.socket.write(self.connection.output()) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(count) => {
+                    total += count;
+                    self.connection.sent(now, count);
+                    self.collect_calls(now);
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_writable = false,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if self.connection.wants_shutdown_write() && !self.is_write_shut {
+            self.is_write_shut = true;
+            self.socket.shut_down_write()?;
+        }
+        Ok(false)
+    }
+
+    /// Handles the connection's deadline. Tries to write first: the kernel reports a socket as writable only when a third
+    /// of its buffer (possibly megabytes) is free, so a slow reader may have made progress without an event.
+    pub(crate) fn handle_deadline(&mut self, now: Millis) {
+        self.is_writable = true;
+        // An error can be ignored here: the write at the end of the turn fails again, and closes the connection.
+        let _ = self.write(now, CLIENT_WRITE_BYTES_PER_TURN_MAX);
+        self.connection.handle_deadline(now);
+    }
+
+    /// The last request is answered with a stream. A stream may be idle for hours, so the memory for requests is freed.
+    pub(crate) fn begin_stream(&mut self, ticket: Ticket) {
+        self.stream = Some(Stream { ticket, is_full: true });
+        self.calls = VecDeque::new();
+        self.tickets.shrink_to_fit();
+    }
+
+    /// Queues a response. If a successful head was sent early, only the body can follow, and an error aborts the stream.
+    pub(crate) fn respond(&mut self, now: Millis, ticket: Ticket, call: CallId, response: Response) {
+        if self.stream.take_if(|stream| stream.ticket == ticket).is_none() {
+            return self.connection.respond(now, call, response);
+        }
+        let body = response.body.as_slice();
+        if response.status != Status::OK || body.is_empty() || self.connection.stream_unsent_bytes().is_none()
+        {
+            return self.connection.abort_stream();
+        }
+        self.connection.send_piece(now, &body.into());
+        self.connection.end_stream(now);
+    }
+
+    /// Adds a piece to the stream.
+    pub(crate) fn send_piece(&mut self, now: Millis, piece: &Arc<[u8]>) {
+        self.connection.send_piece(now, piece);
+        self.stream.as_mut().expect("only a stream takes pieces").is_full = true;
+    }
+
+    /// The stream's ticket, if its buffer has drained to half of the limit. It is reported again until the buffer is
+    /// empty, because the next event may be too long for the free space.
+    pub(crate) fn drained_stream(&mut self) -> Option<Ticket> {
+        let unsent = self.connection.stream_unsent_bytes()?;
+        let stream = self.stream.as_mut()?;
+        if !stream.is_full || unsent > WATCH_BUFFER_BYTES_MAX / 2 {
+            return None;
+        }
+        stream.is_full = unsent > 0;
+        Some(stream.ticket)
+    }
+}
+
+fn is_write(call: &Call) -> bool {
+    matches!(&call.action, Action::Submit { request: Request::Write(_), .. })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+    use std::rc::Rc;
+
+    use mio::net::TcpStream;
+
+    use super::*;
+    use crate::api::Render;
+    use crate::http::response::TEXT;
+    use crate::net::socket::Tcp;
+    use crate::raft::types::Index;
+    use crate::replica::io::{Change, ChangeKind, Consistency, History, Item, KeyRange, Store};
+    use crate::watch::{Format, Hub, Outlets, Subscription, WatchKind};
+
+    const NOW: Millis = Millis(1_000);
+    const TICKET: Ticket = Ticket(7);
+
+    impl Outlets for ClientSocket {
+        fn unsent_bytes(&self, _id: Ticket) -> Option<usize> {
+            self.connection.stream_unsent_bytes()
+        }
+
+        fn send(&mut self, now: Millis, _id: Ticket, event: &Arc<[u8]>) {
+            self.send_piece(now, event);
+        }
+
+        fn close(&mut self, id: Ticket) {
+            panic!("{id:?} reads");
+        }
+
+        fn end(&mut self, _now: Millis, id: Ticket) {
+            panic!("the changes of {id:?} have no end");
+        }
+    }
+
+    /// A connection that has received a request for `target`, and the client's end of it.
+    fn asked(target: &str) -> (ClientSocket, Call, std::net::TcpStream) {
+        let listener = std::net::TcpListener::bind((std::net::Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (stream, _) = listener.accept().unwrap();
+        stream.set_nonblocking(true).unwrap();
+        let connection = ClientConnection::new(NOW, Rc::default());
+        let tcp = Tcp(Rc::new(mio::Poll::new().unwrap().registry().try_clone().unwrap()));
+        let mut socket = ClientSocket::new(tcp.socket(TcpStream::from_std(stream)), connection);
+        socket
+            .connection
+            .receive(NOW, format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes());
+        let call = socket.connection.next_call(NOW).unwrap();
+        (socket, call, client)
+    }
+
+    /// A connection that watches all keys.
+    fn watching() -> ClientSocket {
+        let (mut socket, Call { id, action, .. }, _) = asked("/v1/storage/keys?watch");
+        let Action::Submit { render: Render::Watch(watch), .. } = action else { panic!("{action:?}") };
+        socket.begin_stream(TICKET);
+        socket.connection.respond(NOW, id, watch.stream.response(Index(0)));
+        socket
+    }
+
+    /// A slow reader is not dropped, although the kernel reports no event for the little space that it frees.
+    #[test]
+    fn a_slow_reader_is_not_dropped() {
+        let (mut socket, call, mut client) = asked("/v1/storage/key/k");
+        socket.connection.respond(NOW, call.id, Response::new(Status::OK, TEXT, vec![0; 64 << 20]));
+        while socket.write(NOW, usize::MAX).unwrap() {}
+        for (bytes, is_finished) in [(1 << 20, false), (0, true)] {
+            client.read_exact(&mut vec![0; bytes]).unwrap();
+            socket.handle_deadline(socket.connection.next_deadline());
+            assert_eq!(socket.connection.is_finished(), is_finished, "after {bytes} bytes");
+        }
+    }
+
+    /// A node's state and its subscriptions.
+    struct World {
+        store: Store,
+        history: History,
+        hub: Hub,
+    }
+
+    impl World {
+        fn put(&mut self, bytes: usize) {
+            let revision = self.store.applied_index().next();
+            let value = vec![b'x'; bytes].into();
+            let kind = ChangeKind::Put(Item { value, content_type: None, revision, expires_at: None });
+            self.store.apply_empty(revision);
+            self.history.push(vec![Change { revision, key: "k".into(), kind, is_last: true }]);
+        }
+
+        /// One turn, in which the socket accepts either all output or none.
+        fn turn(&mut self, socket: &mut ClientSocket, takes_all: bool) -> usize {
+            self.hub.pump(NOW, &self.history, &self.store, socket);
+            let mut total = 0;
+            while takes_all && !socket.connection.output().is_empty() {
+                let count = socket.connection.output().len();
+                socket.connection.sent(NOW, count);
+                total += count;
+            }
+            if let Some(ticket) = socket.drained_stream() {
+                self.hub.drained(ticket);
+            }
+            total
+        }
+    }
+
+    /// An event that did not fit in the buffer is sent as soon as there is space, not with the next keepalive comment.
+    #[test]
+    fn a_long_event_follows_at_once() {
+        let (store, history) = (Store::default(), History::new(Index(0), 1 << 20));
+        let hub = Hub::new(&history, &store);
+        let mut world = World { store, history, hub };
+        let mut socket = watching();
+        let (range, kind) = (KeyRange::prefix(""), WatchKind::Stream(Format::ServerSentEvents));
+        let subscription = Subscription::new(range, kind, None, Consistency::Linearizable);
+        world.hub.follow(NOW, TICKET, subscription, &world.history, &world.store);
+        world.turn(&mut socket, true);
+        for _ in 0..2 {
+            world.put(10_000);
+            world.turn(&mut socket, false);
+        }
+        assert!(socket.connection.stream_unsent_bytes().is_some_and(|unsent| unsent > 20_000));
+        world.put(60_000);
+        world.turn(&mut socket, false);
+        assert!(world.turn(&mut socket, true) < 30_000, "both do not fit");
+        assert!(world.turn(&mut socket, true) > 60_000, "there is space");
+        assert!(!world.hub.has_work(&world.history));
+    }
+}

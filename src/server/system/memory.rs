@@ -1,0 +1,206 @@
+//! The process's memory: returns free memory to the operating system, and keeps track of the limit.
+
+use std::fs;
+
+use rustix::param::page_size;
+
+use crate::config::LimitSettings;
+use crate::limits::{
+    HISTORY_BYTES_DEFAULT, MAINTENANCE_PAUSE_MS, MEMORY_TRIM_PAUSE_FACTOR, MEMORY_TRIM_STEP_BYTES,
+    MEMORY_TRIM_STEP_PAUSE_FACTOR,
+};
+use crate::replica::io::MemoryUse;
+use crate::server::system::clock::Clock;
+use crate::server::system::memory_limit::SystemMemory;
+use crate::util::time::Millis;
+
+/// Bytes of the limit that are not available for data, plus a sixteenth of it, but at most half in total. The reserve covers
+/// the program, requests in progress, stored outcomes, and the history.
+const RESERVE_BYTES: u64 = 24 << 20;
+/// Milliseconds between two looks at the limits of the system, which can change at any time.
+const SYSTEM_PAUSE_MS: u64 = 5_000;
+
+/// The size of the history: `history_size`, as far as the reserve covers it. Deleting keys does not shrink it.
+pub(crate) fn history_bytes(limits: &LimitSettings) -> usize {
+    let Some(limit) = limits.memory_bytes_max else { return limits.history_bytes };
+    let share = (limit / 8).min(HISTORY_BYTES_DEFAULT as u64 + limit / 16);
+    limits.history_bytes.min(usize::try_from(share).unwrap_or(usize::MAX))
+}
+
+/// Decides when to trim and measure the memory.
+#[derive(Debug)]
+pub(crate) struct Memory {
+    /// The settings, as the operator gave them.
+    settings: LimitSettings,
+    system: SystemMemory,
+    /// The lowest limit of the system, and when to read it again.
+    system_limit: u64,
+    system_due_at: Millis,
+    due_at: Millis,
+    /// The earliest time at which a large deletion can cause an extra trim.
+    early_trim_at: Millis,
+    /// The peak size of keys and values since the last trim, in bytes.
+    held_max: u64,
+}
+
+impl Memory {
+    pub(crate) fn new(settings: LimitSettings, system: SystemMemory) -> Memory {
+        let memory = Memory {
+            settings,
+            system_limit: system.limit(),
+            system,
+            system_due_at: Millis(SYSTEM_PAUSE_MS),
+            due_at: Millis(0),
+            early_trim_at: Millis(0),
+            held_max: 0,
+        };
+        memory.warn_of_setting();
+        memory
+    }
+
+    /// The lowest of `memory_max` and the limits of the system.
+    pub(crate) fn limit(&self) -> u64 {
+        self.system_limit.min(self.settings.memory_bytes_max.unwrap_or(u64::MAX))
+    }
+
+    fn warn_of_setting(&self) {
+        if self.settings.memory_bytes_max.is_some_and(|setting| setting > self.system_limit) {
+            log::warn!(
+                "the system allows this node only {} MiB of memory, so that limit applies instead of memory_max",
+                self.system_limit >> 20
+            );
+        }
+    }
+
+    fn read_system_limit(&mut self, now: Millis) {
+        if now < self.system_due_at {
+            return;
+        }
+        self.system_due_at = now.after(SYSTEM_PAUSE_MS);
+        let before = self.limit();
+        self.system_limit = self.system.limit();
+        if self.limit() != before {
+            log::info!("the memory limit has changed from {} to {} MiB", before >> 20, self.limit() >> 20);
+        }
+    }
+
+    /// The part of the limit that keys and values may use.
+    fn data_bytes_max(&self) -> u64 {
+        let limit = self.limit();
+        let bytes = limit - (RESERVE_BYTES + limit / 16).min(limit / 2);
+        match self.settings.memory_bytes_max {
+            Some(setting) if setting <= self.system_limit => bytes,
+            // The system needs memory, too.
+            _ => bytes.min(self.system_limit / 10 * 9),
+        }
+    }
+
+    /// If a trim is due, returns free memory to the system and reports what is still in use. `held` is the approximate
+    /// size of all keys and values, in bytes.
+    pub(crate) fn measure(&mut self, clock: Clock, now: Millis, held: u64) -> Option<MemoryUse> {
+        self.held_max = self.held_max.max(held);
+        let is_early_trim = self.held_max - held >= MEMORY_TRIM_STEP_BYTES && now >= self.early_trim_at;
+        if now < self.due_at && !is_early_trim {
+            return None;
+        }
+        self.held_max = held;
+        let began = clock.now();
+        trim();
+        let took = clock.now() - began;
+        let pause = took * MEMORY_TRIM_PAUSE_FACTOR;
+        // `now` was read before the trim.
+        self.early_trim_at = now.after(took + took * MEMORY_TRIM_STEP_PAUSE_FACTOR);
+        self.due_at = now.after(pause.clamp(MAINTENANCE_PAUSE_MS, 10 * MAINTENANCE_PAUSE_MS));
+
+        self.read_system_limit(now);
+        let pages = anonymous_pages(&fs::read_to_string("/proc/self/statm").unwrap_or_default());
+        Some(MemoryUse {
+            process_bytes: pages.unwrap_or(0) * page_size() as u64,
+            process_bytes_max: self.limit(),
+            data_bytes_max: self.data_bytes_max(),
+        })
+    }
+}
+
+/// glibc's allocator keeps all freed memory below the highest block in use. musl's allocator returns it without help.
+#[allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
+fn trim() {
+    #[cfg(target_env = "gnu")]
+    {
+        // SAFETY: this is the signature in malloc_trim(3). The function accepts any argument, may be called by any thread
+        // at any time, and releases only free pages.
+        unsafe extern "C" {
+            safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
+        }
+        malloc_trim(0);
+    }
+}
+
+/// Resident pages minus file-backed pages, which the kernel can reclaim: see `statm` in proc(5).
+fn anonymous_pages(statm: &str) -> Option<u64> {
+    let mut numbers = statm.split(' ').skip(1).map(str::parse::<u64>);
+    numbers.next()?.ok()?.checked_sub(numbers.next()?.ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn clock() -> Clock {
+        Clock::reading(|| Duration::ZERO)
+    }
+
+    #[test]
+    fn a_long_deletion_gives_memory_back_in_steps() {
+        let mut memory = Memory::new(LimitSettings::default(), SystemMemory::default());
+        let mut is_trimmed = |quarters: u64| {
+            memory.measure(clock(), Millis(0), quarters * MEMORY_TRIM_STEP_BYTES / 4).is_some()
+        };
+        assert_eq!([0, 20, 17, 16, 13, 12].map(&mut is_trimmed), [true, false, false, true, false, true]);
+    }
+
+    #[test]
+    fn the_lowest_limit_counts_and_is_read_again() {
+        let root = tempfile::tempdir().unwrap();
+        let set_host =
+            |mib: u64| fs::write(root.path().join("proc/meminfo"), format!("MemTotal: {} kB\n", mib << 10));
+        fs::create_dir(root.path().join("proc")).unwrap();
+        for (setting, host, data) in [
+            (None, 1_000, 900),
+            (None, 256, 216),
+            (Some(256), 1_000, 216),
+            (Some(256), 64, 36),
+            (Some(32), 64, 16),
+        ] {
+            set_host(512).unwrap();
+            let memory_bytes_max = setting.map(|mib| mib * MIB);
+            let settings = LimitSettings { memory_bytes_max, ..LimitSettings::default() };
+            let mut memory = Memory::new(settings, SystemMemory::below(root.path()));
+            set_host(host).unwrap();
+            let measured = memory.measure(clock(), Millis(SYSTEM_PAUSE_MS), 0).unwrap();
+            assert_eq!(measured.data_bytes_max, data * MIB, "{setting:?} {host}");
+            assert_eq!(measured.process_bytes_max, setting.unwrap_or(host).min(host) * MIB);
+        }
+    }
+
+    #[test]
+    fn the_history_fits_in_the_reserve() {
+        for (limit, history) in [(32, 4), (256, 24)] {
+            let limits = LimitSettings {
+                memory_bytes_max: Some(limit * MIB),
+                history_bytes: 1 << 30,
+                ..LimitSettings::default()
+            };
+            assert_eq!(history_bytes(&limits), history << 20);
+        }
+    }
+
+    #[test]
+    fn mapped_files_do_not_count() {
+        assert_eq!(anonymous_pages("900 70 20 5 0 300 0\n"), Some(50));
+    }
+}

@@ -1,0 +1,162 @@
+//! Finds the lowest limit that the system sets for this process's memory.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use rustix::process::{Resource, getrlimit};
+
+/// The files of a control group that hold a limit: see cgroups(7). Above `memory.high` the process is not killed, but slowed
+/// down until it is useless.
+const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+
+/// Where the limits are.
+#[derive(Debug)]
+pub(crate) struct SystemMemory {
+    /// The root of the file system.
+    root: PathBuf,
+    mounts: Vec<Mount>,
+}
+
+/// A mounted hierarchy of control groups.
+#[derive(Debug)]
+struct Mount {
+    /// Version 1 has one hierarchy for memory alone.
+    is_version_1: bool,
+    /// The group at the top of the mount. In a container, it is often the container's own.
+    group: PathBuf,
+    directory: PathBuf,
+}
+
+impl Default for SystemMemory {
+    fn default() -> SystemMemory {
+        SystemMemory::below(Path::new("/"))
+    }
+}
+
+impl SystemMemory {
+    pub(crate) fn below(root: &Path) -> SystemMemory {
+        let usual = |is_version_1, directory: &str| Mount {
+            is_version_1,
+            group: "/".into(),
+            directory: directory.into(),
+        };
+        let mut mounts = vec![usual(false, "sys/fs/cgroup"), usual(true, "sys/fs/cgroup/memory")];
+        for mount in read(&root.join("proc/self/mountinfo")).lines().filter_map(parse_mount) {
+            if !mounts.iter().any(|known| known.directory == mount.directory && known.group == mount.group) {
+                mounts.push(mount);
+            }
+        }
+        SystemMemory { root: root.to_owned(), mounts }
+    }
+
+    /// The lowest of the host's memory, the limits of the control groups, and `ulimit -d` and `-v`, in bytes.
+    pub(crate) fn limit(&self) -> u64 {
+        let system = rustix::system::sysinfo();
+        #[allow(clippy::useless_conversion, reason = "it has 32 bits on some hosts")]
+        let host = u64::from(system.totalram) * u64::from(system.mem_unit);
+        // A system container, such as one of LXC, may show its limit only here.
+        let shown = number_after("MemTotal:", &read(&self.root.join("proc/meminfo")))
+            .map(|kib| kib.saturating_mul(1024));
+        let others =
+            [shown, self.group_limit(), getrlimit(Resource::Data).current, getrlimit(Resource::As).current];
+        others.into_iter().flatten().fold(host, u64::min)
+    }
+
+    /// The lowest limit of this process's control groups and their ancestors.
+    fn group_limit(&self) -> Option<u64> {
+        let mut limits = Vec::new();
+        for line in read(&self.root.join("proc/self/cgroup")).lines() {
+            let Some((controllers, group)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(':'))
+            else {
+                continue;
+            };
+            let is_version_1 = !controllers.is_empty();
+            if is_version_1 && !has_memory(controllers) {
+                continue;
+            }
+            for mount in self.mounts.iter().filter(|mount| mount.is_version_1 == is_version_1) {
+                let below_top = Path::new(group).strip_prefix(&mount.group).unwrap_or(Path::new(""));
+                let directory = self.root.join(&mount.directory);
+                limits.extend(below_top.ancestors().filter_map(|group| limit_in(&directory.join(group))));
+                if is_version_1 {
+                    // It includes the ancestors that the mount does not show.
+                    let statistics = read(&directory.join(below_top).join("memory.stat"));
+                    limits.extend(number_after("hierarchical_memory_limit ", &statistics));
+                }
+            }
+        }
+        limits.into_iter().min()
+    }
+}
+
+/// A file that cannot be read sets no limit.
+fn read(path: &Path) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+fn has_memory(controllers: &str) -> bool {
+    controllers.split(',').any(|controller| controller == "memory")
+}
+
+/// Parses a line of `mountinfo`, if it is about control groups that can limit memory: see proc(5).
+fn parse_mount(line: &str) -> Option<Mount> {
+    let (mount, file_system) = line.split_once(" - ")?;
+    let is_version_1 = match file_system.split(' ').collect::<Vec<&str>>()[..] {
+        ["cgroup2", ..] => false,
+        ["cgroup", _, options] if has_memory(options) => true,
+        _ => return None,
+    };
+    let mut fields = mount.split(' ').skip(3);
+    let group = fields.next()?.into();
+    let directory = fields.next()?.trim_start_matches('/').into();
+    Some(Mount { is_version_1, group, directory })
+}
+
+fn limit_in(directory: &Path) -> Option<u64> {
+    LIMIT_FILES.iter().filter_map(|file| read(&directory.join(file)).trim().parse().ok()).min()
+}
+
+/// The number in the line that begins with `name`.
+fn number_after(name: &str, text: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOUNTS: &str = "30 20 0:25 /pod /elsewhere rw shared:9 - cgroup2 cgroup2 rw\n\
+                          31 20 0:26 / /both rw - cgroup cgroup rw,cpu,memory\n";
+
+    #[test]
+    fn the_lowest_limit_of_the_control_groups_counts() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |file: &str, text: &str| {
+            let path = root.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        write("proc/self/mountinfo", MOUNTS);
+        write("sys/fs/cgroup/a/memory.max", "900\n");
+        write("sys/fs/cgroup/a/b/memory.max", "max\n");
+        write("sys/fs/cgroup/a/c/memory.max", "700\n");
+        write("sys/fs/cgroup/a/d/memory.high", "600\n");
+        write("sys/fs/cgroup/memory/memory.limit_in_bytes", "500\n");
+        write("sys/fs/cgroup/memory/hidden/memory.stat", "cache 1\nhierarchical_memory_limit 450\n");
+        write("elsewhere/keva/memory.max", "400\n");
+        write("both/x/memory.limit_in_bytes", "300\n");
+        for (groups, limit) in [
+            ("0::/a/b\n", Some(900)),
+            ("0::/a/c\n", Some(700)),
+            ("0::/a/d\n", Some(600)),
+            ("0::/\n", None),
+            ("5:cpu:/a\n4:memory:/docker/7\n0::/a\n", Some(500)),
+            ("4:memory:/hidden\n", Some(450)),
+            ("0::/pod/keva\n", Some(400)),
+            ("4:cpu,memory:/x\n", Some(300)),
+        ] {
+            write("proc/self/cgroup", groups);
+            assert_eq!(SystemMemory::below(root.path()).group_limit(), limit, "{groups}");
+        }
+    }
+}

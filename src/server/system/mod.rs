@@ -1,0 +1,10 @@
+//! What the poll loop needs from the operating system: clock, memory, signals and listening sockets.
+
+pub mod clock;
+pub mod listeners;
+pub(crate) mod memory;
+pub(crate) mod memory_limit;
+pub mod signals;
+pub(crate) mod systemd;
+#[cfg(feature = "tls")]
+pub mod tls_acceptor;

@@ -1,0 +1,104 @@
+//! A helper: a thread that writes and syncs files. It has no state, and executes one batch of changes at a time.
+
+use std::io;
+use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::thread::JoinHandle;
+
+use crate::raft::storage::Wake;
+use crate::storage::disk::directory::{Directory, DiskChange, Helper};
+
+/// The event loop's handle to the thread.
+pub(crate) struct DiskThread<D: Directory> {
+    /// `None` only during `drop`.
+    batches: Option<Sender<Vec<DiskChange<D>>>>,
+    /// For each batch: `false` if bytes that were read back had a wrong checksum, or if there was no space to fill a
+    /// file.
+    results: Receiver<io::Result<bool>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl<D: Directory + Send> DiskThread<D>
+where
+    DiskChange<D>: Send,
+{
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// When a system call fails.
+    pub(crate) fn start(mut directory: D, wake: Wake) -> io::Result<DiskThread<D>> {
+        let (batches, inbox) = channel::<Vec<DiskChange<D>>>();
+        let (outbox, results) = channel();
+        let work = move || {
+            for batch in inbox {
+                let result = DiskChange::execute(&batch, &mut directory);
+                // Close the files before the result is reported.
+                drop(batch);
+                if outbox.send(result).is_err() {
+                    return;
+                }
+                wake();
+            }
+        };
+        let thread = std::thread::Builder::new().name("disk".into()).spawn(work)?;
+        Ok(DiskThread { batches: Some(batches), results, thread: Some(thread) })
+    }
+}
+
+impl<D: Directory> Helper<D> for DiskThread<D> {
+    fn begin(&mut self, batch: Vec<DiskChange<D>>) {
+        let batches = self.batches.as_ref().expect("the sender exists until drop");
+        batches.send(batch).expect("the thread lives as long as its handle");
+    }
+
+    fn poll(&mut self) -> Option<io::Result<bool>> {
+        match self.results.try_recv() {
+            Ok(result) => Some(result),
+            Err(TryRecvError::Empty) => None,
+            Err(TryRecvError::Disconnected) => Some(Err(io::Error::other("the disk thread has ended"))),
+        }
+    }
+
+    fn wait(&mut self) -> io::Result<bool> {
+        self.results.recv().map_err(io::Error::other)?
+    }
+}
+
+impl<D: Directory> Drop for DiskThread<D> {
+    /// Waits for the thread, because it holds the directory's lock.
+    fn drop(&mut self) {
+        self.batches = None;
+        if let Some(thread) = self.thread.take() {
+            // A panic in the thread has already ended the process.
+            let _ = thread.join();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Barrier};
+
+    use super::*;
+    use crate::storage::data_dir::DataDir;
+
+    /// Otherwise the event loop would poll too early and then sleep, although the batch has finished.
+    #[test]
+    fn the_result_is_there_when_the_event_loop_is_woken() {
+        let scratch = tempfile::tempdir().expect("there is space");
+        let directory = DataDir::open(scratch.path()).expect("it is new");
+        let [woken, looked] = [(); 2].map(|()| Arc::new(Barrier::new(2)));
+        let wake = {
+            let (woken, looked) = (Arc::clone(&woken), Arc::clone(&looked));
+            move || {
+                woken.wait();
+                looked.wait();
+            }
+        };
+        let mut thread = DiskThread::start(directory, Arc::new(wake)).expect("a thread");
+        thread.begin(Vec::new());
+        woken.wait();
+        let result = thread.poll();
+        looked.wait();
+        assert!(matches!(result, Some(Ok(true))), "{result:?}");
+    }
+}

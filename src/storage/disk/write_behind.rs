@@ -1,0 +1,421 @@
+//! A directory whose changes a helper thread executes, so that the event loop does not wait for the disk.
+//!
+//! Changes to files and names are queued, and passed to the helper in batches (`WriteBehind::begin`). The helper
+//! executes them one by one, in exactly the order of the calls. So a crash leaves the disk as if there were no queue and
+//! the crash had happened a little earlier. Recovery therefore needs no extra cases for the queue. Anything that relies
+//! on durability waits for the end of its batch (`WriteBehind::is_busy`).
+//!
+//! Reads do not wait: queued writes are read from memory. A file is created or opened immediately, unless a queued change
+//! affects the same name. Listing the files and resizing a file wait for all queued changes.
+//!
+//! Until `WriteBehind::start_helper` is called, every change is executed immediately.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::limits::DISK_QUEUE_BYTES_MAX;
+use crate::raft::storage::{DiskSpace, StorageError, Wake};
+use crate::storage::disk::directory::{Directory, DiskChange, Helper, damaged, io_error};
+use crate::storage::disk::region::{Region, Unreadable};
+
+/// The files of a working directory: see the module documentation. Errors name the action and the file.
+pub(crate) struct WriteBehind<D: Directory>(Rc<RefCell<Queue<D>>>);
+
+/// An open file of a [`WriteBehind`].
+pub(crate) struct OpenFile<D: Directory> {
+    pub(crate) name: String,
+    pub(crate) path: String,
+    region: D::Region,
+    queue: Rc<RefCell<Queue<D>>>,
+    /// Writes that may not be executed yet, oldest first: batch number, offset and bytes.
+    written: Vec<(u64, usize, Arc<Vec<u8>>)>,
+    /// No write follows.
+    is_sealed: bool,
+}
+
+struct Queue<D: Directory> {
+    directory: D,
+    helper: Option<Box<dyn Helper<D>>>,
+    /// The next batch.
+    changes: Vec<DiskChange<D>>,
+    /// Bytes that the next batch writes.
+    bytes: usize,
+    /// The number of the next batch, starting at 1.
+    next: u64,
+    /// The file names in the renames and removals of the batch that the helper is executing. `None`: no batch is running.
+    in_flight: Option<Vec<String>>,
+    /// The next result of [`WriteBehind::take_mismatch`].
+    has_mismatch: bool,
+}
+
+impl<D: Directory> Queue<D> {
+    fn change(&mut self, change: DiskChange<D>) -> io::Result<()> {
+        if self.helper.is_none() {
+            let checks_passed = DiskChange::execute(&[change], &mut self.directory)?;
+            self.has_mismatch |= !checks_passed;
+            return Ok(());
+        }
+        if let DiskChange::Write(_, _, bytes) = &change {
+            self.bytes += bytes.len();
+        }
+        self.changes.push(change);
+        // A stalled disk must not fill the memory. The node blocks instead, and the other nodes take over.
+        if self.bytes > DISK_QUEUE_BYTES_MAX { self.settle() } else { Ok(()) }
+    }
+
+    fn begin(&mut self) -> io::Result<()> {
+        assert!(self.in_flight.is_none(), "one batch at a time");
+        let Some(helper) = self.helper.as_mut().filter(|_| !self.changes.is_empty()) else { return Ok(()) };
+        let batch = std::mem::take(&mut self.changes);
+        self.bytes = 0;
+        self.in_flight = Some(batch.iter().flat_map(DiskChange::names).cloned().collect());
+        self.next += 1;
+        helper.begin(batch);
+        Ok(())
+    }
+
+    fn is_busy(&mut self) -> io::Result<bool> {
+        let Some(helper) = self.helper.as_mut().filter(|_| self.in_flight.is_some()) else {
+            return Ok(false);
+        };
+        let Some(result) = helper.poll() else { return Ok(true) };
+        self.in_flight = None;
+        self.has_mismatch |= !result?;
+        Ok(false)
+    }
+
+    /// Waits until all changes are executed.
+    fn settle(&mut self) -> io::Result<()> {
+        while self.in_flight.is_some() || !self.changes.is_empty() {
+            if let Some(helper) = self.helper.as_mut().filter(|_| self.in_flight.take().is_some()) {
+                self.has_mismatch |= !helper.wait()?;
+            }
+            self.begin()?;
+        }
+        Ok(())
+    }
+
+    /// The number of the last finished batch.
+    fn done(&self) -> u64 {
+        self.next - 1 - u64::from(self.in_flight.is_some())
+    }
+}
+
+impl<D: Directory> WriteBehind<D> {
+    /// Wraps a directory. It has no helper yet.
+    pub(crate) fn new(directory: D) -> WriteBehind<D> {
+        WriteBehind(Rc::new(RefCell::new(Queue {
+            directory,
+            helper: None,
+            changes: Vec::new(),
+            bytes: 0,
+            next: 1,
+            in_flight: None,
+            has_mismatch: false,
+        })))
+    }
+
+    /// The same directory with a separate queue, so that neither queue waits for the other's work. The new queue has no
+    /// helper until `start_helper` is called on it.
+    pub(crate) fn with_own_helper(&self) -> WriteBehind<D> {
+        WriteBehind::new(self.0.borrow().directory.clone())
+    }
+
+    /// A file's full path, for messages.
+    pub(crate) fn path(&self, name: &str) -> String {
+        self.0.borrow().directory.path(name)
+    }
+
+    /// The names of all files, sorted.
+    pub(crate) fn list(&self) -> Result<Vec<String>, StorageError> {
+        let mut queue = self.0.borrow_mut();
+        let names = queue.settle().and_then(|()| queue.directory.list());
+        names.map_err(io_error("list the files in", queue.directory.path("")))
+    }
+
+    /// Creates a file of zeros: see [`Directory::create`].
+    pub(crate) fn create(&self, name: &str, size: usize) -> Result<OpenFile<D>, StorageError> {
+        let created = self.open_now(name, |directory| directory.create(name, size));
+        created.map_err(io_error("create", self.path(name)))
+    }
+
+    /// Opens a file for reading. An unreadable part is reported as damage.
+    pub(crate) fn open(&self, name: &str) -> Result<OpenFile<D>, StorageError> {
+        self.try_open(name).map_err(|error| match Unreadable::damage(&error) {
+            Some(Unreadable { offset, source }) => {
+                let detail = format!("the disk cannot read it from there on: {source}");
+                StorageError::Damaged { file: self.path(name), offset: *offset, detail }
+            }
+            None => io_error("open", self.path(name))(error),
+        })
+    }
+
+    /// See [`Directory::open`].
+    pub(crate) fn try_open(&self, name: &str) -> io::Result<OpenFile<D>> {
+        self.open_now(name, |directory| directory.open(name))
+    }
+
+    /// Opens a file that is going to be overwritten: see [`Directory::open_unread`].
+    pub(crate) fn open_unread(&self, name: &str) -> Result<OpenFile<D>, StorageError> {
+        let opened = self.open_now(name, |directory| directory.open_unread(name));
+        opened.map_err(io_error("open", self.path(name)))
+    }
+
+    /// Creates or opens a file now, after waiting for any queued change to its name.
+    fn open_now(
+        &self,
+        name: &str,
+        action: impl FnOnce(&mut D) -> io::Result<D::Region>,
+    ) -> io::Result<OpenFile<D>> {
+        let mut queue = self.0.borrow_mut();
+        let in_flight = queue.in_flight.iter().flatten();
+        if in_flight.chain(queue.changes.iter().flat_map(DiskChange::names)).any(|other| other == name) {
+            queue.settle()?;
+        }
+        Ok(OpenFile {
+            region: action(&mut queue.directory)?,
+            name: name.to_owned(),
+            path: queue.directory.path(name),
+            queue: Rc::clone(&self.0),
+            written: Vec::new(),
+            is_sealed: false,
+        })
+    }
+
+    /// Renames a file that is not open.
+    pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
+        self.change(DiskChange::Rename(from.to_owned(), to.to_owned()), "rename", from)
+    }
+
+    /// Removes a file.
+    pub(crate) fn remove(&self, name: &str) -> Result<(), StorageError> {
+        self.change(DiskChange::Remove(name.to_owned()), "remove", name)
+    }
+
+    /// Queues a sync of the directory, which makes the file names durable.
+    pub(crate) fn sync_names(&self) -> Result<(), StorageError> {
+        self.change(DiskChange::SyncNames, "sync the directory", "")
+    }
+
+    fn change(&self, change: DiskChange<D>, action: &str, name: &str) -> Result<(), StorageError> {
+        let changed = self.0.borrow_mut().change(change);
+        changed.map_err(io_error(action, self.path(name)))
+    }
+
+    /// See [`Directory::resize`].
+    pub(crate) fn resize(&self, name: &str, size: usize) -> Result<(), StorageError> {
+        let mut queue = self.0.borrow_mut();
+        // A queued write must not extend the file again afterwards.
+        let resized = queue.settle().and_then(|()| queue.directory.resize(name, size));
+        resized.map_err(io_error("resize", queue.directory.path(name)))
+    }
+
+    /// Syncs the file, gives it its final name, and syncs the name. So the final name never refers to a half-written file.
+    pub(crate) fn publish(&self, file: &mut OpenFile<D>, name: &str) -> Result<(), StorageError> {
+        file.sync()?;
+        self.commit_name(file, name)
+    }
+
+    /// Gives a complete and durable file its final name, and syncs the name.
+    pub(crate) fn commit_name(&self, file: &mut OpenFile<D>, name: &str) -> Result<(), StorageError> {
+        let temporary = std::mem::replace(&mut file.name, name.to_owned());
+        file.path = self.path(name);
+        self.change(DiskChange::Rename(temporary, name.to_owned()), "rename a file to", name)?;
+        self.sync_names()
+    }
+
+    /// See [`Directory::elapsed`].
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.0.borrow().directory.elapsed()
+    }
+
+    /// See [`Directory::space`].
+    pub(crate) fn space(&self) -> Option<DiskSpace> {
+        self.0.borrow().directory.space()
+    }
+
+    /// Starts the helper, which executes all later changes. It calls `wake` after each batch.
+    pub(crate) fn start_helper(&self, wake: Wake) -> Result<(), StorageError> {
+        let mut queue = self.0.borrow_mut();
+        let helper = queue.directory.helper(wake);
+        let path = queue.directory.path("");
+        queue.helper = Some(helper.map_err(io_error("start the disk thread for", path))?);
+        Ok(())
+    }
+
+    /// Whether there are changes for the next [`WriteBehind::begin`].
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.0.borrow().changes.is_empty()
+    }
+
+    /// Passes the queued changes to the helper without waiting. The previous batch must have finished.
+    pub(crate) fn begin(&self) -> Result<(), StorageError> {
+        self.with_queue(Queue::begin)
+    }
+
+    /// Whether the helper is still executing its batch. An error means that a change failed, and no later one was executed.
+    pub(crate) fn is_busy(&self) -> Result<bool, StorageError> {
+        self.with_queue(Queue::is_busy)
+    }
+
+    /// Waits until all queued changes are executed.
+    pub(crate) fn settle(&self) -> Result<(), StorageError> {
+        self.with_queue(Queue::settle)
+    }
+
+    fn with_queue<T>(&self, action: impl FnOnce(&mut Queue<D>) -> io::Result<T>) -> Result<T, StorageError> {
+        let result = action(&mut self.0.borrow_mut());
+        // This runs several times per turn, so the path is built only for an error.
+        result.map_err(|error| io_error("write to the files in", self.path(""))(error))
+    }
+
+    /// Whether, since the last call, an [`OpenFile::check`] has failed or an [`OpenFile::fill`] has found the disk full.
+    pub(crate) fn take_mismatch(&self) -> bool {
+        std::mem::take(&mut self.0.borrow_mut().has_mismatch)
+    }
+}
+
+impl<D: Directory> Clone for WriteBehind<D> {
+    fn clone(&self) -> WriteBehind<D> {
+        WriteBehind(Rc::clone(&self.0))
+    }
+}
+
+impl<D: Directory> fmt::Debug for WriteBehind<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WriteBehind").finish_non_exhaustive()
+    }
+}
+
+impl<D: Directory> fmt::Debug for OpenFile<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OpenFile").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+impl<D: Directory> OpenFile<D> {
+    pub(crate) fn size(&self) -> usize {
+        self.region.size()
+    }
+
+    /// The bytes at `offset`, as they were written last.
+    pub(crate) fn read(&self, offset: usize, len: usize) -> &[u8] {
+        let end = offset + len;
+        let is_in =
+            |(_, start, bytes): &&(u64, usize, Arc<Vec<u8>>)| *start < end && offset < start + bytes.len();
+        match self.written.iter().rev().find(is_in) {
+            Some((_, start, bytes)) => {
+                let is_whole = *start <= offset && end <= start + bytes.len();
+                assert!(is_whole, "a read of queued bytes stays within one write");
+                &bytes[offset - start..end - start]
+            }
+            None => self.region.read(offset, len),
+        }
+    }
+
+    /// See [`Directory::is_salvage`].
+    pub(crate) fn is_salvage(&self) -> bool {
+        self.queue.borrow().directory.is_salvage()
+    }
+
+    /// See [`Region::will_read`].
+    pub(crate) fn will_read(&self, offset: usize, len: usize) {
+        self.region.will_read(offset, len);
+    }
+
+    /// See [`Region::release`].
+    pub(crate) fn release(&self) {
+        self.region.release();
+    }
+
+    /// Writes at `offset`. Durable once the helper has executed a later [`OpenFile::sync`]: see
+    /// [`Writer`](crate::storage::disk::region::Writer).
+    pub(crate) fn write_at(&mut self, offset: usize, bytes: &[u8]) -> Result<(), StorageError> {
+        self.write_owned(offset, bytes.to_vec())
+    }
+
+    /// Like [`OpenFile::write_at`], without a copy.
+    pub(crate) fn write_owned(&mut self, offset: usize, bytes: Vec<u8>) -> Result<(), StorageError> {
+        assert!(!self.is_sealed && offset + bytes.len() <= self.size(), "a write stays in an open file");
+        self.free_written_buffers();
+        let bytes = Arc::new(bytes);
+        self.change("write", |file| DiskChange::Write(file, offset, Arc::clone(&bytes)))?;
+        let queue = self.queue.borrow();
+        if queue.helper.is_some() {
+            self.written.push((queue.next, offset, bytes));
+        } else {
+            // `show` makes the written bytes visible to reads. For a real file it does nothing.
+            D::show(&mut self.region, offset, &bytes);
+        }
+        Ok(())
+    }
+
+    /// Queues a sync. Everything written so far is durable once the helper has executed it.
+    pub(crate) fn sync(&mut self) -> Result<(), StorageError> {
+        self.change("sync", DiskChange::Sync)
+    }
+
+    /// Fills the file with zeros: see [`Writer::fill`](crate::storage::disk::region::Writer::fill).
+    pub(crate) fn fill(&mut self) -> Result<(), StorageError> {
+        let size = self.size();
+        self.change("fill", |file| DiskChange::Fill(file, size))
+    }
+
+    /// Reads synced bytes back from the disk and compares their CRC-32C: see [`WriteBehind::take_mismatch`].
+    pub(crate) fn check(&mut self, offset: usize, len: usize, crc: u32) -> Result<(), StorageError> {
+        self.change("read", |file| DiskChange::Check(file, offset, len, crc))
+    }
+
+    fn change(
+        &self,
+        action: &str,
+        change: impl FnOnce(D::Writer) -> DiskChange<D>,
+    ) -> Result<(), StorageError> {
+        let changed = self.queue.borrow_mut().change(change(D::writer(&self.region)));
+        changed.map_err(io_error(action, &self.path))
+    }
+
+    /// Declares that no write follows. The resources that writing needs are released now if all writes have finished,
+    /// and otherwise by a later call of `free_written_buffers`.
+    pub(crate) fn seal(&mut self) {
+        self.is_sealed = true;
+        self.free_written_buffers();
+    }
+
+    /// Frees the buffers of the writes that the helper has finished.
+    pub(crate) fn free_written_buffers(&mut self) {
+        let done = self.queue.borrow().done();
+        let finished = self.written.partition_point(|(batch, ..)| *batch <= done);
+        for (_, offset, bytes) in self.written.drain(..finished) {
+            D::show(&mut self.region, offset, &bytes);
+        }
+        if self.is_sealed && self.written.is_empty() {
+            self.region.seal();
+        }
+    }
+
+    /// The error for a file that has the header of another file. `what` describes that other file, and `names` is the
+    /// pattern of such file names, for example `seg-*.log`.
+    ///
+    /// `is_there`: the other file exists under its own name, so the disk has written a block to the wrong file.
+    /// Otherwise this file was renamed.
+    pub(crate) fn misplaced(&self, what: &str, is_there: bool, names: &str) -> StorageError {
+        if is_there {
+            let detail = format!("it has the header of {what}: the disk wrote that block to the wrong file");
+            return self.damaged(0, detail);
+        }
+        StorageError::Refused(format!(
+            "{} is the {what}, under a wrong name: give each {names} its original name",
+            self.path
+        ))
+    }
+
+    /// The error for damage at `offset`.
+    pub(crate) fn damaged(&self, offset: usize, detail: impl Into<String>) -> StorageError {
+        damaged(&self.path, offset, detail)
+    }
+}

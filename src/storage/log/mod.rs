@@ -1,0 +1,322 @@
+//! The log: its segments in order, and how a new segment is started.
+//!
+//! In memory there is one `u32` per entry and one pair per run of equal terms; the entries themselves are read from
+//! the segments' memory maps.
+
+pub(crate) mod record;
+pub(crate) mod segment;
+pub(crate) mod spare;
+pub(crate) mod term_index;
+
+use crate::raft::entry::Entry;
+use crate::raft::storage::{Purpose, SnapshotMeta, StorageError};
+use crate::raft::types::{EntryId, Incarnation, Index, NodeId, Term};
+use crate::storage::disk::directory::Directory;
+use crate::storage::hard_state::DurableMark;
+use crate::storage::log::record::{Probe, Salt, record_bytes};
+use crate::storage::log::segment::{Segment, SegmentHeader, segment_name};
+use crate::storage::log::spare::{NewFile, SpareFiles};
+use crate::storage::log::term_index::TermIndex;
+use crate::storage::recovery::RecoveredLog;
+use crate::util::rng::Rng;
+
+/// The settings for creating segments.
+#[derive(Debug)]
+pub(crate) struct SegmentMaker {
+    /// The node ID in the header of each segment.
+    pub(crate) owner: NodeId,
+    pub(crate) incarnation: Incarnation,
+    /// Size of a usual segment.
+    pub(crate) segment_bytes: usize,
+    /// Bytes of entries that stay in the log although the newest snapshot covers them.
+    pub(crate) log_margin_bytes: u64,
+    /// For the salts.
+    pub(crate) rng: Rng,
+}
+
+/// Where a new segment begins.
+#[derive(Clone, Copy, Debug)]
+struct SegmentStart {
+    seq: u64,
+    /// The entry before its first one.
+    last: EntryId,
+    chain_crc: u32,
+    /// Entries from this index on are invalid in all older segments.
+    valid_from: Index,
+}
+
+/// The entries on disk.
+///
+/// Invariants: `segments` is never empty, and the last one takes the appends. Only the last may be without records.
+/// Base indexes increase. Every segment but the last is durable to its last record.
+#[derive(Debug)]
+pub(crate) struct Log<D: Directory> {
+    pub(crate) maker: SegmentMaker,
+    /// Oldest first. The last one takes the appends.
+    pub(crate) segments: Vec<Segment<D>>,
+    /// The terms and configuration entries of `segments`.
+    term_index: TermIndex,
+    /// Everything up to here survives a crash, once the helper has executed the queued changes.
+    durable_index: Index,
+    pub(crate) spare: SpareFiles<D>,
+}
+
+impl SegmentMaker {
+    /// Turns a spare file with space for an entry of `entry_bytes` into a segment, durably.
+    fn make<D: Directory>(
+        &mut self,
+        spare: &mut SpareFiles<D>,
+        start: SegmentStart,
+        entry_bytes: usize,
+    ) -> Result<Segment<D>, StorageError> {
+        let NewFile { mut file, stale_end } = spare.take(entry_bytes)?;
+        let size = |bytes: usize| u32::try_from(bytes).expect("entries are far smaller than 4 GiB");
+        let header = SegmentHeader {
+            seq: start.seq,
+            incarnation: self.incarnation,
+            base_index: start.last.index.next(),
+            base_term: start.last.term,
+            valid_from: start.valid_from,
+            salt: Salt::new(start.seq, self.rng.next_u64()),
+            chain_crc: start.chain_crc,
+            size: size(file.size()),
+            stale_end: size(stale_end),
+        };
+        file.write_at(0, &header.encode(self.owner))?;
+        spare.directory.publish(&mut file, &segment_name(start.seq))?;
+        Ok(Segment::new(header, file))
+    }
+
+    /// Creates the first segment of an empty log, with the number `seq`.
+    pub(crate) fn make_first<D: Directory>(
+        &mut self,
+        spare: &mut SpareFiles<D>,
+        seq: u64,
+    ) -> Result<Segment<D>, StorageError> {
+        let start = SegmentStart { seq, last: EntryId::default(), chain_crc: 0, valid_from: Index(1) };
+        self.make(spare, start, 0)
+    }
+}
+
+impl<D: Directory> Log<D> {
+    /// Builds the log from the recovered segments, which are all durable, and the spare files.
+    pub(crate) fn new(maker: SegmentMaker, recovered: RecoveredLog<D>, spare: SpareFiles<D>) -> Log<D> {
+        let RecoveredLog { segments, term_index } = recovered;
+        let mut log = Log { maker, segments, term_index, durable_index: Index(0), spare };
+        log.durable_index = log.last_index();
+        log
+    }
+
+    /// The entry before the first one.
+    pub(crate) fn start(&self) -> EntryId {
+        let first = self.segments[0].header;
+        EntryId::new(first.base_term, first.base_index.prev())
+    }
+
+    pub(crate) fn last_index(&self) -> Index {
+        self.active().next_index().prev()
+    }
+
+    /// Disk space of the entries after `covered`, in bytes.
+    pub(crate) fn bytes_after(&self, covered: Index) -> u64 {
+        let sealed = self.segments.iter().rev().skip(1);
+        let sealed = sealed.take_while(|segment| segment.next_index() > covered.next());
+        let sealed = sealed.map(|segment| segment.bytes_after(covered, true) as u64);
+        sealed.sum::<u64>() + self.active().bytes_after(covered, false) as u64
+    }
+
+    /// Whether the log has this entry, or begins directly after it.
+    pub(crate) fn has(&self, id: EntryId) -> bool {
+        self.term(id.index) == Some(id.term)
+    }
+
+    /// How far the log is durable, and in which segment.
+    pub(crate) fn durable_mark(&self) -> DurableMark {
+        DurableMark { segment_seq: self.active().header.seq, index: self.durable_index }
+    }
+
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.durable_index < self.last_index()
+    }
+
+    /// The term at `index`. `None` outside the range from [`Log::start`] to the last entry.
+    pub(crate) fn term(&self, index: Index) -> Option<Term> {
+        let start = self.start();
+        if index == start.index {
+            return Some(start.term);
+        }
+        if index < start.index || index > self.last_index() {
+            return None;
+        }
+        self.term_index.term(index)
+    }
+
+    /// The index of the last configuration entry at or before `up_to`.
+    pub(crate) fn configuration_index(&self, up_to: Index) -> Option<Index> {
+        self.term_index.configurations.iter().rev().copied().find(|index| *index <= up_to)
+    }
+
+    /// Reads an entry and checks it.
+    pub(crate) fn entry(&self, index: Index) -> Result<Entry<'_>, StorageError> {
+        let segment = self.segment_of(index);
+        let expected = self.term(index).map(|term| EntryId::new(term, index));
+        let detail = match Entry::decode(segment.entry_bytes(index)) {
+            Ok(entry) if Some(entry.id()) == expected => return Ok(entry),
+            Ok(entry) => format!("entry {index} was expected there, not {}", entry.id()),
+            Err(error) => format!("entry {index} cannot be read: {error}"),
+        };
+        Err(segment.file.damaged(segment.offset(index), detail))
+    }
+
+    fn active(&self) -> &Segment<D> {
+        self.segments.last().expect("a log has at least one segment")
+    }
+
+    fn active_mut(&mut self) -> &mut Segment<D> {
+        self.segments.last_mut().expect("a log has at least one segment")
+    }
+
+    /// The segment that holds `index`.
+    fn segment_of(&self, index: Index) -> &Segment<D> {
+        let after = self.segments.partition_point(|segment| segment.header.base_index <= index);
+        let segment = after.checked_sub(1).map(|position| &self.segments[position]);
+        let holds = index <= self.last_index();
+        segment.filter(|_| holds).unwrap_or_else(|| panic!("entry {index} is not in the log"))
+    }
+
+    /// Adds an entry after the last one.
+    pub(crate) fn append(&mut self, entry: Entry<'_>) -> Result<(), StorageError> {
+        assert_eq!(entry.index(), self.last_index().next(), "appends leave no gap");
+        let last_term = self.term(self.last_index()).expect("the last term is known");
+        assert!(entry.term() >= last_term, "terms never go back: {} after term {last_term}", entry.id());
+        if record_bytes(entry.bytes().len()) > self.active().free_bytes() {
+            let last = EntryId::new(last_term, self.last_index());
+            self.begin_segment(last, self.active().last_crc, entry.bytes().len())?;
+        }
+        let synced_upto = self.durable_index;
+        self.active_mut().push(entry, synced_upto);
+        self.term_index.push(entry.id(), entry.kind());
+        if self.active().has_much_unwritten() { self.active_mut().write() } else { Ok(()) }
+    }
+
+    /// Queues one write and one sync for everything appended. The entries are durable once the helper has executed
+    /// them.
+    pub(crate) fn sync(&mut self) -> Result<(), StorageError> {
+        if self.is_dirty() {
+            let active = self.active_mut();
+            active.write()?;
+            active.file.sync()?;
+            self.durable_index = self.last_index();
+        }
+        Ok(())
+    }
+
+    /// Frees the buffers of writes that the helper has finished. The newest segments may still have pending writes.
+    pub(crate) fn free_written_buffers(&mut self) {
+        self.segments.iter_mut().for_each(|segment| segment.file.free_written_buffers());
+    }
+
+    /// Removes every entry after `last_kept`, durably. Nothing is overwritten: a new segment invalidates them. So after
+    /// a crash either all of them exist or none, and no earlier entry is touched.
+    pub(crate) fn truncate_suffix(&mut self, last_kept: Index) -> Result<(), StorageError> {
+        assert!(last_kept >= self.start().index, "what is removed was in the log");
+        if last_kept >= self.last_index() {
+            return Ok(());
+        }
+        // The new segment's header stores the checksum of the last kept record. That record must be intact, so it is
+        // written to the file first, then read and checked.
+        self.sync()?;
+        let chain_crc = self.chain_crc(last_kept)?;
+        let last_term = self.term(last_kept).expect("kept entries have a term");
+        self.begin_segment(EntryId::new(last_term, last_kept), chain_crc, 0)?;
+        self.term_index.truncate(last_kept);
+        self.durable_index = last_kept;
+        Ok(())
+    }
+
+    /// The checksum of the record of `last_kept`, which may be the entry before the first one in the log.
+    fn chain_crc(&self, last_kept: Index) -> Result<u32, StorageError> {
+        if last_kept == self.start().index {
+            return Ok(self.segments[0].header.chain_crc);
+        }
+        let segment = self.segment_of(last_kept);
+        match segment.record(last_kept) {
+            Probe::Valid(record) if record.entry.index() == last_kept => Ok(record.crc),
+            _ => {
+                let detail = format!("the record of entry {last_kept} cannot be read");
+                Err(segment.file.damaged(segment.offset(last_kept), detail))
+            }
+        }
+    }
+
+    /// Starts a segment after `last`, large enough for an entry of `entry_bytes`. All older entries are made durable
+    /// first; those after `last` are then forgotten.
+    fn begin_segment(
+        &mut self,
+        last: EntryId,
+        chain_crc: u32,
+        entry_bytes: usize,
+    ) -> Result<(), StorageError> {
+        self.sync()?;
+        let seq = self.active().header.seq + 1;
+        let start = SegmentStart { seq, last, chain_crc, valid_from: last.index.next() };
+        let segment = self.maker.make(&mut self.spare, start, entry_bytes)?;
+        for older in &mut self.segments {
+            older.forget_after(last.index);
+        }
+        self.active_mut().seal();
+        // Release the mapped pages of the sealed segment. Do it again for the one before, which may have been read
+        // since it was sealed.
+        self.segments.iter().rev().take(2).for_each(|segment| segment.file.release());
+        while let Some(empty) = self.segments.pop_if(|segment| segment.is_empty()) {
+            // Not synced: if the file reappears after a crash, the new segment invalidates it.
+            self.spare.directory.remove(&empty.file.name)?;
+        }
+        self.segments.push(segment);
+        Ok(())
+    }
+
+    /// Compacts the log to the newest snapshot. If the log lacks the snapshot's last entry, a new log replaces it. The
+    /// files of the dropped segments go to [`SpareFiles::retire`].
+    pub(crate) fn compact_to(&mut self, snapshot: SnapshotMeta, has_last: bool) -> Result<(), StorageError> {
+        let old =
+            if has_last { self.remove_covered(snapshot.last.index) } else { self.start_over(snapshot.last)? };
+        self.spare.retire(old, snapshot.bytes)
+    }
+
+    /// Starts a new log after `last`, durably, and returns the old segments. They are invalid as soon as the new
+    /// segment has its name, so they need not be durable, and none of them can come back.
+    fn start_over(&mut self, last: EntryId) -> Result<Vec<Segment<D>>, StorageError> {
+        let seq = self.active().header.seq + 1;
+        let start = SegmentStart { seq, last, chain_crc: 0, valid_from: Index(0) };
+        let segment = self.maker.make(&mut self.spare, start, 0)?;
+        self.term_index = TermIndex::default();
+        self.durable_index = last.index;
+        Ok(std::mem::replace(&mut self.segments, vec![segment]))
+    }
+
+    /// Removes and returns the segments that hold only entries up to `covered`, except for the margin.
+    fn remove_covered(&mut self, covered: Index) -> Vec<Segment<D>> {
+        let mut first_kept = self.segments.len() - 1;
+        let mut margin = self.active().bytes_up_to(covered) as u64;
+        while let Some(before) = first_kept.checked_sub(1) {
+            let segment = &self.segments[before];
+            let is_covered = segment.next_index() <= covered.next();
+            if is_covered && margin >= self.maker.log_margin_bytes {
+                break;
+            }
+            // A covered file counts with its unused space: repeated truncation leaves many files that are almost empty.
+            margin += if is_covered { segment.file.size() } else { segment.bytes_up_to(covered) } as u64;
+            first_kept = before;
+        }
+        let first = self.segments[first_kept].header.base_index;
+        self.term_index.forget_before(first);
+        self.segments.drain(..first_kept).collect()
+    }
+
+    /// See [`SpareFiles::reserve`].
+    pub(crate) fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<bool, StorageError> {
+        let free_bytes = self.active().free_bytes();
+        self.spare.reserve(free_bytes, bytes, purpose)
+    }
+}

@@ -1,0 +1,367 @@
+//! Preallocated files for future segments. With them a full segment has its successor immediately, and a full disk is
+//! detected before anything is promised.
+//!
+//! At least one file of the usual size is always ready, if the disk has space. The last one is the reserve: an entry
+//! that grows the data is refused if no spare file would be left after it. So there is always space for entries that
+//! shrink the data, for those of a new leader, and for truncating the log.
+//!
+//! Creating a file only allocates its space; a helper then fills it with zeros. The first write to an allocated but
+//! unwritten block makes the file system update its metadata, which doubles the time of a sync. An unfilled file still
+//! works.
+//!
+//! Segments that leave the log become spare files, as many as the log is likely to need until the next snapshot. They
+//! are not filled, which would double the bytes that the log writes: their blocks are written already, and their old
+//! content never passes as valid (see [`segment`](crate::storage::log::segment)). The oldest segment leaves first, so a
+//! crash leaves the end of the old log before the new one. Recovery then finds a log that begins earlier, or files that
+//! the new log has invalidated.
+
+use std::collections::VecDeque;
+
+use crate::limits::{
+    APPEND_ENTRIES_BYTES_MAX, RESERVE_TRIES_APART, REUSED_SEGMENTS_MIN, SNAPSHOT_DATA_BYTES_PER_LOG_BYTE,
+};
+use crate::raft::entry::ENTRY_HEADER_BYTES;
+use crate::raft::storage::{Purpose, StorageError};
+use crate::storage::disk::directory::Directory;
+use crate::storage::disk::write_behind::{OpenFile, WriteBehind};
+use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name, segment_size_for};
+
+const NAME_PREFIX: &str = "spare-";
+const NAME_SUFFIX: &str = ".tmp";
+/// A full disk counts as having space again once this many spare files exist.
+const FILES_WHEN_NOT_FULL: usize = 2;
+
+fn spare_name(number: u64) -> String {
+    format!("{NAME_PREFIX}{number}{NAME_SUFFIX}")
+}
+
+/// The number in the name of a spare file. `None` for other files, including those whose names only resemble one.
+pub(crate) fn parse_spare_name(name: &str) -> Option<u64> {
+    let number = name.strip_prefix(NAME_PREFIX)?.strip_suffix(NAME_SUFFIX)?.parse().ok()?;
+    (spare_name(number) == name).then_some(number)
+}
+
+/// The spare files: those of the usual size, and at most one larger file for a large entry.
+#[derive(Debug)]
+pub(crate) struct SpareFiles<D: Directory> {
+    pub(crate) directory: WriteBehind<D>,
+    /// The same directory with its own helper, for work that must not delay the log.
+    pub(crate) background: WriteBehind<D>,
+    /// Size of a usual segment in bytes.
+    usual: usize,
+    /// The files of the usual size, in the order in which they will be used.
+    files: VecDeque<SpareFile>,
+    /// The maximum number of old segments to keep in `files`.
+    files_max: usize,
+    /// The number in the name of the next file.
+    next: u64,
+    /// The name and size of the larger file, if there is one.
+    large: Option<(String, usize)>,
+    /// Set while the disk is believed to be full.
+    no_space: Option<NoSpace>,
+}
+
+#[derive(Debug)]
+struct SpareFile {
+    name: String,
+    stage: SpareStage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum SpareStage {
+    /// The file reads as zeros, but its blocks were never written.
+    Allocated,
+    /// A helper is writing zeros.
+    Filling,
+    /// Zeros were written to all of it.
+    Filled,
+    /// It holds bytes from a previous use.
+    Used,
+}
+
+/// A file that becomes a segment.
+#[derive(Debug)]
+pub(crate) struct NewFile<D: Directory> {
+    pub(crate) file: OpenFile<D>,
+    /// Up to this offset the file may hold bytes from a previous use. The rest reads as zeros.
+    pub(crate) stale_end: usize,
+}
+
+/// An allocation that failed because the disk was full.
+#[derive(Clone, Copy, Debug)]
+struct NoSpace {
+    /// The smallest file size that failed, in bytes.
+    size: usize,
+    /// How many calls since then were refused without a new attempt.
+    calls: u32,
+}
+
+impl<D: Directory> SpareFiles<D> {
+    /// Starts without any files.
+    pub(crate) fn none(directory: &WriteBehind<D>, usual: usize) -> SpareFiles<D> {
+        SpareFiles {
+            directory: directory.clone(),
+            background: directory.with_own_helper(),
+            usual,
+            files: VecDeque::new(),
+            files_max: REUSED_SEGMENTS_MIN,
+            next: 1,
+            large: None,
+            no_space: None,
+        }
+    }
+
+    /// Whether this is the name of a spare file.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.files.iter().any(|file| file.name == name)
+    }
+
+    /// Whether the disk had no space for a usual segment at the last attempt.
+    pub(crate) fn is_full(&self) -> bool {
+        self.no_space.is_some_and(|no_space| no_space.size <= self.usual)
+    }
+
+    fn next_name(&mut self) -> String {
+        self.next += 1;
+        spare_name(self.next - 1)
+    }
+
+    /// Adopts a file from the last process. Its name is durable.
+    pub(crate) fn keep(&mut self, number: u64) {
+        self.next = self.next.max(number + 1);
+        self.files.push_back(SpareFile { name: spare_name(number), stage: SpareStage::Used });
+    }
+
+    /// Takes the files of segments that a snapshot of `snapshot_bytes` has replaced, oldest first, and removes those
+    /// that are not needed. The next snapshot is due when the log has grown to a fraction of that size, and the log
+    /// keeps growing while it is written. That determines how many files to keep.
+    pub(crate) fn retire(&mut self, old: Vec<Segment<D>>, snapshot_bytes: u64) -> Result<(), StorageError> {
+        let log_bytes = snapshot_bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE;
+        let segments = usize::try_from(log_bytes.div_ceil(self.usual as u64)).unwrap_or(usize::MAX);
+        self.files_max = segments.saturating_add(1).max(REUSED_SEGMENTS_MIN);
+        if old.is_empty() && self.files.len() <= self.files_max {
+            return Ok(());
+        }
+        for segment in old {
+            let name = segment_name(segment.header.seq);
+            if segment.file.size() == self.usual && self.files.len() < self.files_max {
+                let new_name = self.next_name();
+                self.directory.rename(&name, &new_name)?;
+                self.files.push_back(SpareFile { name: new_name, stage: SpareStage::Used });
+            } else {
+                self.directory.remove(&name)?;
+            }
+        }
+        self.shorten(self.files_max)?;
+        // After a crash, a reused file must not reappear with its old name and new content.
+        self.directory.sync_names()?;
+        // A full disk may have space now.
+        self.try_again();
+        if self.files.len() >= FILES_WHEN_NOT_FULL {
+            self.no_space = self.no_space.filter(|no_space| no_space.size > self.usual);
+        }
+        Ok(())
+    }
+
+    /// Removes files until at most `left` remain. Returns whether any was removed.
+    pub(crate) fn shorten(&mut self, left: usize) -> Result<bool, StorageError> {
+        let had_more = self.files.len() > left;
+        while self.files.len() > left
+            && let Some(file) = self.files.pop_back()
+        {
+            self.directory.remove(&file.name)?;
+        }
+        Ok(had_more)
+    }
+
+    /// Ensures that entries of `bytes` in total can be appended when the active segment has `free_bytes` bytes left. With 0
+    /// `bytes`, ensures that a segment can be started. For growth, one spare file must be left afterwards.
+    ///
+    /// # Errors
+    /// When the disk fails. A full disk is not an error.
+    pub(crate) fn reserve(
+        &mut self,
+        free_bytes: usize,
+        bytes: usize,
+        purpose: Purpose,
+    ) -> Result<bool, StorageError> {
+        let needed = if bytes == 0 { 0 } else { records_bytes_most(bytes) };
+        let fits = bytes > 0 && needed <= free_bytes;
+        let is_large = !fits && needed > self.usual - SEGMENT_HEADER_BYTES;
+        let is_growth = purpose == Purpose::Growth;
+        if is_growth && self.is_full() && !self.has_files(FILES_WHEN_NOT_FULL)? {
+            return Ok(false);
+        }
+        let files = usize::from(is_growth) + usize::from(!fits && !is_large);
+        Ok(self.has_files(files)? && (!is_large || self.has_large(needed)?))
+    }
+
+    /// Creates usual files until there are `count`. Returns `false` if the disk is full.
+    fn has_files(&mut self, count: usize) -> Result<bool, StorageError> {
+        while self.files.len() < count {
+            let name = self.next_name();
+            if !self.try_to_create(&name, self.usual)? {
+                return Ok(false);
+            }
+            self.files.push_back(SpareFile { name, stage: SpareStage::Allocated });
+        }
+        Ok(true)
+    }
+
+    /// Creates a file for `needed` bytes of records, unless one exists. Returns `false` if the disk is full.
+    fn has_large(&mut self, needed: usize) -> Result<bool, StorageError> {
+        let size = (SEGMENT_HEADER_BYTES + needed).next_multiple_of(SEGMENT_HEADER_BYTES);
+        if self.large.as_ref().is_some_and(|(_, large)| *large >= size) {
+            return Ok(true);
+        }
+        let name = self.next_name();
+        // The existing file may be all that a full disk has, so it is kept until the larger one exists.
+        if !self.try_to_create(&name, size)? {
+            return Ok(false);
+        }
+        self.remove_large()?;
+        self.large = Some((name, size));
+        Ok(true)
+    }
+
+    fn remove_large(&mut self) -> Result<(), StorageError> {
+        self.large.take().map_or(Ok(()), |(name, _)| self.directory.remove(&name))
+    }
+
+    /// Creates a file. Returns `false` if the disk is full, or was recently.
+    fn try_to_create(&mut self, name: &str, size: usize) -> Result<bool, StorageError> {
+        if let Some(no_space) = self.no_space.as_mut().filter(|no_space| size >= no_space.size) {
+            no_space.calls += 1;
+            if no_space.calls < RESERVE_TRIES_APART {
+                return Ok(false);
+            }
+            no_space.calls = 0;
+        }
+        match self.directory.create(name, size) {
+            Ok(_) => {
+                self.no_space = self.no_space.filter(|no_space| no_space.size > size);
+                Ok(true)
+            }
+            Err(error) if error.is_disk_full() => {
+                let size = self.no_space.map_or(size, |no_space| no_space.size.min(size));
+                self.no_space = Some(NoSpace { size, calls: 0 });
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Ends the backoff after a full disk: the next call that needs a file tries to create it.
+    pub(crate) fn try_again(&mut self) {
+        if let Some(no_space) = &mut self.no_space {
+            no_space.calls = RESERVE_TRIES_APART;
+        }
+    }
+
+    /// Periodic work: removes an unused large file, and creates the spare file if it is missing. On a full disk it
+    /// tries to create a second one, to see whether there is space again.
+    ///
+    /// # Errors
+    /// When the disk fails. A full disk is not an error.
+    pub(crate) fn maintain(&mut self) -> Result<(), StorageError> {
+        self.remove_large()?;
+        self.no_space = self.no_space.filter(|no_space| no_space.size <= self.usual);
+        self.try_again();
+        let files = if self.is_full() { FILES_WHEN_NOT_FULL } else { 1 };
+        self.has_files(files).map(drop)
+    }
+
+    /// Handles the end of the helper's batch. Returns whether that batch filled a file. `has_space` is false if filling
+    /// failed: the file system does not reserve the space that it allocates, and is full.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub(crate) fn on_filled(&mut self, has_space: bool) -> Result<bool, StorageError> {
+        let Some(position) = self.files.iter().position(|file| file.stage == SpareStage::Filling) else {
+            return Ok(false);
+        };
+        self.files[position].stage = SpareStage::Filled;
+        if !has_space && let Some(file) = self.files.remove(position) {
+            self.background.remove(&file.name)?;
+            self.no_space = Some(NoSpace { size: self.usual, calls: 0 });
+        }
+        Ok(true)
+    }
+
+    /// Gives the idle background helper the next file to fill. Creates a spare file first if there is none.
+    ///
+    /// # Errors
+    /// When the disk fails. A full disk is not an error.
+    pub(crate) fn advance_fill(&mut self) -> Result<(), StorageError> {
+        if !self.is_full() {
+            self.has_files(1)?;
+        }
+        let Some(file) = self.files.iter_mut().find(|file| file.stage == SpareStage::Allocated) else {
+            return Ok(());
+        };
+        let mut open = self.background.open_unread(&file.name)?;
+        open.fill()?;
+        open.sync()?;
+        file.stage = SpareStage::Filling;
+        self.background.begin()
+    }
+
+    /// Takes a file, under its temporary name, for a segment that can hold an entry of `entry_bytes`. Creates one if
+    /// there is none.
+    ///
+    /// # Errors
+    /// When the disk fails or is full.
+    pub(crate) fn take(&mut self, entry_bytes: usize) -> Result<NewFile<D>, StorageError> {
+        let size = segment_size_for(entry_bytes, self.usual);
+        // The large file was created for the coming entries, so all of them fit.
+        if let Some((name, _)) = self.large.take_if(|(_, large)| *large >= size) {
+            return Ok(NewFile { file: self.directory.open_unread(&name)?, stale_end: 0 });
+        }
+        if size == self.usual && !self.files.is_empty() {
+            // Creating another file is faster than waiting for the helper, unless the disk is full.
+            if self.files.iter().all(|file| file.stage == SpareStage::Filling) {
+                self.has_files(self.files.len() + 1)?;
+            }
+            let ready = self.files.iter().position(|file| file.stage != SpareStage::Filling);
+            let SpareFile { name, stage } = self.files.remove(ready.unwrap_or(0)).expect("there is one");
+            if stage == SpareStage::Filling {
+                self.background.settle()?;
+            }
+            let stale_end = if stage == SpareStage::Used { size } else { 0 };
+            return Ok(NewFile { file: self.directory.open_unread(&name)?, stale_end });
+        }
+        let name = self.next_name();
+        Ok(NewFile { file: self.directory.create(&name, size)?, stale_end: 0 })
+    }
+}
+
+/// An upper bound for the size of the records of entries with `bytes` in total. Small entries come in batches, and none
+/// is smaller than its header. A total above the limit for a batch is a single entry.
+fn records_bytes_most(bytes: usize) -> usize {
+    bytes + bytes.min(APPEND_ENTRIES_BYTES_MAX) + 2 * ENTRY_HEADER_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::log::record::record_bytes;
+
+    /// The reserved space holds the records, however the bytes are divided among entries.
+    #[test]
+    fn the_reserved_space_is_enough() {
+        for entries in [1, 2, 3, 100, 10_000] {
+            for entry in (ENTRY_HEADER_BYTES..ENTRY_HEADER_BYTES + 40).chain([1000, 100_000, 20 << 20]) {
+                if entries == 1 || entries * entry <= APPEND_ENTRIES_BYTES_MAX {
+                    assert!(
+                        entries * record_bytes(entry) <= records_bytes_most(entries * entry),
+                        "{entries} of {entry}"
+                    );
+                }
+            }
+        }
+        // For a single entry, the size of the payload without the header is enough.
+        for payload in [1, 15, 16, 17, 100, 1 << 20] {
+            assert!(record_bytes(ENTRY_HEADER_BYTES + payload) <= records_bytes_most(payload), "{payload}");
+        }
+    }
+}

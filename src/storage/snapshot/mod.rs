@@ -1,0 +1,5 @@
+//! Snapshot files: their format, the draft of the next one, and which one is the newest.
+
+pub(crate) mod draft;
+pub(crate) mod format;
+pub(crate) mod snapshots;

@@ -1,0 +1,247 @@
+//! A node's snapshot files: the newest complete snapshot, the draft of the next, and the file reserved for the next draft.
+//!
+//! When a snapshot is replaced, its file gets a temporary name and becomes the reserve. So there is space for a
+//! snapshot even on a full disk, and the file system need not free and allocate it. The reserve is extended when the
+//! data has grown, and removed when the data has shrunk a lot. There are at most two snapshot files, each about the
+//! size of the data.
+//!
+//! The exception is a draft that failed verification. Its file is kept until the next draft has a file, so that the bad
+//! blocks are not allocated again.
+
+use std::io::ErrorKind;
+
+use crate::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_SLACK_BYTES};
+use crate::raft::storage::{SnapshotMeta, SnapshotProgress, StorageError};
+use crate::raft::types::{EntryId, NodeId};
+use crate::storage::disk::directory::Directory;
+use crate::storage::disk::write_behind::WriteBehind;
+use crate::storage::snapshot::draft::{Draft, DraftStage};
+use crate::storage::snapshot::format::{SnapshotFile, snapshot_file_bytes, snapshot_name};
+
+/// The names for the draft or the reserve. The second is needed only while a corrupt draft keeps the first.
+pub(crate) const SNAPSHOT_TEMPORARIES: [&str; 2] = ["snapshot.tmp", "snapshot-2.tmp"];
+
+/// The snapshot files. The background helper executes all changes to them.
+#[derive(Debug)]
+pub(crate) struct Snapshots<D: Directory> {
+    background: WriteBehind<D>,
+    newest: Option<SnapshotFile<D>>,
+    pub(crate) draft: Option<Draft<D>>,
+    reserve: Option<Reserve>,
+    /// The current draft has failed verification.
+    pub(crate) is_corrupt: bool,
+    /// The file of an earlier draft that failed verification.
+    corrupt_file: Option<String>,
+}
+
+/// The closed file that the next draft will use.
+#[derive(Debug)]
+struct Reserve {
+    name: String,
+    size: usize,
+}
+
+/// The file size for a content of `bytes`, with some slack, so that the file can be reused when the data grows a little.
+fn size_with_slack(bytes: u64) -> usize {
+    let needed = snapshot_file_bytes(bytes);
+    needed + needed / 16
+}
+
+/// Whether a file of `size` is a waste of space for a content of `bytes`.
+fn is_oversized(size: usize, bytes: u64) -> bool {
+    size > size_with_slack(bytes) + SNAPSHOT_SLACK_BYTES
+}
+
+impl<D: Directory> Snapshots<D> {
+    /// Starts with the snapshot that recovery found.
+    pub(crate) fn new(background: WriteBehind<D>, newest: Option<SnapshotFile<D>>) -> Snapshots<D> {
+        Snapshots { background, newest, draft: None, reserve: None, is_corrupt: false, corrupt_file: None }
+    }
+
+    /// Adopts a file from the last process as the reserve, or removes it.
+    pub(crate) fn keep(&mut self, name: &str) -> Result<(), StorageError> {
+        match self.background.open_unread(name) {
+            Err(error) if is_no_space(&error) => self.background.remove(name),
+            file => {
+                let size = file?.size();
+                self.keep_closed(Reserve { name: name.to_owned(), size })
+            }
+        }
+    }
+
+    fn keep_closed(&mut self, file: Reserve) -> Result<(), StorageError> {
+        let bytes = self.meta().map_or(0, |meta| meta.bytes);
+        if bytes == 0 || self.reserve.is_some() || is_oversized(file.size, bytes) {
+            return self.background.remove(&file.name);
+        }
+        self.reserve = Some(file);
+        Ok(())
+    }
+
+    pub(crate) fn meta(&self) -> Option<SnapshotMeta> {
+        self.newest.as_ref().map(|newest| newest.meta)
+    }
+
+    /// Hints that the cached parts of the newest snapshot are not needed soon.
+    pub(crate) fn release(&self) {
+        self.newest.iter().for_each(|newest| newest.file.release());
+    }
+
+    /// The last entry that the newest snapshot covers, `0@0` without one.
+    pub(crate) fn last(&self) -> EntryId {
+        self.meta().map_or(EntryId::default(), |meta| meta.last)
+    }
+
+    /// Reads and verifies a part of the newest snapshot.
+    ///
+    /// # Panics
+    /// When there is no such part.
+    pub(crate) fn read(&self, offset: u64, len: usize) -> Result<&[u8], StorageError> {
+        self.newest.as_ref().expect("only a node with a snapshot is asked for it").read(offset, len)
+    }
+
+    /// Begins a draft. Returns `false` if there is no space; the reserve is then kept for a smaller snapshot.
+    pub(crate) fn begin(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
+        assert!(
+            bytes > 0 && last.index > self.last().index,
+            "a snapshot is not empty, and newer than the last"
+        );
+        self.is_corrupt = false;
+        self.release_draft(bytes)?;
+        if bytes > SNAPSHOT_BYTES_MAX {
+            return Ok(false);
+        }
+        if !self.reserve_file(size_with_slack(bytes))? && !self.reserve_file(snapshot_file_bytes(bytes))? {
+            return Ok(false);
+        }
+        self.remove_corrupt()?;
+        let reserve = self.reserve.as_ref().expect("a file was just reserved");
+        // Mapping can still fail for lack of space: the file was not mapped when it was extended.
+        let file = match self.background.open_unread(&reserve.name) {
+            Err(error) if is_no_space(&error) => return Ok(false),
+            file => file?,
+        };
+        (self.draft, self.reserve) = (Some(Draft::new(file, last, bytes)), None);
+        Ok(true)
+    }
+
+    /// Drops the current draft and makes its file the reserve. Removes the reserve if it is far too large for `bytes`,
+    /// and returns whether it did.
+    pub(crate) fn release_draft(&mut self, bytes: u64) -> Result<bool, StorageError> {
+        if let Some(draft) = self.draft.take() {
+            self.reserve = Some(Reserve { size: draft.file.size(), name: draft.file.name });
+        }
+        // The caller may pass more than any snapshot can have, which matters where the address space is small.
+        let bytes = bytes.min(SNAPSHOT_BYTES_MAX);
+        let Some(oversized) = self.reserve.take_if(|reserve| is_oversized(reserve.size, bytes)) else {
+            return Ok(false);
+        };
+        self.background.remove(&oversized.name)?;
+        Ok(true)
+    }
+
+    /// A temporary name that is not in use.
+    fn free_name(&self) -> String {
+        let is_free = |name: &&&str| self.corrupt_file.as_deref() != Some(**name);
+        (*SNAPSHOT_TEMPORARIES.iter().find(is_free).expect("one of two is free")).to_owned()
+    }
+
+    /// Creates or extends the reserve to at least `size`. Returns `false` if there is no space.
+    fn reserve_file(&mut self, size: usize) -> Result<bool, StorageError> {
+        let (name, made) = match &self.reserve {
+            Some(reserve) if reserve.size >= size => return Ok(true),
+            Some(Reserve { name, .. }) => (name.clone(), self.background.resize(name, size)),
+            None => {
+                let name = self.free_name();
+                let made = self.background.create(&name, size).map(drop);
+                (name, made)
+            }
+        };
+        match made {
+            Err(error) if is_no_space(&error) => return Ok(false),
+            result => result?,
+        }
+        self.reserve = Some(Reserve { name, size });
+        Ok(true)
+    }
+
+    /// Removes the file of a corrupt draft to free its space. Returns whether there was one.
+    pub(crate) fn remove_corrupt(&mut self) -> Result<bool, StorageError> {
+        let Some(name) = self.corrupt_file.take() else { return Ok(false) };
+        self.background.remove(&name)?;
+        Ok(true)
+    }
+
+    /// Whether there is a draft at this stage.
+    pub(crate) fn is_at(&self, stage: DraftStage) -> bool {
+        self.draft.as_ref().is_some_and(|draft| draft.stage == stage)
+    }
+
+    /// Writes the next part of the draft.
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
+        self.draft.as_mut().expect("a part of a snapshot follows its beginning").append(bytes)
+    }
+
+    /// Begins the next stage of finishing the draft. The helper must be idle. `expected` is the sender's metadata for a
+    /// received snapshot. After the last stage the draft is the newest snapshot, durably.
+    pub(crate) fn advance_finish(
+        &mut self,
+        owner: NodeId,
+        expected: Option<SnapshotMeta>,
+    ) -> Result<SnapshotProgress, StorageError> {
+        let draft = self.draft.as_mut().expect("a snapshot is finished after its beginning");
+        let meta = draft.meta();
+        if expected.is_some_and(|expected| expected != meta) {
+            self.drop_draft()?;
+            return Ok(SnapshotProgress::Damaged);
+        }
+        match draft.stage {
+            DraftStage::Content => draft.finish(owner)?,
+            DraftStage::Header => {
+                draft.stage = DraftStage::Name;
+                self.background.commit_name(&mut draft.file, &snapshot_name(meta.last))?;
+                self.retire_newest(meta.bytes)?;
+            }
+            DraftStage::Name => {
+                let mut file = self.draft.take().expect("checked above").file;
+                file.seal();
+                self.newest = Some(SnapshotFile { meta, file });
+                return Ok(SnapshotProgress::Done(meta));
+            }
+        }
+        Ok(SnapshotProgress::More)
+    }
+
+    /// Makes the file of the newest snapshot the reserve, or removes it. Its successor has `bytes` of content, and has
+    /// been renamed already.
+    fn retire_newest(&mut self, bytes: u64) -> Result<(), StorageError> {
+        let Some(newest) = &self.newest else { return Ok(()) };
+        let (old_name, size) = (&newest.file.name, newest.file.size());
+        if is_oversized(size, bytes) {
+            return self.background.remove(old_name);
+        }
+        let name = self.free_name();
+        self.background.rename(old_name, &name)?;
+        self.reserve = Some(Reserve { name, size });
+        // After a crash, a reused file must not reappear with its old name and new content.
+        self.background.sync_names()
+    }
+
+    /// Drops a draft that failed verification. Its file is kept, so that the next draft does not get the same blocks.
+    pub(crate) fn drop_corrupt(&mut self) {
+        self.is_corrupt = false;
+        self.corrupt_file = self.draft.take().map(|draft| draft.file.name);
+    }
+
+    /// Drops the draft. Its file becomes the reserve if it is useful.
+    pub(crate) fn drop_draft(&mut self) -> Result<(), StorageError> {
+        let Some(draft) = self.draft.take() else { return Ok(()) };
+        let size = draft.file.size();
+        self.keep_closed(Reserve { name: draft.file.name, size })
+    }
+}
+
+fn is_no_space(error: &StorageError) -> bool {
+    error.is_disk_full()
+        || matches!(error, StorageError::Io { source, .. } if source.kind() == ErrorKind::FileTooLarge)
+}
