@@ -3,6 +3,8 @@
 //! Each node runs one thread with one poll loop. Helper threads without any state wait for the disk. The nodes agree on a
 //! log of writes with the [Raft](https://raft.github.io) protocol, and each applies that log to its keys, which are in memory.
 //!
+//! The library is public only for Keva's own tests.
+//!
 //! # Modules
 //!
 //! ```text

@@ -17,8 +17,15 @@ use log::{Level, LevelFilter};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, Mode, OFlags};
 
-use crate::limits::{FINAL_MESSAGE_MS_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_PER_MINUTE_MAX, MEMBERS_MAX};
+use crate::limits::MEMBERS_MAX;
 use crate::util::text::for_terminal;
+
+/// Longest log line, in bytes with its newline. Linux writes this much to a pipe atomically (`PIPE_BUF`, pipe(7)).
+pub const LOG_LINE_BYTES_MAX: usize = 4096;
+/// Most lines per minute from one log statement, so that a lasting problem cannot fill the disk. Debug lines are exempt.
+pub const LOG_LINES_PER_MINUTE_MAX: u32 = 20;
+/// Milliseconds that the final error message waits for standard error to accept it.
+pub const FINAL_MESSAGE_MS_MAX: u64 = 1_000;
 
 /// Replaces the end of a line that is too long.
 const CLIPPED_END: &[u8] = b"...\n";

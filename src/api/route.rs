@@ -17,8 +17,13 @@ use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::Command;
-use crate::limits::{READY_TIMEOUT_MS_DEFAULT, TOKEN_BODY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN};
+use crate::limits::{TOKEN_PREFIX_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN};
 use crate::replica::io::{Request, Store};
+
+/// Longest body of a request that stores a token, in bytes. The longest rights fit even if JSON escapes every byte.
+pub const TOKEN_BODY_BYTES_MAX: usize = 8 * TOKEN_PREFIX_BYTES_MAX;
+/// Default timeout of a readiness check, in milliseconds. Probes give up after one second or more.
+pub const READY_TIMEOUT_MS_DEFAULT: u64 = 900;
 
 /// The media types of `/` and the help pages. The default comes first.
 const PAGE_TYPES: [&str; 2] = ["text/plain", "text/html"];

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use crate::config::units::parse_duration_ms;
-use crate::limits::{LOCK_TTL_MS_MIN, TTL_MS_MAX};
+use crate::limits::TTL_MS_MAX;
+
+/// Shortest TTL of `keva lock`, in milliseconds. A renewal must fit in a third of it.
+pub const LOCK_TTL_MS_MIN: u64 = 1_000;
 
 pub(super) fn duration_or_zero(text: &str) -> Result<Duration, String> {
     let advice = |error| format!("it {error}; write 500ms, 30s, 5m, 2h or 7d");

@@ -11,7 +11,7 @@ mod arguments;
 pub(crate) mod backup;
 mod client;
 mod command;
-mod duration;
+pub(crate) mod duration;
 mod failure;
 pub(crate) mod keys;
 pub(crate) mod lock;

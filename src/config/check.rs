@@ -19,12 +19,22 @@ use super::suggestions::quoted;
 use super::units::{UnitError, parse_bytes, parse_duration_ms, show_bytes, show_duration_ms};
 use crate::limits::{
     CLIENT_CONNECTIONS_DEFAULT, CLIENT_CONNECTIONS_MAX, CLIENT_TIMEOUT_MS_MAX, CLIENT_TIMEOUT_MS_MIN,
-    CLUSTER_NAME_BYTES_MAX, ELECTION_TIMEOUT_MS_DEFAULT, ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN,
-    HISTORY_BYTES_MAX, HISTORY_BYTES_MIN, IDENTITY_BYTES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, NODES_MAX,
-    REQUEST_TIMEOUT_MS_MAX, REQUEST_TIMEOUT_MS_MIN, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_BYTES_UNIT,
-    SNAPSHOT_LOG_BYTES_MAX, SNAPSHOT_LOG_BYTES_MIN, VALUE_BYTES_MAX,
+    ELECTION_TIMEOUT_MS_DEFAULT, ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HISTORY_BYTES_MIN,
+    IDENTITY_BYTES_MAX, NODES_MAX, REQUEST_TIMEOUT_MS_MAX, REQUEST_TIMEOUT_MS_MIN, SEGMENT_BYTES_MAX,
+    SEGMENT_BYTES_MIN, SEGMENT_BYTES_UNIT, SNAPSHOT_LOG_BYTES_MIN, VALUE_BYTES_MAX,
 };
 use crate::secrets::{Keyring, TokenHash};
+
+/// Largest `history_size`, in bytes. The history is held in memory.
+pub const HISTORY_BYTES_MAX: usize = 1 << 30;
+/// Smallest `memory_max`, in bytes.
+pub const MEMORY_BYTES_MIN: u64 = 16 << 20;
+/// Largest `memory_max`, in bytes: 16 TiB, which only catches typing errors.
+pub const MEMORY_BYTES_MAX: u64 = 1 << 44;
+/// Longest cluster name, in bytes. It is sent in every peer handshake.
+pub const CLUSTER_NAME_BYTES_MAX: usize = 64;
+/// Largest `snapshot_log_size`, in bytes. The log is memory-mapped, so 32-bit systems allow less.
+pub const SNAPSHOT_LOG_BYTES_MAX: u64 = if cfg!(target_pointer_width = "32") { 512 << 20 } else { 64 << 30 };
 
 /// The text and path of a configuration file, for error messages.
 pub(super) struct Source<'a> {

@@ -5,12 +5,12 @@
 //! that says where the problem is and what to do.
 
 mod access;
-mod address;
-mod check;
+pub(crate) mod address;
+pub(crate) mod check;
 mod file;
 mod node;
 mod path;
-mod settings;
+pub(crate) mod settings;
 mod suggestions;
 pub mod units;
 

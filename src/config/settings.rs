@@ -4,9 +4,14 @@ use std::path::PathBuf;
 
 use crate::limits::{
     CLIENT_CONNECTIONS_DEFAULT, HEAD_TIMEOUT_MS_DEFAULT, HISTORY_BYTES_DEFAULT, IDLE_TIMEOUT_MS_DEFAULT,
-    REQUEST_TIMEOUT_MS_DEFAULT, SEGMENT_BYTES, SNAPSHOT_LOG_BYTES_DEFAULT, STALL_TIMEOUT_MS_DEFAULT,
-    VALUE_BYTES_DEFAULT,
+    REQUEST_TIMEOUT_MS_DEFAULT, SEGMENT_BYTES, VALUE_BYTES_DEFAULT,
 };
+
+/// Default of `snapshot_log_size`: the fewest bytes of log after which a snapshot is taken. For more data, see
+/// [`SNAPSHOT_DATA_BYTES_PER_LOG_BYTE`](crate::limits::SNAPSHOT_DATA_BYTES_PER_LOG_BYTE).
+pub const SNAPSHOT_LOG_BYTES_DEFAULT: u64 = 8 << 20;
+/// Default of `stall_timeout`: the longest pause while a client sends a body or reads a response, in milliseconds.
+pub const STALL_TIMEOUT_MS_DEFAULT: u64 = 30_000;
 
 /// A certificate for clients, as PEM.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,7 +4,13 @@ use crate::http::framing::BodyLength;
 use crate::http::head::{is_token_byte, malformed};
 use crate::http::problem::Problem;
 use crate::http::status::Status;
-use crate::limits::{CHUNK_EXTENSION_BYTES_MAX, CHUNK_LINE_BYTES_MAX, TRAILER_BYTES_MAX};
+
+/// Longest chunk-size line including extensions, in bytes.
+pub const CHUNK_LINE_BYTES_MAX: usize = 256;
+/// Most bytes of chunk extensions in one body. They do not count as body, so they need their own limit.
+pub const CHUNK_EXTENSION_BYTES_MAX: usize = 16 << 10;
+/// Most bytes of trailers after one body, for the same reason.
+pub const TRAILER_BYTES_MAX: usize = 4 << 10;
 
 /// The initial buffer size. A client that announces a large body but does not send it must not use much memory.
 const RESERVE_BYTES: usize = 16 << 10;

@@ -32,5 +32,5 @@ mod state_hash;
 pub mod store;
 pub mod tokens;
 mod transaction;
-mod views;
+pub(crate) mod views;
 mod writer;

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use crate::kv::items::Item;
-use crate::limits::LISTED_OVERHEAD_BYTES;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
+
+/// Estimated bytes of metadata for each listed key.
+pub const LISTED_OVERHEAD_BYTES: usize = 64;
 
 /// One key of a listing.
 #[derive(Clone, PartialEq, Eq, Debug)]

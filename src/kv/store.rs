@@ -17,9 +17,13 @@ use crate::kv::session::{Sessions, WriteId};
 use crate::kv::snapshot::{Header, frame_bytes, hash_item, hash_record};
 use crate::kv::tokens::Tokens;
 use crate::kv::views::Views;
-use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
+use crate::limits::{PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
+
+/// Most bytes in one page of a listing: keys, values if requested, and [`LISTED_OVERHEAD_BYTES`](crate::limits::LISTED_OVERHEAD_BYTES) for each key. A page
+/// should take about as long as a disk sync. It always has at least one key, and 1,000 keys of 100 bytes fit.
+pub const PAGE_BYTES_MAX: usize = 160 << 10;
 
 /// The state machine. Its state is determined only by the log up to [`Store::applied_index`]. The snapshot, backup and
 /// count in progress (`views`) and the changes of the last entry are not part of that state, and equality ignores them.

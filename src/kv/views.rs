@@ -6,7 +6,10 @@ use crate::kv::capture::Capture;
 use crate::kv::count::Count;
 use crate::kv::frozen_view::FrozenView;
 use crate::kv::items::Item;
-use crate::limits::BACKUP_ASIDE_BYTES_MAX;
+
+/// Most bytes of keys and values that are kept for a backup because they changed before its client received them. Above
+/// this, the backup is aborted: the client is too slow for the write rate.
+pub const BACKUP_ASIDE_BYTES_MAX: u64 = 64 << 20;
 
 /// The incremental readers in progress, at most one of each kind.
 #[derive(Clone, Default, Debug)]

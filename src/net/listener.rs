@@ -7,9 +7,11 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
 
-use crate::limits::ACCEPT_PAUSE_MS;
 use crate::net::throttle::Throttle;
 use crate::util::time::Millis;
+
+/// Milliseconds for which accepting pauses when no further connection can be opened. This avoids a busy loop.
+pub const ACCEPT_PAUSE_MS: u64 = 25;
 
 /// The listen backlog: Linux's default maximum. When it is full, a new connection gets no answer, and the client retries
 /// after 1, 2, 4 and more seconds.

@@ -10,8 +10,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread;
 
-use crate::limits::{RESOLVE_PAUSE_MS_MAX, RESOLVE_PAUSE_MS_MIN};
 use crate::util::time::Millis;
+
+/// Shortest pause between two lookups of a peer's host name, in milliseconds. It doubles up to the maximum, to spare the
+/// name server.
+pub const RESOLVE_PAUSE_MS_MIN: u64 = 1_000;
+/// Longest pause between two lookups of an unreachable peer's host name, in milliseconds.
+pub const RESOLVE_PAUSE_MS_MAX: u64 = 30_000;
 
 /// A name is looked up again after this many failed connection attempts in a row.
 const FAILURES_BEFORE_LOOKUP: u32 = 3;

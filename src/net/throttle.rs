@@ -1,7 +1,11 @@
 //! Keeps a persistent problem from flooding the log.
 
-use crate::limits::{REPEATED_WARNING_PAUSE_MS_MAX, REPEATED_WARNING_PAUSE_MS_MIN};
 use crate::util::time::Millis;
+
+/// Milliseconds until a warning about a lasting problem is repeated. The pause doubles up to the maximum.
+pub const REPEATED_WARNING_PAUSE_MS_MIN: u64 = 10_000;
+/// Longest pause between such warnings, in milliseconds.
+pub const REPEATED_WARNING_PAUSE_MS_MAX: u64 = 600_000;
 
 /// Permits the first message of one kind, and later ones after pauses that double.
 #[derive(Debug)]

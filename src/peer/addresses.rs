@@ -2,9 +2,12 @@
 
 use std::net::IpAddr;
 
-use crate::limits::{ADDRESS_TIMEOUT_MS, CALLER_TIMEOUT_MS};
+use crate::limits::ADDRESS_TIMEOUT_MS;
 use crate::net::resolver::PeerAddress;
 use crate::util::time::Millis;
+
+/// Replaces [`ADDRESS_TIMEOUT_MS`] for a peer that has connected to this node and so is known to be up, in milliseconds.
+pub const CALLER_TIMEOUT_MS: u64 = 500;
 
 /// A primary address and at most one alternate. When one has failed for a while, the other one is dialled.
 ///

@@ -31,8 +31,7 @@
 use std::net::SocketAddr;
 
 use crate::limits::{
-    ADDRESS_TIMEOUT_MS, BRIEF_LINKS_BEFORE_WARNING, NODES_MAX, PEER_OUTAGE_GRACE_MS, PEER_REDIAL_MS_MAX,
-    PEER_REDIAL_MS_MIN, REFUSALS_REMEMBERED_MAX, RESOLVE_LOOK_MS,
+    ADDRESS_TIMEOUT_MS, NODES_MAX, PEER_REDIAL_MS_MAX, PEER_REDIAL_MS_MIN, REFUSALS_REMEMBERED_MAX,
 };
 use crate::net::slab::Key;
 use crate::peer::greeting::{GreetingError, Hello};
@@ -44,6 +43,14 @@ use crate::raft::message::Message;
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
+
+/// Polling interval for the result of a name lookup, in milliseconds.
+pub const RESOLVE_LOOK_MS: u64 = 10;
+/// No warning is logged for a peer that is back within this many milliseconds, as after a restart.
+pub const PEER_OUTAGE_GRACE_MS: u64 = 2_000;
+/// A node logs a warning after this many consecutive links to a peer closed right after opening. A few do so during
+/// bootstrap, because nodes repeat the handshake when they become members.
+pub const BRIEF_LINKS_BEFORE_WARNING: u32 = 5;
 
 impl Peers {
     // ---- which peers are in the table -----------------------------------------------------------

@@ -4,9 +4,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use crate::limits::{
-    CONNECT_TIMEOUT_MS, GREETING_TIMEOUT_MS, PEER_IDLE_MS_MAX, PEER_SETTLED_MS, PEER_SILENCE_MS_MAX,
-};
+use crate::limits::{GREETING_TIMEOUT_MS, PEER_SETTLED_MS, PEER_SILENCE_MS_MAX};
 use crate::metrics::Traffic;
 use crate::net::buffer::Buffer;
 use crate::net::socket::Socket;
@@ -17,6 +15,13 @@ use crate::peer::seal::{Seal, SealError};
 use crate::raft::types::{NodeId, ProcessId};
 use crate::secrets::{Keyring, Secret};
 use crate::util::time::Millis;
+
+/// Milliseconds within which the TCP connection to a peer must be established. The kernel resends SYN after 1, 2, 4 and
+/// more seconds, so dialling again is faster.
+pub const CONNECT_TIMEOUT_MS: u64 = 1_000;
+/// Replaces [`PEER_SILENCE_MS_MAX`] on send-only links, in milliseconds. There, one lost keepalive probe would close the
+/// link.
+pub const PEER_IDLE_MS_MAX: u64 = 3_600_000;
 
 /// Which side opened a link. Messages travel only from the side that dialled to the side that accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

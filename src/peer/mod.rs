@@ -18,17 +18,17 @@
 //! Nodes that share a secret encrypt and authenticate their links ([`seal`]). Without a secret, any process that can reach
 //! `keva_port` and knows the configuration can act as a member, so the port must then be reachable only from its own host.
 
-mod addresses;
+pub(crate) mod addresses;
 mod debug_log;
-mod discovery;
+pub(crate) mod discovery;
 pub mod frame;
 pub mod greeting;
 mod handshake;
-mod link;
+pub(crate) mod link;
 #[allow(clippy::module_inception, reason = "the type Peer lives in the file named after it")]
-mod peer;
-mod peers;
-mod related_clusters;
+pub(crate) mod peer;
+pub(crate) mod peers;
+pub(crate) mod related_clusters;
 pub mod seal;
 mod shared_names;
 mod status;

@@ -2,13 +2,16 @@
 
 use std::net::SocketAddr;
 
-use crate::limits::{PEER_SILENCE_FACTOR_MAX, PEER_SILENCE_MS_MAX, PEER_SILENCES_APART_MS_MAX};
+use crate::limits::{PEER_SILENCE_FACTOR_MAX, PEER_SILENCE_MS_MAX};
 use crate::net::slab::Key;
 use crate::net::throttle::Throttle;
 use crate::peer::addresses::Addresses;
 use crate::raft::members::{Member, Membership};
 use crate::raft::types::{Incarnation, NodeId, ProcessId};
 use crate::util::time::Millis;
+
+/// Two such timeouts count as repeated if they are less than this many milliseconds apart.
+pub const PEER_SILENCES_APART_MS_MAX: u64 = 20_000;
 
 /// Why a peer is in the table. `discovery.rs` describes how the kind changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

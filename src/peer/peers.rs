@@ -6,9 +6,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use crate::limits::{
-    ELECTION_TIMEOUT_MS_MIN, GREETING_BYTES_MAX, GREETING_TIMEOUT_MS, PEER_GREETINGS_MAX,
-    PEER_READ_BYTES_PER_TURN_MAX, PEER_REDIAL_MS_MAX, PEER_REDIAL_MS_MIN, PEER_SEND_BYTES_MAX,
-    PEER_SILENCE_HEARTBEATS, PEER_SILENCE_MS_MAX, PEER_SILENCE_MS_MIN, READ_BYTES_MAX,
+    ELECTION_TIMEOUT_MS_MIN, GREETING_BYTES_MAX, GREETING_TIMEOUT_MS, PEER_REDIAL_MS_MAX, PEER_REDIAL_MS_MIN,
+    PEER_SEND_BYTES_MAX, PEER_SILENCE_HEARTBEATS, PEER_SILENCE_MS_MAX, READ_BYTES_MAX,
     REFUSALS_REMEMBERED_MAX,
 };
 use crate::metrics::Traffic;
@@ -29,6 +28,14 @@ use crate::replica::bootstrap::PeerInfo;
 use crate::replica::join_list::ListClaim;
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
+
+/// Most accepted peer links that wait for their greeting. Above this, one of them is closed.
+pub const PEER_GREETINGS_MAX: usize = 32;
+/// Most bytes read from one peer in one turn, so that one peer cannot delay the others.
+pub const PEER_READ_BYTES_PER_TURN_MAX: usize = 1 << 20;
+/// Lower bound for [`PEER_SILENCE_HEARTBEATS`], in milliseconds. Networks lose a few packets in a row, and processes pause
+/// briefly.
+pub const PEER_SILENCE_MS_MIN: u64 = 500;
 
 /// Milliseconds between two [`PeerEvent::Sending`] for one message. Even the shortest election timeout must not pass.
 const SENDING_REPORT_PAUSE_MS: u64 = ELECTION_TIMEOUT_MS_MIN / 2;

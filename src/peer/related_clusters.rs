@@ -4,13 +4,17 @@
 //! cluster was created from a member's data, the old cluster stops accepting writes: see
 //! [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
 
-use crate::limits::{REFUSALS_REMEMBERED_MAX, RELATIVES_TIMEOUT_MS};
+use crate::limits::{ADDRESS_TIMEOUT_MS, REFUSALS_REMEMBERED_MAX};
 use crate::peer::greeting::Hello;
 use crate::peer::peers::{PeerEvent, Peers};
 use crate::raft::members::Membership;
 use crate::raft::types::NodeId;
 use crate::replica::recover::leap_from;
 use crate::util::time::Millis;
+
+/// A node of a related cluster counts as gone after this many milliseconds of silence. It is probed every
+/// [`ADDRESS_TIMEOUT_MS`].
+pub const RELATIVES_TIMEOUT_MS: u64 = 3 * ADDRESS_TIMEOUT_MS;
 
 /// Tells the operator what to do about `names`, the nodes of a related cluster.
 #[must_use]

@@ -16,10 +16,12 @@
 
 use snow::{Builder, HandshakeState, TransportState};
 
-use crate::limits::SEALED_MESSAGES_PER_KEY;
 use crate::net::buffer::Buffer;
 use crate::peer::greeting::PROTOCOL_VERSION;
 use crate::secrets::{Keyring, Secret, SecretId};
+
+/// Encrypted messages in one direction of a peer link after which the key is replaced.
+pub const SEALED_MESSAGES_PER_KEY: u64 = 1 << 16;
 
 const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 const PROLOGUE: &[u8] = b"keva peers 1";

@@ -1,7 +1,7 @@
 //! Log replication: both sides of AppendEntries and heartbeats (paper, section 5.3), and the commit rule (section
 //! 5.4.2).
 
-use crate::limits::{APPEND_ENTRIES_BYTES_MAX, MESSAGES_AT_ONCE_MAX};
+use crate::limits::APPEND_ENTRIES_BYTES_MAX;
 use crate::raft::entry::{Entries, EntryKind};
 use crate::raft::members::list_crc;
 use crate::raft::message::{AppendOutcome, Message, ReadRound};
@@ -11,6 +11,10 @@ use crate::raft::role::Role;
 use crate::raft::storage::{Purpose, Result, Storage, StorageError};
 use crate::raft::types::{EntryId, Index, NodeId, Term};
 use crate::util::time::{LogicalTime, Millis};
+
+/// Most messages with entries or snapshot chunks that are built for one peer at a time. This happens twice in a turn, and
+/// the peer's replies trigger more turns. A full message can take 3 ms, mostly in page faults.
+pub const MESSAGES_AT_ONCE_MAX: usize = 2;
 
 impl<S: Storage> Raft<S> {
     // ---- follower -------------------------------------------------------------------------------

@@ -3,10 +3,15 @@
 
 use std::hash::{Hash, Hasher};
 
-use crate::limits::{
-    REFUSAL_PAUSE_MS_MAX, REFUSAL_PAUSE_MS_MIN, REFUSED_BYTES_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND,
-};
+use crate::limits::REFUSAL_PAUSE_MS_MIN;
 use crate::util::time::Millis;
+
+/// Longest such backoff, in milliseconds.
+pub const REFUSAL_PAUSE_MS_MAX: u64 = 5_000;
+/// After a peer has refused much data, the backoff is extended so that at most this many bytes per second are wasted.
+pub const REFUSED_BYTES_PER_SECOND: u64 = 64 << 10;
+/// Longest extended backoff, in milliseconds.
+pub const REFUSED_BYTES_PAUSE_MS_MAX: u64 = 600_000;
 
 /// The number of consecutive refusals, and the pause after the last one.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,8 +1,11 @@
 //! The randomized election timer (paper, section 5.2). It affects only how soon a leader is elected, never safety.
 
-use crate::limits::{LEADER_LOST_PAUSE_MS, LEARNER_ELECTION_TIMEOUT_FACTOR};
+use crate::limits::LEADER_LOST_PAUSE_MS;
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
+
+/// The election timeout of a learner, as a multiple of a voter's, so that voters start elections first.
+pub const LEARNER_ELECTION_TIMEOUT_FACTOR: u64 = 4;
 
 /// Decides when a node campaigns, and whether its leader counts as alive. It is the protocol's only source of randomness.
 #[derive(Clone, Debug)]

@@ -14,12 +14,15 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{
-    ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HEARTBEAT_INTERVAL_MS_MAX,
-    HEARTBEATS_PER_ELECTION_TIMEOUT, IDENTITY_BYTES_MAX, MEMBERS_MAX, SNAPSHOT_CHUNK_BYTES,
+    ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT, IDENTITY_BYTES_MAX,
+    MEMBERS_MAX, SNAPSHOT_CHUNK_BYTES,
 };
 use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::storage::{Result, Storage};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
+
+/// Longest heartbeat interval, in milliseconds, however long the election timeout is.
+pub const HEARTBEAT_INTERVAL_MS_MAX: u64 = 1_000;
 
 /// The version of the configuration encoding. Fields may be added without changing it: older nodes ignore them.
 const VERSION: u8 = 1;

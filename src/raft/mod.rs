@@ -75,11 +75,11 @@
 //! - Joint consensus: voters are added and removed one at a time.
 //! - Witnesses.
 
-mod append;
-mod backoff;
+pub(crate) mod append;
+pub(crate) mod backoff;
 mod durability;
 mod election;
-mod election_timer;
+pub(crate) mod election_timer;
 pub mod entry;
 mod health;
 pub mod in_flight;
@@ -98,7 +98,7 @@ mod read_index;
 mod read_queue;
 mod role;
 mod snapshot;
-mod snapshot_sender;
+pub(crate) mod snapshot_sender;
 pub mod storage;
 mod transfer;
 pub mod types;

@@ -19,7 +19,7 @@
 //! A peer that is out of space ignores probes, reports a full disk in heartbeat responses, and refuses snapshots. The
 //! leader then pauses: see `backoff`.
 
-use crate::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MESSAGES_MAX};
+use crate::limits::IN_FLIGHT_BYTES_MAX;
 use crate::raft::backoff::Backoff;
 use crate::raft::in_flight::InFlight;
 use crate::raft::message::ReadRound;
@@ -27,6 +27,9 @@ use crate::raft::snapshot_sender::SnapshotSender;
 use crate::raft::storage::SnapshotMeta;
 use crate::raft::types::Index;
 use crate::util::time::Millis;
+
+/// Most unacknowledged AppendEntries for one peer: the window for pipelining.
+pub const IN_FLIGHT_MESSAGES_MAX: usize = 64;
 
 /// The leader's replication state for one peer. It lasts for one term.
 #[derive(Clone, Debug, Hash)]

@@ -3,8 +3,11 @@
 //! The leader first probes with an empty chunk. The peer may be down, may be out of space, or may already have some or
 //! all of the snapshot. After the peer has responded, the leader streams chunks, with a limit on the bytes in flight.
 
-use crate::limits::{HEARTBEATS_PER_ELECTION_TIMEOUT, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IN_FLIGHT_BYTES_MAX};
+use crate::limits::{HEARTBEATS_PER_ELECTION_TIMEOUT, SNAPSHOT_CHUNK_BYTES};
 use crate::raft::storage::SnapshotMeta;
+
+/// Most unacknowledged snapshot bytes for one peer.
+pub const SNAPSHOT_IN_FLIGHT_BYTES_MAX: u64 = 4 * SNAPSHOT_CHUNK_BYTES as u64;
 
 /// A snapshot that is being sent to one peer.
 #[derive(Clone, Debug, Hash)]

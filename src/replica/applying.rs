@@ -4,12 +4,16 @@ use crate::kv::command::Command;
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
 use crate::kv::store::Store;
-use crate::limits::{APPLY_BYTES_PER_ENTRY_MIN, APPLY_BYTES_PER_TURN_MAX};
+use crate::limits::APPLY_BYTES_PER_TURN_MAX;
 use crate::raft::entry::EntryKind;
 use crate::raft::storage::{NodeStorage, SnapshotMeta, StorageError};
 use crate::replica::io::Outcome;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
+
+/// Each entry counts as at least this many bytes of that budget. Applying a small entry takes about as long as copying
+/// them.
+pub const APPLY_BYTES_PER_ENTRY_MIN: usize = 4 << 10;
 
 impl<S: NodeStorage> Replica<S> {
     /// Applies committed entries in order until the turn's budget is used up. The others follow in later turns.

@@ -6,13 +6,21 @@
 
 use crate::kv::command::Command;
 use crate::kv::payload::Payload;
-use crate::limits::{EXPIRIES_IN_FLIGHT_MAX, EXPIRIES_MAX, TIME_CHECKPOINT_MS, UPKEEP_PAUSE_MS};
+use crate::limits::EXPIRIES_MAX;
 use crate::raft::message::{Envelope, Message};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::Index;
 use crate::replica::proposals::Proposal;
 use crate::replica::replica::Replica;
 use crate::util::time::{LogicalTime, Millis};
+
+/// Most expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out client writes.
+pub const EXPIRIES_IN_FLIGHT_MAX: usize = 16;
+/// While keys have a TTL, the leader logs the time at least this often, in milliseconds. After all nodes were stopped,
+/// keys expire later by the downtime, plus at most this much.
+pub const TIME_CHECKPOINT_MS: u64 = 60_000;
+/// Milliseconds until a leader retries an internal entry for which it had no space.
+pub const UPKEEP_PAUSE_MS: u64 = 100;
 
 /// Times are rounded down to milliseconds, so a TTL may really start and end almost one millisecond later.
 const ROUNDING_MS: u64 = 1;

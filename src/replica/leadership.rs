@@ -5,10 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::kv::payload::Payload;
 use crate::kv::session::{Sessions, WriteId};
-use crate::limits::{FORWARDS_HELD_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
+use crate::limits::FORWARDS_HELD_BYTES_MAX;
 use crate::raft::in_flight::InFlight;
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::{LogicalTime, Millis};
+
+/// Most payload bytes that a leader has proposed but not committed. Above this, proposals wait, so that a leader without a
+/// quorum does not fill its log. One proposal is always allowed.
+pub const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
 /// The state of one leadership.
 #[derive(Default, Debug)]

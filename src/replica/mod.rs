@@ -14,24 +14,24 @@
 //!
 //! Limits: the whole state is in memory, and every snapshot contains all of it.
 
-mod applying;
+pub(crate) mod applying;
 mod clock;
-mod cluster;
-mod expiry;
+pub(crate) mod cluster;
+pub(crate) mod expiry;
 pub mod io;
-mod leadership;
+pub(crate) mod leadership;
 mod level;
 mod memory;
 mod needs_space;
 mod proposals;
-mod read_replies;
-mod reads;
+pub(crate) mod read_replies;
+pub(crate) mod reads;
 pub mod recover;
 #[allow(clippy::module_inception)]
 pub mod replica;
-mod restore;
+pub(crate) mod restore;
 mod retries;
-mod snapshots;
+pub(crate) mod snapshots;
 mod status;
 mod writes;
 

@@ -1,10 +1,12 @@
 //! Answers the reads that are ready. Each turn has a budget, and a long count spans several turns, so no turn is long.
 
-use crate::limits::READ_BYTES_PER_TURN_MAX;
 use crate::raft::storage::NodeStorage;
 use crate::replica::io::{Listing, Outcome, Request};
 use crate::replica::reads::Read;
 use crate::replica::replica::Replica;
+
+/// Bytes of keys and values in the read replies of one turn. The reply that reaches this limit is the last of its turn.
+pub const READ_BYTES_PER_TURN_MAX: usize = 2 << 20;
 
 /// Bytes that each reply counts for in addition to its content.
 const ANSWER_OVERHEAD_BYTES: usize = 256;

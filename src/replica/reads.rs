@@ -12,12 +12,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::limits::{READ_CONTEXTS_ASKED_MAX, READS_IN_FLIGHT_MAX};
+use crate::limits::READ_CONTEXTS_ASKED_MAX;
 use crate::raft::message::ReadContext;
 use crate::raft::types::Index;
 use crate::replica::io::{KeyRange, Listing, NotApplied, Outcome, Reply, Request, Ticket};
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
+
+/// Most unanswered client reads on one node, to bound memory. Above this, clients get 503.
+pub const READS_IN_FLIGHT_MAX: usize = 16 << 10;
 
 /// The value before the first context of a process. It is random, because a response to a query of an earlier process
 /// may still be in transit and must not match.

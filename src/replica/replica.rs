@@ -5,7 +5,6 @@
 
 use crate::kv::history::History;
 use crate::kv::store::Store;
-use crate::limits::WRITE_SEQ_START_BITS;
 use crate::raft::message::{Envelope, Message, Trouble};
 use crate::raft::raft::{Config, Raft};
 use crate::raft::storage::{NodeStorage, StorageError};
@@ -22,6 +21,10 @@ use crate::replica::restore::{Restoring, restore};
 use crate::replica::snapshots::Snapshots;
 use crate::replica::writes::Writes;
 use crate::util::time::{LogicalTime, Millis};
+
+/// A process's write sequence numbers start at a random value with this many bits, so that they are not reused after a disk
+/// is rolled back.
+pub const WRITE_SEQ_START_BITS: u32 = 40;
 
 /// The settings of a replica.
 #[derive(Clone, Debug)]

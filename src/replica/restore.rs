@@ -2,9 +2,14 @@
 
 use crate::kv::restore::{Restore, RestoreError};
 use crate::kv::store::Store;
-use crate::limits::{RESTORE_BYTES_PER_TURN, RESTORE_REPORT_BYTES_MIN, SNAPSHOT_CHUNK_BYTES};
+use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::raft::members::first_entry;
 use crate::raft::storage::{SnapshotMeta, Storage, StorageError};
+
+/// Bytes of a received snapshot that are restored in one turn, to keep turns short.
+pub const RESTORE_BYTES_PER_TURN: u64 = 4 * SNAPSHOT_CHUNK_BYTES as u64;
+/// Progress is logged while restoring a snapshot of more than this many bytes.
+pub const RESTORE_REPORT_BYTES_MIN: u64 = 64 << 20;
 
 /// A snapshot that is being loaded.
 #[derive(Debug)]

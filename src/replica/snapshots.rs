@@ -13,14 +13,16 @@
 use crate::kv::store::Store;
 use crate::limits::{
     SNAPSHOT_BYTES_PER_LOG_BYTE, SNAPSHOT_DAMAGE_DOUBLINGS_MAX, SNAPSHOT_DATA_BYTES_PER_LOG_BYTE,
-    SNAPSHOT_DELAY_EIGHTHS, SNAPSHOT_LOG_BYTES_MIN, SNAPSHOT_PART_BYTES_MAX, SNAPSHOT_RETRY_LOG_BYTES,
-    SNAPSHOT_SLICE_BYTES,
+    SNAPSHOT_DELAY_EIGHTHS, SNAPSHOT_LOG_BYTES_MIN, SNAPSHOT_PART_BYTES_MAX, SNAPSHOT_SLICE_BYTES,
 };
 use crate::raft::members::configuration_entry;
 use crate::raft::storage::{NodeStorage, Purpose, SnapshotDraft, SnapshotProgress, StorageError};
 use crate::raft::types::EntryId;
 use crate::replica::io::MemberStatus;
 use crate::replica::replica::Replica;
+
+/// After a snapshot failed on a full or faulty disk, it is retried when the log has grown by this many bytes.
+pub const SNAPSHOT_RETRY_LOG_BYTES: u64 = 64 << 10;
 
 /// The snapshot schedule of one node, and the snapshot in progress.
 #[derive(Debug, Default)]

@@ -6,13 +6,15 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use crate::limits::SECRETS_MAX;
 use crate::secrets::pin::Pin;
 use crate::secrets::secret::{Secret, SecretId};
 use crate::util::files::{
     create_private, inherit_permissions, overwrite, read_small, replace, sync, sync_name, with_suffix,
 };
 use crate::util::text::decode;
+
+/// Most secrets of a cluster: the new one, the old one, and one more for a second rotation before the first is complete.
+pub const SECRETS_MAX: usize = 3;
 
 /// The cluster's secrets, one for each line of the file. There is more than one only during a rotation. A cluster without a
 /// secret has an empty keyring.

@@ -9,7 +9,7 @@ mod access_file;
 #[cfg(feature = "tls")]
 pub mod certificate;
 mod curl_config;
-mod keyring;
+pub(crate) mod keyring;
 #[cfg(feature = "tls")]
 mod pem_file;
 mod pin;

@@ -9,9 +9,9 @@ pub mod node;
 pub(crate) mod system;
 
 mod requests;
-mod revocation;
-mod setup;
-mod status_tracker;
+pub(crate) mod revocation;
+pub(crate) mod setup;
+pub(crate) mod status_tracker;
 
 use std::io::ErrorKind;
 use std::rc::Rc;
@@ -28,7 +28,6 @@ pub use self::system::listeners::Listeners;
 pub use self::system::signals;
 #[cfg(feature = "tls")]
 pub use self::system::tls_acceptor;
-use crate::limits::{ACCEPTS_PER_TURN_MAX, POLL_EVENTS_MAX};
 use crate::net::socket::Tcp;
 use crate::net::source::Source;
 use crate::replica::io::NodeStorage;
@@ -40,6 +39,11 @@ use crate::server::system::memory_limit::SystemMemory;
 use crate::server::system::signals::Signals;
 use crate::server::system::systemd::notify_ready;
 use crate::util::time::Millis;
+
+/// Most connections accepted from one listening socket in one turn, to keep turns short.
+pub const ACCEPTS_PER_TURN_MAX: usize = 64;
+/// Most events from one poll. The next poll reports the rest.
+pub const POLL_EVENTS_MAX: usize = 1024;
 
 /// Runs a node until a signal stops it. Returns the storage, fully synced, for the caller to close. `clock` must have
 /// just been started.

@@ -6,10 +6,7 @@
 
 use std::rc::Rc;
 
-use crate::limits::{
-    BUSY_REQUESTS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT, MAINTENANCE_PAUSE_MS, SHUTDOWN_MS_MAX,
-    WATCH_READ_BARRIER_ELECTIONS,
-};
+use crate::limits::{HEARTBEATS_PER_ELECTION_TIMEOUT, MAINTENANCE_PAUSE_MS, SHUTDOWN_MS_MAX};
 use crate::metrics::TurnTimes;
 use crate::net::socket::{Network, Readiness};
 use crate::net::source::Source;
@@ -26,6 +23,13 @@ use crate::server::setup::NodeSetup;
 use crate::server::status_tracker::StatusTracker;
 use crate::util::time::Millis;
 use crate::watch::Hub;
+
+/// A node that reaches no leader for this many election timeouts closes its streams when a comment is due. A normal
+/// failover takes up to two.
+pub const WATCH_READ_BARRIER_ELECTIONS: u64 = 3;
+/// With this many waiting requests or uncommitted entries, a node yields the CPU before its next turn. With fewer, yielding
+/// only adds delay: next to a running compiler, it halved a single client's throughput.
+pub const BUSY_REQUESTS_MIN: usize = 5;
 
 /// One turn of the event loop, in order.
 ///

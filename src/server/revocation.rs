@@ -28,13 +28,16 @@ use crate::api::{Action, Render, check_token_change};
 use crate::http::problem::Problem;
 use crate::http::status::Status;
 use crate::kv::command::{Command, Write};
-use crate::limits::{TOKENS_RENEWAL_MS, TOKENS_TRUSTED_MS};
+use crate::limits::TOKENS_TRUSTED_MS;
 use crate::replica::io::{
     Applied, NodeStorage, NotApplied, Outcome, Reply, Request, TOKENS_LEVEL, Ticket, TokenChange,
 };
 use crate::server::node::Node;
 use crate::util::time::Millis;
 use crate::watch::Outlets;
+
+/// Milliseconds between the read barriers that renew this trust, so that requests do not have to wait for one.
+pub const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
 
 /// The ticket for the barriers in the background. Clients' tickets never get this high.
 pub(super) const RENEWAL_TICKET: Ticket = Ticket(u64::MAX);

@@ -8,10 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::api::{Access, HostNames};
 use crate::config::{AccessSettings, Config, NodeConfig, ROOT, Rights, host_and_port};
-use crate::limits::{
-    BACKUP_PIECE_BYTES, CLIENTS_REFUSED_MAX, COMMIT_NEWS_PAUSE_MS, DESCRIPTORS_RESERVED, FOUNDING_PAUSE_MS,
-    HISTORY_BYTES_MIN, KEYS_PER_TURN_MAX, LIST_PAUSE_TIMEOUTS, LONE_PAUSE_MS, SNAPSHOT_SLICE_BYTES,
-};
+use crate::limits::{BACKUP_PIECE_BYTES, CLIENTS_REFUSED_MAX, HISTORY_BYTES_MIN, SNAPSHOT_SLICE_BYTES};
 use crate::peer::greeting::Identity;
 use crate::raft::members::{ADDRESS_UNKNOWN, Member};
 use crate::raft::types::{ClusterId, NodeId, ProcessId};
@@ -24,6 +21,23 @@ use crate::server::client::ClientContext;
 use crate::server::system::memory::history_bytes;
 use crate::util::hash::fnv1a_64;
 use crate::util::rng::Rng;
+
+/// Milliseconds that a new commit index waits for entries to travel with: see [`Config`](crate::raft::raft::Config). Under
+/// load this saves most commit-only messages, and the turns that peers spend on them.
+pub const COMMIT_NEWS_PAUSE_MS: u64 = 2;
+/// Most keys that one turn deletes by prefix, counts, or restores from a received snapshot. That takes 1 to 2 ms.
+pub const KEYS_PER_TURN_MAX: usize = 2048;
+/// File descriptors reserved for log files, peer links and listening sockets.
+pub const DESCRIPTORS_RESERVED: u64 = 128;
+/// Milliseconds that new nodes wait for the other nodes of their file before a majority bootstraps a cluster. A host that
+/// boots later may have the data of an earlier cluster. If all nodes are on one host, an election timeout is enough.
+pub const FOUNDING_PAUSE_MS: u64 = 30_000;
+/// Milliseconds that a new node waits before it bootstraps a cluster, if it is alone in its file and other hosts can reach
+/// it. It may have lost its data, and then its former peers connect to it.
+pub const LONE_PAUSE_MS: u64 = 2_000;
+/// Election timeouts that the new hosts of a `--join` list wait for a call from an existing cluster, but at least
+/// [`LONE_PAUSE_MS`]. By default this is longer than [`ADDRESS_TIMEOUT_MS`](crate::limits::ADDRESS_TIMEOUT_MS), so that a caller has tried each address.
+pub const LIST_PAUSE_TIMEOUTS: u64 = 5;
 
 /// The parameters that a node starts with.
 #[derive(Debug)]

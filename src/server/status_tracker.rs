@@ -1,12 +1,14 @@
 //! Tracks the replica's status: logs its changes, and provides the names of the members and the leader.
 
-use crate::limits::RECOVERY_PROGRESS_MS;
 use crate::logging;
 use crate::net::throttle::Throttle;
 use crate::raft::members::{Configuration, Member};
 use crate::raft::types::{Index, NodeId, Term};
 use crate::replica::io::{MemberStatus, ReplicaStatus, RoleName};
 use crate::util::time::Millis;
+
+/// Interval between progress lines at startup, in milliseconds.
+pub const RECOVERY_PROGRESS_MS: u64 = 1_000;
 
 /// The status at the last update.
 #[derive(Debug)]

@@ -68,7 +68,7 @@ mod log_storage;
 pub(crate) mod offline;
 mod open;
 mod recovery;
-mod scrub;
+pub(crate) mod scrub;
 mod set_aside;
 pub(crate) mod snapshot;
 

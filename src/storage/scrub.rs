@@ -8,7 +8,6 @@
 //! has left the cache. Until then every reader sees the intact cached data. The next start reads all files again before
 //! the node sends anything.
 
-use crate::limits::SCRUB_PAUSE_CALLS;
 use crate::raft::storage::StorageError;
 use crate::raft::types::{EntryId, Index};
 use crate::storage::disk::directory::Directory;
@@ -18,6 +17,10 @@ use crate::storage::log::record::{Probe, record_bytes};
 use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
 use crate::storage::snapshot::format::chunk_bytes;
 use crate::storage::snapshot::snapshots::Snapshots;
+
+/// Rounds of maintenance between two scrubs of all files. The rounds are [`MAINTENANCE_PAUSE_MS`](crate::limits::MAINTENANCE_PAUSE_MS) apart, so this is ten
+/// minutes.
+pub const SCRUB_PAUSE_CALLS: u32 = 600;
 
 /// The position of the pass.
 #[derive(Clone, Copy, Debug)]

@@ -16,9 +16,11 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use crate::http::json::{write_string, write_value};
-use crate::limits::WATCH_SHARED_BYTES_MAX;
 use crate::raft::types::Index;
 use crate::replica::io::{Change, ChangeKind, Item};
+
+/// Most bytes of encoded events that are cached for other lagging watchers.
+pub const WATCH_SHARED_BYTES_MAX: usize = 1 << 20;
 
 /// How events are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]

@@ -21,10 +21,10 @@
 //!
 //! Not supported: previous values in events, and filters other than key ranges.
 
-mod event;
+pub(crate) mod event;
 mod finder;
 mod hub;
-mod serving;
+pub(crate) mod serving;
 mod watcher;
 
 pub use event::Format;

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::limits::{
-    WATCH_BUFFER_BYTES_MAX, WATCH_CHANGE_BYTES, WATCH_CHANGES_PER_SLICE_MAX, WATCH_WAKE_BYTES,
-};
+use crate::limits::{WATCH_BUFFER_BYTES_MAX, WATCH_CHANGE_BYTES, WATCH_CHANGES_PER_SLICE_MAX};
 use crate::raft::types::Index;
 use crate::replica::io::{Change, KeyRange, Ticket};
 use crate::watch::event::Resume;
 use crate::watch::hub::{Hub, Turn};
 use crate::watch::watcher::{Dump, WaitOutcome, WatchKind, Watcher};
+
+/// The cost of ending a wait or waking an idle stream, in bytes of that budget. It takes 1 to 2 microseconds.
+pub const WATCH_WAKE_BYTES: usize = 1 << 10;
 
 /// The result of one slice of work for a watcher.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,7 +9,11 @@ use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, TEXT};
 use crate::http::status::Status;
-use crate::limits::{CONTENT_SNIFF_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX};
+use crate::limits::{CONTENT_TYPE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX};
+
+/// Largest value without a content type that is parsed to detect JSON, in bytes. For a larger value, the first and last
+/// characters decide.
+pub const CONTENT_SNIFF_BYTES_MAX: usize = 64 << 10;
 
 /// The methods of a read-only resource.
 pub(crate) const ALLOW_READ: &str = "GET, HEAD";

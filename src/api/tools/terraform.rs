@@ -24,9 +24,13 @@ use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Condition, Operation, Requirement, Transaction, Write};
-use crate::limits::{TERRAFORM_LOCK_BYTES_MAX, TERRAFORM_NAME_BYTES_MAX};
 use crate::replica::io::{Consistency, OperationResult, Request, Store, TransactionResult};
 use crate::secrets::TokenHash;
+
+/// Longest name of a Terraform state, in bytes. Its keys must fit in [`KEY_BYTES_MAX`](crate::limits::KEY_BYTES_MAX).
+pub const TERRAFORM_NAME_BYTES_MAX: usize = 512;
+/// Longest JSON of a Terraform lock, in bytes. The tools send about 200.
+pub const TERRAFORM_LOCK_BYTES_MAX: usize = 16 << 10;
 
 /// The fields of a lock's JSON that Keva reads.
 #[derive(Deserialize, Default)]

@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::limits::{JOIN_ERRORS_BEFORE_WARNING, JOIN_PAUSE_MS, MEMBERS_MAX};
+use crate::limits::{JOIN_PAUSE_MS, MEMBERS_MAX};
 use crate::raft::members::{Configuration, Member, Membership};
 use crate::raft::message::{JoinError, Message};
 use crate::raft::storage::{NodeStorage, StorageError};
@@ -26,6 +26,9 @@ use crate::replica::cluster::join_list::{self, ListClaim, NewNode, election_text
 use crate::replica::replica::Replica;
 use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
+
+/// A new node logs why it cannot join after this many consecutive refusals. Each member that it asks sends one per round.
+pub const JOIN_ERRORS_BEFORE_WARNING: u32 = 40;
 
 /// The settings that a node needs to find or found a cluster.
 #[derive(Clone, Debug)]

@@ -9,9 +9,8 @@ use rustc_hash::FxHashMap;
 use crate::api::{Action, Grant, Render};
 use crate::http::response::Response;
 use crate::limits::{
-    CLIENT_IDLE_MS_MIN, CLIENT_READ_BYTES_PER_TURN_MAX, CLIENT_WRITE_BYTES_PER_TURN_MAX,
-    CLIENTS_MEMORY_BYTES_MAX, CLIENTS_READ_BYTES_PER_TURN_MAX, CLIENTS_REFUSED_MAX, IDEMPOTENCY_MS_MIN,
-    READ_BYTES_MAX, WATCHERS_PER_TURN_MAX,
+    CLIENT_WRITE_BYTES_PER_TURN_MAX, CLIENTS_READ_BYTES_PER_TURN_MAX, CLIENTS_REFUSED_MAX,
+    IDEMPOTENCY_MS_MIN, READ_BYTES_MAX, WATCHERS_PER_TURN_MAX,
 };
 use crate::net::slab::{Key, Slab};
 use crate::net::socket::{Readiness, Socket};
@@ -23,6 +22,13 @@ use crate::server::client::{Call, CallId, ClientConnection, ClientContext};
 use crate::server::system::clock::Standstill;
 use crate::util::time::Millis;
 use crate::watch::Outlets;
+
+/// Most bytes read from one client in one turn, so that one client cannot delay the others.
+pub const CLIENT_READ_BYTES_PER_TURN_MAX: usize = 256 << 10;
+/// Most bytes of memory for all client connections. Above this, the connections that use the most are closed.
+pub const CLIENTS_MEMORY_BYTES_MAX: usize = 128 << 20;
+/// When there are too many connections, one that has been idle for this many milliseconds may be closed.
+pub const CLIENT_IDLE_MS_MIN: u64 = 1_000;
 
 /// All client connections.
 ///

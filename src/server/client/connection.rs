@@ -8,13 +8,16 @@ use crate::api::{Action, Grant};
 use crate::http::problem::Problem;
 use crate::http::response::{Persistence, Response};
 use crate::http::status::Status;
-use crate::limits::{LINGER_MS, LINGER_MS_MAX, SHUTDOWN_GRACE_MS, SURPLUS_TIMEOUT_MS};
+use crate::limits::{LINGER_MS, SHUTDOWN_GRACE_MS, SURPLUS_TIMEOUT_MS};
 use crate::replica::io::NotApplied;
 use crate::server::client::context::ClientContext;
 use crate::server::client::inbox::{Inbox, Incoming};
 use crate::server::client::outbox::{CallId, Outbox};
 use crate::server::client::pace::Pace;
 use crate::util::time::Millis;
+
+/// Longest total time for discarding that input, in milliseconds.
+pub const LINGER_MS_MAX: u64 = 300_000;
 
 /// A complete request that the node must execute.
 #[derive(Clone, PartialEq, Eq, Debug)]

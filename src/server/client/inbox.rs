@@ -12,11 +12,14 @@ use crate::http::head::{HeadScanner, RequestHead, malformed};
 use crate::http::problem::Problem;
 use crate::http::response::Persistence;
 use crate::http::status::Status;
-use crate::limits::{DRAIN_BYTES_MAX, REQUEST_HEADERS_MAX};
+use crate::limits::REQUEST_HEADERS_MAX;
 use crate::net::buffer::Buffer;
 use crate::server::client::context::ClientContext;
 use crate::server::client::pace::Pace;
 use crate::util::time::Millis;
+
+/// Most bytes of an unwanted body that are read to keep the connection open. For a longer body, the connection is closed.
+pub const DRAIN_BYTES_MAX: usize = 64 << 10;
 
 /// A parsed request. With [`Persistence::Close`], nothing after it is read.
 #[derive(Debug)]

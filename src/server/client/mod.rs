@@ -1,11 +1,11 @@
 //! One client's HTTP connection, without its socket.
 
 pub mod clients;
-mod connection;
+pub(crate) mod connection;
 mod context;
-mod inbox;
-mod outbox;
-mod pace;
+pub(crate) mod inbox;
+pub(crate) mod outbox;
+pub(crate) mod pace;
 pub(crate) mod socket;
 
 pub use connection::{Call, ClientConnection};

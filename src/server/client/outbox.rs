@@ -9,12 +9,15 @@ use crate::api::action::RequestOptions;
 use crate::api::keys::follow::reconnect_later;
 use crate::http::response::{Body, Persistence, Response, StreamOptions};
 use crate::http::status::Status;
-use crate::limits::{PIPELINED_REQUESTS_MAX, UNSENT_BYTES_MAX};
+use crate::limits::PIPELINED_REQUESTS_MAX;
 use crate::metrics::Responses;
 use crate::net::buffer::Buffer;
 use crate::server::client::context::ClientContext;
 use crate::server::client::pace::Pace;
 use crate::util::time::Millis;
+
+/// Most bytes of unsent responses and pending values on one connection. Above this, the node stops reading from it.
+pub const UNSENT_BYTES_MAX: usize = 256 << 10;
 
 /// A body up to this length is copied after its head, so that one write sends both. A longer body is sent without a copy.
 const COPY_BYTES_MAX: usize = 16 << 10;

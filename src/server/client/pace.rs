@@ -1,7 +1,10 @@
 //! The timeout of a transfer: it must not stall, and it must keep a minimum speed.
 
-use crate::limits::CLIENT_BYTES_PER_SECOND_MIN;
 use crate::util::time::Millis;
+
+/// A client that sends or reads a body at fewer bytes per second is disconnected, so that slow clients cannot hold all
+/// connections.
+pub const CLIENT_BYTES_PER_SECOND_MIN: u64 = 1 << 10;
 
 /// The progress of one transfer.
 #[derive(Clone, Copy, Debug)]

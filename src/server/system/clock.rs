@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use crate::limits::{STANDSTILL_ECHO_MS, STANDSTILL_MS};
+use crate::limits::STANDSTILL_MS;
 use crate::util::time::Millis;
 use crate::util::uptime::uptime;
+
+/// For this many milliseconds after a stall, the kernel's queues may still deliver requests that were sent before it.
+pub const STANDSTILL_ECHO_MS: u64 = 1_000;
 
 /// Monotonic time since the node started. Changes of the wall clock do not affect it. It includes time during which the
 /// host was suspended, because that time has passed for clients and other nodes too.

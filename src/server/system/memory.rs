@@ -5,14 +5,20 @@ use std::fs;
 use rustix::param::page_size;
 
 use crate::config::LimitSettings;
-use crate::limits::{
-    HISTORY_BYTES_DEFAULT, MAINTENANCE_PAUSE_MS, MEMORY_TRIM_PAUSE_FACTOR, MEMORY_TRIM_STEP_BYTES,
-    MEMORY_TRIM_STEP_PAUSE_FACTOR,
-};
+use crate::limits::{HISTORY_BYTES_DEFAULT, MAINTENANCE_PAUSE_MS};
 use crate::replica::io::MemoryUse;
 use crate::server::system::clock::Clock;
 use crate::server::system::memory_limit::SystemMemory;
 use crate::util::time::Millis;
+
+/// After returning free memory to the system, the node pauses for this multiple of the time that it took, within 1 to 10
+/// seconds. So trimming normally uses at most 0.5 % of the time.
+pub const MEMORY_TRIM_PAUSE_FACTOR: u64 = 200;
+/// Free memory is returned early when the data has shrunk by this many bytes. Returning the memory of a million keys at
+/// once takes 100 ms.
+pub const MEMORY_TRIM_STEP_BYTES: u64 = 4 << 20;
+/// The pause between two early trims, as a multiple of the time that the first one took.
+pub const MEMORY_TRIM_STEP_PAUSE_FACTOR: u64 = 4;
 
 /// Bytes of the limit that are not available for data, plus a sixteenth of it, but at most half in total. The reserve covers
 /// the program, requests in progress, stored outcomes, and the history.

@@ -6,13 +6,17 @@ use std::time::SystemTime;
 
 use crate::api::HostNames;
 use crate::config::{CertificateFiles, Config};
-use crate::limits::{CERTIFICATE_NAMES_MAX, CERTIFICATE_PAUSE_MS};
 use crate::net::socket::Socket;
 use crate::net::tls_socket::TlsSocket;
 use crate::secrets::certificate::{pin, server_certificate};
 use crate::secrets::tls::{ServerConfig, server, server_from_files};
 use crate::secrets::{Secret, Validity};
 use crate::util::time::Millis;
+
+/// Shortest interval between two checks of the operator's certificate files, in milliseconds.
+pub const CERTIFICATE_PAUSE_MS: u64 = 60_000;
+/// Most names and addresses in a certificate that the node generates, to keep the handshake small.
+pub const CERTIFICATE_NAMES_MAX: usize = 100;
 
 /// Offers TLS to new clients. If the operator replaces the certificate files, they are reloaded within a minute.
 #[derive(Debug)]

@@ -17,10 +17,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::limits::DISK_QUEUE_BYTES_MAX;
 use crate::raft::storage::{DiskSpace, StorageError, Wake};
 use crate::storage::disk::directory::{Directory, DiskChange, Helper, damaged, io_error};
 use crate::storage::disk::region::{Region, Unreadable};
+
+/// Most bytes of writes that are queued while the disk is busy. Above this, the node blocks, so that a hanging disk cannot
+/// fill the memory.
+pub const DISK_QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// The files of a working directory: see the module documentation. Errors name the action and the file.
 pub(crate) struct WriteBehind<D: Directory>(Rc<RefCell<Queue<D>>>);

@@ -17,14 +17,18 @@
 
 use std::collections::VecDeque;
 
-use crate::limits::{
-    APPEND_ENTRIES_BYTES_MAX, RESERVE_TRIES_APART, REUSED_SEGMENTS_MIN, SNAPSHOT_DATA_BYTES_PER_LOG_BYTE,
-};
+use crate::limits::{APPEND_ENTRIES_BYTES_MAX, SNAPSHOT_DATA_BYTES_PER_LOG_BYTE};
 use crate::raft::entry::ENTRY_HEADER_BYTES;
 use crate::raft::storage::{Purpose, StorageError};
 use crate::storage::disk::directory::Directory;
 use crate::storage::disk::write_behind::{OpenFile, WriteBehind};
 use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name, segment_size_for};
+
+/// At least this many compacted segment files are kept for reuse. With much data, the node keeps as many as the log needs
+/// until the next snapshot.
+pub const REUSED_SEGMENTS_MIN: usize = 3;
+/// While the disk is full, only one in this many calls that need space tries to allocate it again.
+pub const RESERVE_TRIES_APART: u32 = 100;
 
 const NAME_PREFIX: &str = "spare-";
 const NAME_SUFFIX: &str = ".tmp";

@@ -10,13 +10,17 @@
 
 use std::io::ErrorKind;
 
-use crate::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_SLACK_BYTES};
+use crate::limits::SNAPSHOT_BYTES_MAX;
 use crate::raft::storage::{SnapshotMeta, SnapshotProgress, StorageError};
 use crate::raft::types::{EntryId, NodeId};
 use crate::storage::disk::directory::Directory;
 use crate::storage::disk::write_behind::WriteBehind;
 use crate::storage::snapshot::draft::{Draft, DraftStage};
 use crate::storage::snapshot::format::{SnapshotFile, snapshot_file_bytes, snapshot_name};
+
+/// An old snapshot file is reused if it is at most a sixteenth plus this many bytes larger than needed. Otherwise it is
+/// removed.
+pub const SNAPSHOT_SLACK_BYTES: usize = 1 << 20;
 
 /// The names for the draft or the reserve. The second is needed only while a corrupt draft keeps the first.
 pub(crate) const SNAPSHOT_TEMPORARIES: [&str; 2] = ["snapshot.tmp", "snapshot-2.tmp"];
