@@ -1,5 +1,5 @@
-//! Log replication: both sides of AppendEntries and heartbeats (paper, section 5.3), and the commit rule (section
-//! 5.4.2).
+//! Log replication: both sides of AppendEntries and heartbeats (paper, section 5.3), and the commit rule
+//! (section 5.4.2).
 
 use crate::limits::APPEND_ENTRIES_BYTES_MAX;
 use crate::raft::entry::{Entries, EntryKind};
@@ -12,15 +12,15 @@ use crate::raft::storage::{Purpose, Result, Storage, StorageError};
 use crate::raft::types::{EntryId, Index, NodeId, Term};
 use crate::util::time::{LogicalTime, Millis};
 
-/// Most messages with entries or snapshot chunks that are built for one peer at a time. This happens twice in a turn, and
-/// the peer's replies trigger more turns. A full message can take 3 ms, mostly in page faults.
+/// Most messages with entries or snapshot chunks that are built for one peer at a time. This happens twice in
+/// a turn, and the peer's replies trigger more turns. A full message can take 3 ms, mostly in page faults.
 pub const MESSAGES_AT_ONCE_MAX: usize = 2;
 
 impl<S: Storage> Raft<S> {
     // ---- follower -------------------------------------------------------------------------------
 
-    /// Appends the entries if the log contains `prev`, and then advances the commit index. In the opposite order, the
-    /// commit index could cover an old entry that this message is about to replace.
+    /// Appends the entries if the log contains `prev`, and then advances the commit index. In the opposite
+    /// order, the commit index could cover an old entry that this message is about to replace.
     pub(super) fn handle_append_entries(
         &mut self,
         from: NodeId,
@@ -28,12 +28,14 @@ impl<S: Storage> Raft<S> {
         entries: &Entries,
         commit_index: Index,
     ) -> Result<()> {
-        let (first, last, term) = (entries.first(), entries.last(), self.term());
-        let follows = || first.index.prev() == prev.index && first.term >= prev.term && last.term <= term;
-        if !entries.is_empty() && !follows() {
+        let term = self.term();
+        if !entries.is_empty() && !can_follow(entries, prev, term) {
+            let first = entries.first();
+            let last = entries.last();
             log::warn!("ignoring entries {first} to {last} from {from}: invalid after {prev} in term {term}");
             return Ok(());
         }
+
         // Compacted entries are committed, so they match the leader's.
         if prev.index < self.storage.log_start().index {
             self.acknowledge(from, self.commit_index);
@@ -46,15 +48,18 @@ impl<S: Storage> Raft<S> {
             self.send(from, Message::AppendEntriesResponse { outcome });
             return Ok(());
         }
+
         let verified = self.append_missing(prev.index, entries)?;
         self.verified_index = self.verified_index.max(verified);
         let advances_commit = commit_index.min(verified) > self.commit_index;
         self.commit_index = self.commit_index.max(commit_index.min(verified));
-        // The logs match, so a partly received snapshot is no longer needed. It may even be from an earlier leader.
+        // The logs match, so a partly received snapshot is no longer needed. It may even be from an earlier
+        // leader.
         self.drop_installation()?;
-        // Respond to entries and to probes. A message that only advances the commit index needs no response: the
-        // entries before it have their own acknowledgement, and the leader probes if that is lost.
-        if verified > prev.index || entries.is_empty() && !advances_commit {
+
+        // Respond to entries and to probes. A message that only advances the commit index needs no response:
+        // the entries before it have their own acknowledgement, and the leader probes if that is lost.
+        if verified > prev.index || (entries.is_empty() && !advances_commit) {
             self.acknowledge(from, verified);
         }
         Ok(())
@@ -66,44 +71,49 @@ impl<S: Storage> Raft<S> {
         self.send(leader, Message::AppendEntriesResponse { outcome });
     }
 
-    /// Appends the entries that the log lacks. The log is truncated only at the first conflicting entry, so a late or
-    /// duplicate message removes nothing. Entries that do not fit on the disk are dropped.
+    /// Appends the entries that the log lacks. The log is truncated only at the first conflicting entry, so a
+    /// late or duplicate message removes nothing. Entries that do not fit on the disk are dropped.
     ///
     /// Returns the index up to which the log is now known to match the leader's.
     fn append_missing(&mut self, prev: Index, entries: &Entries) -> Result<Index> {
-        let (mut left, mut reserved) = (entries.as_bytes().len(), 0);
-        let (mut verified, mut members_changed) = (prev, false);
+        let mut bytes_left = entries.as_bytes().len();
+        let mut reserved = 0;
+        let mut verified = prev;
+        let mut members_changed = false;
+
         for entry in entries.iter() {
+            let index = entry.index();
             let bytes = entry.bytes().len();
-            match self.storage.term(entry.index()) {
-                Some(term) if term == entry.term() => {
-                    (left, verified) = (left - bytes, entry.index());
+            if let Some(term) = self.storage.term(index) {
+                if term == entry.term() {
+                    bytes_left -= bytes;
+                    verified = index;
                     continue;
                 }
-                Some(_) => {
-                    let index = entry.index();
-                    self.check_uncommitted(index)?;
-                    // Truncation starts a new segment. Reserving 0 bytes ensures that there is a file for it.
-                    if !self.reserve_space(0)? {
-                        return Ok(verified);
-                    }
-                    self.storage.truncate_suffix(index.prev())?;
-                    self.durability.on_truncated(index.prev());
-                    members_changed = self.members.index() >= index;
+                if !self.truncate_from(index)? {
+                    return Ok(verified);
                 }
-                None => {}
+                members_changed = self.members.index() >= index;
             }
-            // Reserve space for all remaining entries (`left` bytes). If they do not fit, try this entry alone.
+
+            // Reserve space for all remaining entries. If they do not fit, try this entry alone.
             if reserved < bytes {
-                reserved = if self.storage.reserve(left, Purpose::Essential)? { left } else { bytes };
+                let all_fit = self.storage.reserve(bytes_left, Purpose::Essential)?;
+                reserved = if all_fit { bytes_left } else { bytes };
                 if !self.reserve_space(reserved)? {
                     break;
                 }
             }
+
             self.storage.append(entry)?;
-            members_changed |= entry.kind() == EntryKind::Configuration;
-            (left, reserved, verified) = (left - bytes, reserved - bytes, entry.index());
+            if entry.kind() == EntryKind::Configuration {
+                members_changed = true;
+            }
+            bytes_left -= bytes;
+            reserved -= bytes;
+            verified = index;
         }
+
         if members_changed {
             self.reload_members()?;
         }
@@ -113,26 +123,41 @@ impl<S: Storage> Raft<S> {
         Ok(verified)
     }
 
-    /// Fails if the entry at `index`, which conflicts with the leader's, is committed. That is possible only after a
-    /// disk was rolled back and no node noticed.
+    /// Removes the conflicting entry at `index` and all after it. Returns `false` and removes nothing if the
+    /// disk is full.
+    fn truncate_from(&mut self, index: Index) -> Result<bool> {
+        self.check_uncommitted(index)?;
+        // Truncation starts a new segment. Reserving 0 bytes ensures that there is a file for it.
+        if !self.reserve_space(0)? {
+            return Ok(false);
+        }
+
+        self.storage.truncate_suffix(index.prev())?;
+        self.durability.on_truncated(index.prev());
+        Ok(true)
+    }
+
+    /// Fails if the entry at `index`, which conflicts with the leader's, is committed. That is possible only
+    /// after a disk was rolled back and no node noticed.
     fn check_uncommitted(&self, index: Index) -> Result<()> {
         if index > self.commit_index {
             return Ok(());
         }
         Err(StorageError::Refused(format!(
-            "the leader's entry {index} differs from the one that is committed here. Most likely, the working directory of the \
-             leader or of another node was replaced by an older copy. This node keeps its data. Restore the newest directory \
-             on the replaced node, or stop the other nodes and make a new cluster from this one with keva recover. See keva help disks"
+            "the leader's entry {index} differs from the one that is committed here. Most likely, the \
+             working directory of the leader or of another node was replaced by an older copy. This node \
+             keeps its data. Restore the newest directory on the replaced node, or stop the other nodes and \
+             make a new cluster from this one with keva recover. See keva help disks"
         )))
     }
 
-    /// Compares a committed configuration entry with the peer's. `config_index` is its index, and `crc` the CRC-32C of
-    /// its payload on the peer. Returns `false` if the comparison must wait: the entry is not yet committed here, or
-    /// the two nodes are not leader and follower.
+    /// Compares a committed configuration entry with the peer's. `config_index` is its index, and `crc` the
+    /// CRC-32C of its payload on the peer. Returns `false` if the comparison must wait: the entry is not yet
+    /// committed here, or the two nodes are not leader and follower.
     ///
-    /// A node whose disk was rolled back unnoticed may have voted twice in one term. Two logs can then hold different
-    /// entries with the same index and term, which Raft itself cannot detect. Configuration entries reveal it, because
-    /// they record every start of a node.
+    /// A node whose disk was rolled back unnoticed may have voted twice in one term. Two logs can then hold
+    /// different entries with the same index and term, which Raft itself cannot detect. Configuration entries
+    /// reveal it, because they record every start of a node.
     ///
     /// # Errors
     /// On the follower, when its committed entry differs.
@@ -141,21 +166,23 @@ impl<S: Storage> Raft<S> {
         if config_index > self.commit_index || !is_pair {
             return Ok(false);
         }
+
         // 0 means that the peer's handshake had no checksum.
         if crc != 0 && list_crc(&self.storage, config_index)?.is_some_and(|own| own != crc) {
             if !self.is_leader() {
                 self.check_uncommitted(config_index)?;
             }
-            // The leader makes the follower stop, by sending term 0 for that index. No entry has term 0, so a follower
-            // of any version sees a conflict with a committed entry.
-            let (prev, entries) = (EntryId::new(Term(0), config_index), Entries::default());
+            // The leader makes the follower stop, by sending term 0 for that index. No entry has term 0, so a
+            // follower of any version sees a conflict with a committed entry.
+            let prev = EntryId::new(Term(0), config_index);
+            let entries = Entries::default();
             self.send(peer, Message::AppendEntries { prev, entries, commit_index: Index(0) });
         }
         Ok(true)
     }
 
-    /// The last entry that could match a log containing `limit`: neither its index nor its term is greater than that of
-    /// `limit`. This skips all conflicting terms in one round trip.
+    /// The last entry that could match a log containing `limit`: neither its index nor its term is greater
+    /// than that of `limit`. This skips all conflicting terms in one round trip.
     fn last_id_not_after(&self, limit: EntryId) -> EntryId {
         let floor = self.storage.log_start();
         let mut index = limit.index.min(self.storage.last_index());
@@ -179,12 +206,16 @@ impl<S: Storage> Raft<S> {
         if let Role::Follower(follower) = &mut self.role {
             follower.is_full = is_full;
         }
-        // The leader sends a commit index only up to what this node has acknowledged in this term. If the disk was
-        // rolled back since, the log may hold other entries there. So commit only what this process has compared.
+
+        // The leader sends a commit index only up to what this node has acknowledged in this term. If the
+        // disk was rolled back since, the log may hold other entries there. So commit only what this process
+        // has compared.
         self.commit_index = self.commit_index.max(commit_index.min(self.verified_index));
         self.drop_overtaken_installation()?;
         self.check_space_again(from)?;
-        let (is_full, moved) = (self.is_full(), self.moved());
+
+        let is_full = self.is_full();
+        let moved = self.moved();
         self.send(from, Message::HeartbeatResponse { round, is_full, moved, state_max: None });
         Ok(())
     }
@@ -196,13 +227,17 @@ impl<S: Storage> Raft<S> {
             AppendOutcome::Accepted { match_index } => return self.handle_match(now, from, match_index),
             AppendOutcome::Rejected { prev_index, hint } => (prev_index, hint),
         };
-        let (floor, snapshot) = (self.storage.log_start().index, self.storage.snapshot());
+
+        let floor = self.storage.log_start().index;
+        let snapshot = self.storage.snapshot();
         // The peer's log may end before the first entry of this one.
         let candidate = if hint.index < floor { hint.index } else { self.last_id_not_after(hint).index };
+
         let Some(progress) = self.role.progress_mut(from) else { return };
         progress.last_contact = now;
         let matched = progress.match_index();
         let rejection = progress.on_rejected(prev_index, candidate);
+
         if rejection != Rejection::Late
             && progress.next_index().prev() < floor
             && let Some(snapshot) = snapshot
@@ -216,14 +251,20 @@ impl<S: Storage> Raft<S> {
 
     /// Handles the peer's acknowledgement that its log matches up to `match_index`.
     pub(super) fn handle_match(&mut self, now: Millis, from: NodeId, match_index: Index) {
-        let (floor, last_index) = (self.storage.log_start().index, self.storage.last_index());
+        let floor = self.storage.log_start().index;
+        let last_index = self.storage.last_index();
+
         let Some(progress) = self.role.progress_mut(from) else { return };
         progress.last_contact = now;
+
         if match_index > last_index {
             log::warn!(
                 "ignoring a response from {from} for entry {match_index}: the last entry is {last_index}"
             );
-        } else if progress.on_accepted(now, match_index, floor) {
+            return;
+        }
+        let has_advanced = progress.on_accepted(now, match_index, floor);
+        if has_advanced {
             self.maybe_commit();
         }
     }
@@ -236,33 +277,40 @@ impl<S: Storage> Raft<S> {
         is_full: bool,
     ) -> Result<()> {
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
-        let sent = leader.reads.round;
+        let latest_round = leader.reads.round;
         let Some(progress) = leader.progress.get_mut(&from) else { return Ok(()) };
+
         progress.last_contact = now;
         progress.on_heartbeat_answered(now, is_full);
-        progress.round_acked = progress.round_acked.max(round.min(sent));
+        progress.round_acked = progress.round_acked.max(round.min(latest_round));
+
         self.confirm_reads();
         self.maybe_snapshot_full_peer(from)
     }
 
     pub(super) fn broadcast_heartbeat(&mut self) {
-        self.members.peers().clone().iter().for_each(|peer| self.send_heartbeat(*peer));
+        for &peer in self.members.peers().clone().iter() {
+            self.send_heartbeat(peer);
+        }
     }
 
     pub(super) fn send_heartbeat(&mut self, peer: NodeId) {
         let Role::Leader(leader) = &self.role else { return };
         let Some(progress) = leader.progress.get(&peer) else { return };
-        let (round, commit_index) = (leader.reads.round, self.commit_index.min(progress.match_index()));
+
+        let round = leader.reads.round;
+        let commit_index = self.commit_index.min(progress.match_index());
         let is_full = self.storage.is_full();
         // `Replica::complete_heartbeats` fills in the leader's time and the unhealthy members (`troubles`).
-        let (time, troubles) = (LogicalTime::default(), Vec::new());
+        let time = LogicalTime::default();
+        let troubles = Vec::new();
         self.send(peer, Message::Heartbeat { commit_index, round, is_full, time, troubles });
     }
 
-    /// Sends each peer the entries that it lacks, as far as flow control allows. A peer that gets no entries gets the
-    /// commit index when that is due.
+    /// Sends each peer the entries that it lacks, as far as flow control allows. A peer that gets no entries
+    /// gets the commit index when that is due.
     pub(super) fn replicate(&mut self, now: Millis) -> Result<()> {
-        for peer in self.members.peers().clone().iter().copied() {
+        for &peer in self.members.peers().clone().iter() {
             let mut sent = 0;
             while sent < MESSAGES_AT_ONCE_MAX && self.replicate_to(now, peer, sent > 0)? {
                 sent += 1;
@@ -273,12 +321,13 @@ impl<S: Storage> Raft<S> {
 
     /// Sends at most one message to the peer. Returns whether there may be more to send.
     fn replicate_to(&mut self, now: Millis, peer: NodeId, sent_already: bool) -> Result<bool> {
-        let (last_index, commit_index) = (self.storage.last_index(), self.commit_index);
-        let (floor, pause) = (self.storage.log_start().index, self.config.commit_delay_ms);
+        let last_index = self.storage.last_index();
+        let floor = self.storage.log_start().index;
         let Some(progress) = self.role.progress_mut(peer) else { return Ok(false) };
         if progress.is_sending_snapshot() {
             return self.send_snapshot_chunk(peer);
         }
+
         if progress.next_index().prev() < floor {
             progress.probe_at(floor.next());
         }
@@ -286,44 +335,65 @@ impl<S: Storage> Raft<S> {
         if next > last_index {
             progress.snapshot_progress_at = None;
         }
-        let (probing, paused, needs_probe) =
-            (!progress.is_replicating(), progress.is_paused(), std::mem::take(&mut progress.needs_probe));
-        let has_entries = next <= last_index && !paused;
-        let is_due = has_entries
-            || needs_probe
-            || (probing && !paused)
-            || (!sent_already && progress.commit_due_at(commit_index, pause).is_some_and(|at| at <= now));
-        if !is_due {
+
+        let is_probing = !progress.is_replicating();
+        let is_paused = progress.is_paused();
+        let needs_probe = std::mem::take(&mut progress.needs_probe);
+        let has_entries = next <= last_index && !is_paused;
+        let is_probe_due = needs_probe || (is_probing && !is_paused);
+        let commit_due_at = progress.commit_due_at(self.commit_index, self.config.commit_delay_ms);
+        let is_commit_due = !sent_already && commit_due_at.is_some_and(|due_at| due_at <= now);
+        if !has_entries && !is_probe_due && !is_commit_due {
             return Ok(false);
         }
-        // A probe is often rejected, so it carries only one entry.
-        let bytes_max = if probing { 0 } else { APPEND_ENTRIES_BYTES_MAX };
-        let entries = match self.outbox.last().map(|sent| &sent.message) {
-            _ if !has_entries => Entries::default(),
-            // Peers usually need the same entries: read and verify them only once.
-            Some(Message::AppendEntries { entries, .. })
-                if !probing
-                    && !entries.is_empty()
-                    && entries.first().index == next
-                    && entries.last() == self.last_id() =>
-            {
-                entries.clone()
-            }
-            _ => self.read_entries(next, bytes_max)?,
-        };
-        let term = self.storage.term(next.prev());
-        let prev = EntryId::new(term.expect("the entry before next_index is not compacted"), next.prev());
-        let last = if entries.is_empty() { prev.index } else { entries.last().index };
-        let bytes = entries.as_bytes().len();
+
+        let entries = if has_entries { self.entries_to_send(next, is_probing)? } else { Entries::default() };
+        let may_have_more = !entries.is_empty() && !is_probing;
         // An empty probe must not advance the follower's commit index, or the follower would not respond.
-        let is_empty_probe = entries.is_empty() && (probing || needs_probe);
-        let commit_index = if is_empty_probe { Index(0) } else { commit_index };
+        let is_empty_probe = entries.is_empty() && (is_probing || needs_probe);
+        let commit_index = if is_empty_probe { Index(0) } else { self.commit_index };
+        self.send_entries(now, peer, next.prev(), entries, commit_index);
+        Ok(may_have_more)
+    }
+
+    /// The entries from `next` for one message.
+    fn entries_to_send(&self, next: Index, is_probing: bool) -> Result<Entries> {
+        // A probe is often rejected, so it carries only one entry.
+        if is_probing {
+            return self.read_entries(next, 0);
+        }
+
+        // Peers usually need the same entries: read and verify them only once.
+        if let Some(previous) = self.outbox.last()
+            && let Message::AppendEntries { entries, .. } = &previous.message
+            && !entries.is_empty()
+            && entries.first().index == next
+            && entries.last() == self.last_id()
+        {
+            return Ok(entries.clone());
+        }
+        self.read_entries(next, APPEND_ENTRIES_BYTES_MAX)
+    }
+
+    /// Sends the entries that follow `prev_index`, and records that in the peer's progress.
+    fn send_entries(
+        &mut self,
+        now: Millis,
+        peer: NodeId,
+        prev_index: Index,
+        entries: Entries,
+        commit_index: Index,
+    ) {
+        let prev_term = self.storage.term(prev_index).expect("the entry before next_index is not compacted");
+        let prev = EntryId::new(prev_term, prev_index);
+        let last = if entries.is_empty() { prev_index } else { entries.last().index };
+        let bytes = entries.as_bytes().len();
         self.send(peer, Message::AppendEntries { prev, entries, commit_index });
+
         let progress = self.role.progress_mut(peer).expect("the peer is still tracked");
         progress.on_sent(last, bytes);
         progress.sent_at = now;
         progress.commit_sent = progress.commit_sent.max(commit_index);
-        Ok(bytes > 0 && !probing)
     }
 
     /// Reads entries starting at `from`: as many as fit in `bytes_max`, and at least one.
@@ -333,6 +403,7 @@ impl<S: Storage> Raft<S> {
         let count = usize::try_from(self.storage.last_index().0 - from.0 + 1).unwrap_or(usize::MAX);
         let mut entries = Entries::with_capacity(count.saturating_mul(first.bytes().len()).min(bytes_max));
         entries.push(first);
+
         let mut index = from.next();
         while index <= self.storage.last_index() {
             let entry = self.storage.entry(index)?;
@@ -345,9 +416,9 @@ impl<S: Storage> Raft<S> {
         Ok(entries)
     }
 
-    /// Advances the commit index to the last entry that is durable on a majority, if that entry is of the current term.
-    /// An entry of an earlier term could still be overwritten (paper, section 5.4.2 and figure 8). The leader counts
-    /// its own log only up to its last sync.
+    /// Advances the commit index to the last entry that is durable on a majority, if that entry is of the
+    /// current term. An entry of an earlier term could still be overwritten (paper, section 5.4.2 and figure
+    /// 8). The leader counts its own log only up to its last sync.
     pub(super) fn maybe_commit(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let reached = leader.reached(self.members.latest(), self.durability.index(), Progress::match_index);
@@ -359,10 +430,16 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether this node is the leader and has committed an entry of its term. Only then is its commit index known to
-    /// cover everything that earlier leaders committed.
+    /// Whether this node is the leader and has committed an entry of its term. Only then is its commit index
+    /// known to cover everything that earlier leaders committed.
     #[must_use]
     pub fn has_committed_in_term(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if self.commit_index >= leader.noop_index)
     }
+}
+
+/// Whether a leader of `term` can have these entries, at least one, directly after `prev`.
+fn can_follow(entries: &Entries, prev: EntryId, term: Term) -> bool {
+    let first = entries.first();
+    first.index.prev() == prev.index && first.term >= prev.term && entries.last().term <= term
 }

@@ -1,14 +1,15 @@
-//! Exponential backoff for a peer that refuses entries or snapshots. The pause also grows with the number of bytes that
-//! were wasted, so a lasting refusal costs almost no bandwidth.
+//! Exponential backoff for a peer that refuses entries or snapshots. The pause also grows with the number of
+//! bytes that were wasted, so a lasting refusal costs almost no bandwidth.
 
 use std::hash::{Hash, Hasher};
 
 use crate::limits::REFUSAL_PAUSE_MS_MIN;
 use crate::util::time::Millis;
 
-/// Longest such backoff, in milliseconds.
+/// Longest backoff after repeated refusals, in milliseconds.
 pub const REFUSAL_PAUSE_MS_MAX: u64 = 5_000;
-/// After a peer has refused much data, the backoff is extended so that at most this many bytes per second are wasted.
+/// After a peer has refused much data, the backoff is extended so that at most this many bytes per second are
+/// wasted.
 pub const REFUSED_BYTES_PER_SECOND: u64 = 64 << 10;
 /// Longest extended backoff, in milliseconds.
 pub const REFUSED_BYTES_PAUSE_MS_MAX: u64 = 600_000;
@@ -31,8 +32,12 @@ impl Backoff {
     /// Records a refusal and starts a pause.
     pub(super) fn on_refused(&mut self, now: Millis) {
         let doubled = REFUSAL_PAUSE_MS_MIN << self.count.min(16);
-        let cost = std::mem::take(&mut self.wasted_bytes).saturating_mul(1000) / REFUSED_BYTES_PER_SECOND;
-        let pause = doubled.min(REFUSAL_PAUSE_MS_MAX).max(cost.min(REFUSED_BYTES_PAUSE_MS_MAX));
+        let pause_for_count = doubled.min(REFUSAL_PAUSE_MS_MAX);
+        let cost_ms = self.wasted_bytes.saturating_mul(1000) / REFUSED_BYTES_PER_SECOND;
+        let pause_for_bytes = cost_ms.min(REFUSED_BYTES_PAUSE_MS_MAX);
+        let pause = pause_for_count.max(pause_for_bytes);
+
+        self.wasted_bytes = 0;
         self.paused_until = Some(now.after(pause));
         self.count = self.count.saturating_add(1);
     }
@@ -44,10 +49,13 @@ impl Backoff {
 
     /// Ends the pause if it has elapsed.
     pub(super) fn handle_time(&mut self, now: Millis) {
-        self.paused_until = self.paused_until.filter(|until| now < *until);
+        if self.paused_until.is_some_and(|until| now >= until) {
+            self.paused_until = None;
+        }
     }
 
-    /// Ends the pause early, because the cause may be gone. If the peer refuses again, the next pause is still longer.
+    /// Ends the pause early, because the cause may be gone. If the peer refuses again, the next pause is
+    /// still longer.
     pub(super) fn resume(&mut self) {
         self.paused_until = None;
     }
@@ -66,18 +74,21 @@ mod tests {
 
     /// The pause after each of 80 consecutive refusals of `bytes`.
     fn pauses(bytes: usize) -> Vec<u64> {
-        let (mut backoff, mut now) = (Backoff::default(), Millis(7));
-        let pause = |_| {
+        let mut backoff = Backoff::default();
+        let mut now = Millis(7);
+        let mut pauses = Vec::new();
+        for _ in 0..80 {
             backoff.on_sent(bytes);
             backoff.on_refused(now);
+
             let since = now;
             while backoff.is_paused() {
                 now = now.after(1);
                 backoff.handle_time(now);
             }
-            now - since
-        };
-        (0..80).map(pause).collect()
+            pauses.push(now - since);
+        }
+        pauses
     }
 
     /// Pauses grow up to a limit, and are longer when many bytes were wasted.

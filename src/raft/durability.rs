@@ -1,7 +1,8 @@
-//! Tracks how much of the log and the hard state is durable, and holds back the messages that depend on them (paper,
-//! section 5.1).
+//! Tracks how much of the log and the hard state is durable, and holds back the messages that depend on them
+//! (paper, section 5.1).
 //!
-//! A sync runs in the background while the node keeps writing. It covers only what was written before it began.
+//! A sync runs in the background while the node keeps writing. It covers only what was written before it
+//! began.
 
 use crate::raft::message::Envelope;
 use crate::raft::storage::{Result, Storage};
@@ -10,11 +11,12 @@ use crate::util::time::Millis;
 
 /// The durable part of a node's state.
 ///
-/// Invariant: a held message is released only when everything that was written before it is durable. Messages are released
-/// in the order in which they were held.
+/// Invariant: a held message is released only when everything that was written before it is durable. Messages
+/// are released in the order in which they were held.
 #[derive(Clone, Debug)]
 pub(super) struct Durability {
-    /// The log is durable up to this index. Never above the last index; decreases only when the log is truncated.
+    /// The log is durable up to this index. Never above the last index; decreases only when the log is
+    /// truncated.
     index: Index,
     /// The hard state's term is durable up to this one. Never above the current term; never decreases.
     term: Term,
@@ -64,8 +66,8 @@ impl Durability {
         self.held.push(envelope);
     }
 
-    /// Begins a sync unless one is still running, and returns the messages that completed syncs have released. `term` is
-    /// the current term.
+    /// Begins a sync unless one is still running, and returns the messages that completed syncs have
+    /// released. `term` is the current term.
     pub(super) fn sync(&mut self, disk: &mut impl Storage, term: Term, now: Millis) -> Result<Vec<Envelope>> {
         let mut released = self.poll(disk)?;
         if self.running.is_none() {
@@ -84,12 +86,15 @@ impl Durability {
         if self.running.is_none() || disk.is_syncing()? {
             return Ok(Vec::new());
         }
+
         let sync = self.running.take().expect("a sync was running");
-        (self.index, self.term) = (self.index.max(sync.last_index), sync.term);
+        self.index = self.index.max(sync.last_index);
+        self.term = sync.term;
         Ok(sync.messages)
     }
 
-    /// Records that the entries after `last_kept` were removed. The entries that replace them need a sync of their own.
+    /// Records that the entries after `last_kept` were removed. The entries that replace them need a sync of
+    /// their own.
     pub(super) fn on_truncated(&mut self, last_kept: Index) {
         self.index = self.index.min(last_kept);
         if let Some(sync) = &mut self.running {
@@ -97,7 +102,8 @@ impl Durability {
         }
     }
 
-    /// Records that a snapshot up to `covered` is durable. Installing it may have cut the log back to `last_index`.
+    /// Records that a snapshot up to `covered` is durable. Installing it may have cut the log back to
+    /// `last_index`.
     pub(super) fn on_snapshot_installed(&mut self, covered: Index, last_index: Index) {
         self.on_truncated(last_index);
         self.index = self.index.max(covered);

@@ -1,5 +1,5 @@
-//! Leader election with pre-vote, and the leader's quorum check (paper, section 5.2; thesis, sections 4.2.3, 6.2 and
-//! 9.6).
+//! Leader election with pre-vote, and the leader's quorum check (paper, section 5.2; thesis, sections 4.2.3,
+//! 6.2 and 9.6).
 
 use std::collections::BTreeMap;
 
@@ -16,9 +16,9 @@ use crate::util::time::Millis;
 impl<S: Storage> Raft<S> {
     // ---- candidate ------------------------------------------------------------------------------
 
-    /// Whether this node is a member and has disk space for a leader's first entry. A learner may campaign too: after a
-    /// crash, the newest log may be on a learner that was about to be promoted. It leads only until a voter has
-    /// caught up.
+    /// Whether this node is a member and has disk space for a leader's first entry. A learner may campaign
+    /// too: after a crash, the newest log may be on a learner that was about to be promoted. It leads only
+    /// until a voter has caught up.
     pub(super) fn may_campaign(&mut self) -> Result<bool> {
         let is_eligible = self.is_member() && self.may_lead(self.config.id, self.last_id());
         Ok(is_eligible && self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Essential)?)
@@ -29,19 +29,21 @@ impl<S: Storage> Raft<S> {
         self.config.is_founding_unanimous && last.index == Index(0)
     }
 
-    /// In a unanimous founding, only the first voter may lead. A node that is not ready has no founders, and so refuses.
+    /// In a unanimous founding, only the first voter may lead. A node that is not ready has no founders, and
+    /// so refuses.
     fn may_lead(&self, candidate: NodeId, last: EntryId) -> bool {
         !self.needs_all_votes(last) || self.members.latest().voters().next() == Some(candidate)
     }
 
     /// The election timer has fired.
     pub(super) fn handle_election_deadline(&mut self, now: Millis) -> Result<()> {
-        // The vote requests are still waiting for the sync. A new election would drop them, and on a slow disk that
-        // would repeat forever.
+        // The vote requests are still waiting for the sync. A new election would drop them, and on a slow
+        // disk that would repeat forever.
         if matches!(self.role, Role::Candidate(_)) && self.durability.term() < self.term() {
             self.reset_election_timer(now);
             return Ok(());
         }
+
         if self.may_campaign()? {
             return self.become_pre_candidate(now);
         }
@@ -50,19 +52,22 @@ impl<S: Storage> Raft<S> {
         self.become_follower(now, self.term(), None)
     }
 
-    /// Asks the peers whether this node could win an election. The term does not change, so a node that was partitioned
-    /// does not depose the leader when it returns.
+    /// Asks the peers whether this node could win an election. The term does not change, so a node that was
+    /// partitioned does not depose the leader when it returns.
     fn become_pre_candidate(&mut self, now: Millis) -> Result<()> {
         assert!(!self.is_leader(), "a leader does not campaign");
         self.reset_election_timer(now);
         self.role = Role::PreCandidate(BTreeMap::from([(self.config.id, true)]));
-        let (campaign_term, last, moved) = (self.term().next(), self.last_id(), self.moved());
+
+        let campaign_term = self.term().next();
+        let last = self.last_id();
+        let moved = self.moved();
         self.broadcast(&Message::PreVote { campaign_term, last, moved });
         self.maybe_end_election(now)
     }
 
-    /// Starts a new term. The vote requests and the node's own vote wait for the sync, because both depend on a durable
-    /// term, vote and log.
+    /// Starts a new term. The vote requests and the node's own vote wait for the sync, because both depend on
+    /// a durable term, vote and log.
     pub(super) fn become_candidate(&mut self, now: Millis, transfer: bool) -> Result<()> {
         assert!(!self.is_leader(), "a leader does not campaign");
         self.set_hard_state(self.term().next(), Some(self.config.id))?;
@@ -76,7 +81,8 @@ impl<S: Storage> Raft<S> {
         if let Role::Candidate(votes) = &mut self.role
             && votes.insert(self.config.id, true).is_none()
         {
-            // Restart the timer: the requests are sent only now, and the voters need time for their own syncs.
+            // Restart the timer: the requests are sent only now, and the voters need time for their own
+            // syncs.
             self.reset_election_timer(now);
             self.maybe_end_election(now)?;
         }
@@ -89,10 +95,9 @@ impl<S: Storage> Raft<S> {
             Role::Candidate(votes) => (votes, false),
             Role::Follower(_) | Role::Leader(_) => return Ok(()),
         };
-        let members = self.members.latest();
-        let has_all = || members.members().iter().all(|member| votes.get(&member.id) == Some(&true));
-        match vote_result(members.voters(), votes) {
-            VoteResult::Won if self.needs_all_votes(self.last_id()) && !has_all() => Ok(()),
+
+        match vote_result(self.members.latest().voters(), votes) {
+            VoteResult::Won if self.needs_all_votes(self.last_id()) && !self.has_all_votes(votes) => Ok(()),
             VoteResult::Pending => Ok(()),
             VoteResult::Won if is_pre_vote => self.become_candidate(now, false),
             VoteResult::Won => self.become_leader(now),
@@ -101,9 +106,13 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Becomes leader and appends an entry of the new term, without which entries of earlier terms cannot be committed
-    /// (paper, sections 5.4.2 and 8). For the first leader of a cluster, this entry is the initial configuration. Any
-    /// other leader appends a no-op, followed by any pending member updates.
+    fn has_all_votes(&self, votes: &BTreeMap<NodeId, bool>) -> bool {
+        self.members.latest().members().iter().all(|member| votes.get(&member.id) == Some(&true))
+    }
+
+    /// Becomes leader and appends an entry of the new term, without which entries of earlier terms cannot be
+    /// committed (paper, sections 5.4.2 and 8). For the first leader of a cluster, this entry is the initial
+    /// configuration. Any other leader appends a no-op, followed by any pending member updates.
     fn become_leader(&mut self, now: Millis) -> Result<()> {
         assert_eq!(self.durability.term(), self.term(), "a leader's term must be durable");
         let is_founder = self.storage.last_index() == Index(0);
@@ -112,9 +121,11 @@ impl<S: Storage> Raft<S> {
             log::warn!("elected as leader, but stepping down because the disk is full: free some space");
             return self.become_follower(now, self.term(), None);
         }
+
         let led_term = self.watermarks.led_term.replace(self.term());
         assert_ne!(led_term, Some(self.term()), "this node became leader twice in term {}", self.term());
         self.drop_installation()?;
+
         let next_index = self.storage.last_index().next();
         let interval = self.members.latest().heartbeat_interval_ms();
         self.role = Role::Leader(Leader {
@@ -127,6 +138,7 @@ impl<S: Storage> Raft<S> {
         });
         self.timer.set_fast(false);
         self.out_of_space = None;
+
         if is_founder {
             self.append_own(EntryKind::Configuration, &payload)?;
             return self.reload_members();
@@ -137,8 +149,9 @@ impl<S: Storage> Raft<S> {
 
     // ---- voter ----------------------------------------------------------------------------------
 
-    /// Whether this node is the leader or has heard from it within the election timeout. If so, it grants no votes, except
-    /// in a transfer: one node that lost its link to the leader is no reason for an election (thesis, section 4.2.3).
+    /// Whether this node is the leader or has heard from it within the election timeout. If so, it grants no
+    /// votes, except in a transfer: one node that lost its link to the leader is no reason for an election
+    /// (thesis, section 4.2.3).
     pub(super) fn has_live_leader(&self, now: Millis) -> bool {
         match &self.role {
             Role::Leader(_) => true,
@@ -147,19 +160,17 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// The election restriction: the candidate's log must be at least as up to date as this one (paper, section 5.4.1).
-    /// [`EntryId`] compares by term first.
+    /// The election restriction: the candidate's log must be at least as up to date as this one (paper,
+    /// section 5.4.1). [`EntryId`] compares by term first.
     fn is_up_to_date(&self, last: EntryId) -> bool {
         last >= self.last_id()
     }
 
     pub(super) fn handle_pre_vote(&mut self, now: Millis, from: NodeId, campaign_term: Term, last: EntryId) {
-        let vote_is_free = campaign_term > self.term()
-            || (campaign_term == self.term()
-                && self.leader().is_none()
-                && self.vote().is_none_or(|vote| vote == from));
-        // Membership is not checked, neither this node's nor the candidate's: the candidate's log may hold a newer
-        // configuration.
+        let may_still_vote = self.leader().is_none() && self.vote().is_none_or(|vote| vote == from);
+        let vote_is_free = campaign_term > self.term() || (campaign_term == self.term() && may_still_vote);
+        // Membership is not checked, neither this node's nor the candidate's: the candidate's log may hold a
+        // newer configuration.
         let granted = vote_is_free
             && self.is_up_to_date(last)
             && self.may_lead(from, last)
@@ -179,6 +190,7 @@ impl<S: Storage> Raft<S> {
         if term > self.term() {
             return self.become_follower(now, term, None);
         }
+
         let is_current = campaign_term == self.term().next();
         if let Role::PreCandidate(votes) = &mut self.role
             && is_current
@@ -196,6 +208,7 @@ impl<S: Storage> Raft<S> {
             None => self.leader().is_none(),
         };
         let granted = vote_is_free && self.is_up_to_date(last) && self.may_lead(from, last);
+
         if granted {
             if self.vote().is_none() {
                 self.set_hard_state(self.term(), Some(from))?;
@@ -215,13 +228,16 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Accepts `from` as the leader of the current term. Called for AppendEntries, heartbeats and snapshot chunks.
+    /// Accepts `from` as the leader of the current term. Called for AppendEntries, heartbeats and snapshot
+    /// chunks.
     pub(super) fn follow_leader(&mut self, now: Millis, from: NodeId) -> Result<()> {
-        // A leader that has stepped down still knows that no other node can lead its term.
         let known = match &self.role {
             Role::Follower(Follower { leader: Some(leader), .. }) => Some(*leader),
-            _ => (self.watermarks.led_term == Some(self.term())).then_some(self.config.id),
+            // A leader that has stepped down still knows that no other node can lead its term.
+            _ if self.watermarks.led_term == Some(self.term()) => Some(self.config.id),
+            _ => None,
         };
+
         if let Some(leader) = known {
             assert!(
                 leader == from,
@@ -237,26 +253,33 @@ impl<S: Storage> Raft<S> {
 
     // ---- leader ---------------------------------------------------------------------------------
 
-    /// Runs the leader's periodic work when a heartbeat is due. After a long stall, missed heartbeats are not made up
-    /// for.
+    /// Runs the leader's periodic work when a heartbeat is due. After a long stall, missed heartbeats are not
+    /// made up for.
     ///
-    /// The leader steps down if no majority has answered for an election timeout. There may be a new leader already,
-    /// and clients must not keep waiting for this one (thesis, section 6.2).
+    /// The leader steps down if no majority has answered for an election timeout. There may be a new leader
+    /// already, and clients must not keep waiting for this one (thesis, section 6.2).
     pub(super) fn handle_leader_deadline(&mut self, now: Millis) -> Result<()> {
         let timeout = self.config.election_timeout_ms;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
-        leader.transfer.take_if(|transfer| now >= transfer.deadline);
+        if leader.transfer.as_ref().is_some_and(|transfer| now >= transfer.deadline) {
+            leader.transfer = None;
+        }
         if now < leader.heartbeat_deadline {
             return Ok(());
         }
-        if now - leader.reached(self.members.latest(), now, |peer| peer.last_contact) >= timeout {
+
+        let majority_heard_at = leader.reached(self.members.latest(), now, |peer| peer.last_contact);
+        if now - majority_heard_at >= timeout {
             return self.become_follower(now, self.term(), None);
         }
+
         leader.heartbeat_deadline = now.after(self.members.latest().heartbeat_interval_ms());
         let last_index = self.storage.last_index();
-        let peers = leader.progress.values_mut();
-        peers.for_each(|progress| progress.on_heartbeat_sent(now, last_index, timeout));
+        for progress in leader.progress.values_mut() {
+            progress.on_heartbeat_sent(now, last_index, timeout);
+        }
         self.broadcast_heartbeat();
+
         self.maybe_transfer_for_space(now);
         self.advance_plan(now)?;
         self.maybe_transfer_to_voter(now);

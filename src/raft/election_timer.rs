@@ -1,4 +1,5 @@
-//! The randomized election timer (paper, section 5.2). It affects only how soon a leader is elected, never safety.
+//! The randomized election timer (paper, section 5.2). It affects only how soon a leader is elected, never
+//! safety.
 
 use crate::limits::LEADER_LOST_PAUSE_MS;
 use crate::util::rng::Rng;
@@ -7,7 +8,8 @@ use crate::util::time::Millis;
 /// The election timeout of a learner, as a multiple of a voter's, so that voters start elections first.
 pub const LEARNER_ELECTION_TIMEOUT_FACTOR: u64 = 4;
 
-/// Decides when a node campaigns, and whether its leader counts as alive. It is the protocol's only source of randomness.
+/// Decides when a node campaigns, and whether its leader counts as alive. It is the protocol's only source of
+/// randomness.
 #[derive(Clone, Debug)]
 pub(super) struct ElectionTimer {
     /// The election timeout T, in milliseconds.
@@ -16,7 +18,8 @@ pub(super) struct ElectionTimer {
     deadline: Millis,
     /// When the leader was last heard from. Meaningful only for a follower that knows its leader.
     leader_contact: Millis,
-    /// `Some` in fast mode, which is used when there is probably no leader: the number of short timeouts so far.
+    /// `Some` in fast mode, which is used when there is probably no leader: the number of short timeouts so
+    /// far.
     fast_tries: Option<u32>,
     rng: Rng,
 }
@@ -31,33 +34,39 @@ impl ElectionTimer {
         self.deadline
     }
 
-    /// Restarts the timer with a random timeout in [T, 2T). In fast mode, the timeout starts short and doubles with each
-    /// reset; the mode ends when it reaches T. A learner always waits several times T, because it needs to campaign only
-    /// if no voter can win.
+    /// Restarts the timer with a random timeout in [T, 2T). In fast mode, the timeout starts short and
+    /// doubles with each reset; the mode ends when it reaches T. A learner always waits several times T,
+    /// because it needs to campaign only if no voter can win.
     pub(super) fn reset(&mut self, now: Millis, is_voter: bool) {
         let mut wait = self.timeout_ms;
         if !is_voter {
             wait *= LEARNER_ELECTION_TIMEOUT_FACTOR;
         } else if let Some(tries) = self.fast_tries {
             wait = LEADER_LOST_PAUSE_MS.checked_shl(tries).unwrap_or(wait).min(wait);
-            self.fast_tries = (wait < self.timeout_ms).then_some(tries + 1);
+            if wait < self.timeout_ms {
+                self.fast_tries = Some(tries + 1);
+            } else {
+                self.fast_tries = None;
+            }
         }
         self.deadline = now.after(self.rng.range(wait, 2 * wait));
     }
 
     /// Restarts or ends fast mode. Takes effect at the next reset.
     pub(super) fn set_fast(&mut self, is_fast: bool) {
-        self.fast_tries = is_fast.then_some(0);
+        self.fast_tries = if is_fast { Some(0) } else { None };
     }
 
     /// Makes the timer due at once, and restarts fast mode.
     pub(super) fn fire_now(&mut self) {
-        (self.deadline, self.fast_tries) = (Millis(0), Some(0));
+        self.deadline = Millis(0);
+        self.fast_tries = Some(0);
     }
 
     /// Records a message from the leader: ends fast mode and restarts the timer.
     pub(super) fn on_leader_contact(&mut self, now: Millis, is_voter: bool) {
-        (self.leader_contact, self.fast_tries) = (now, None);
+        self.leader_contact = now;
+        self.fast_tries = None;
         self.reset(now, is_voter);
     }
 

@@ -5,9 +5,9 @@
 //!  | crc    | len    | index         | term          |kind|flag|version| zero  | payload: len bytes |
 //! ```
 //!
-//! All numbers are little-endian. `crc` is the CRC-32C of everything after it, header and payload. It is computed once,
-//! when the entry is created, and verified whenever the bytes are read from a disk or the network. So corruption
-//! anywhere on the way is detected before the entry is stored, sent or applied.
+//! All numbers are little-endian. `crc` is the CRC-32C of everything after it, header and payload. It is
+//! computed once, when the entry is created, and verified whenever the bytes are read from a disk or the
+//! network. So corruption anywhere on the way is detected before the entry is stored, sent or applied.
 
 use std::fmt;
 
@@ -28,7 +28,8 @@ pub enum EntryKind {
     NoOp = 1,
     /// A command for the state machine.
     Command = 2,
-    /// A cluster configuration: see [`members`](crate::raft::members). The first entry of a log is of this kind.
+    /// A cluster configuration: see [`members`](crate::raft::members). The first entry of a log is of this
+    /// kind.
     Configuration = 3,
 }
 
@@ -50,8 +51,8 @@ pub enum EntryError {
     /// The checksum does not match.
     #[error("the entry's checksum does not match")]
     Checksum,
-    /// The kind, version or flag is unknown, or the index or term is out of range. A newer Keva wrote the entry, or the
-    /// bytes are not an entry.
+    /// The kind, version or flag is unknown, or the index or term is out of range. A newer Keva wrote the
+    /// entry, or the bytes are not an entry.
     #[error("the entry has an unknown kind, flag or version")]
     Unknown,
     /// The index does not follow that of the previous entry, or the term decreases.
@@ -65,6 +66,7 @@ pub enum EntryError {
 /// When the payload exceeds [`PAYLOAD_BYTES_MAX`]. Callers must reject such payloads earlier.
 pub fn encode_entry<'a>(id: EntryId, kind: EntryKind, payload: &[u8], out: &'a mut Vec<u8>) -> Entry<'a> {
     assert!(payload.len() <= PAYLOAD_BYTES_MAX, "a payload of {} bytes is over the limit", payload.len());
+
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
     out.extend_from_slice(&(payload.len() as u32).to_le_bytes());
@@ -74,14 +76,15 @@ pub fn encode_entry<'a>(id: EntryId, kind: EntryKind, payload: &[u8], out: &'a m
     out.extend_from_slice(&VERSION.to_le_bytes());
     out.extend_from_slice(&[0; 4]);
     out.extend_from_slice(payload);
+
     let crc = crc32c::crc32c(&out[start + 4..]);
     out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
     Entry { bytes: &out[start..] }
 }
 
 impl<'a> Entry<'a> {
-    /// Validates and returns the entry at the start of `bytes`. Trailing bytes are ignored: [`Entry::bytes`] gives the
-    /// entry's length.
+    /// Validates and returns the entry at the start of `bytes`. Trailing bytes are ignored: [`Entry::bytes`]
+    /// gives the entry's length.
     ///
     /// # Errors
     /// When the entry is incomplete, corrupt or of an unknown version.
@@ -93,14 +96,17 @@ impl<'a> Entry<'a> {
         if len > PAYLOAD_BYTES_MAX {
             return Err(EntryError::TooLarge);
         }
+
         let bytes = bytes.get(..ENTRY_HEADER_BYTES + len).ok_or(EntryError::Truncated)?;
         if crc32c::crc32c(&bytes[4..]) != u32_at(bytes, 0) {
             return Err(EntryError::Checksum);
         }
+
         let known_kind = matches!(bytes[24], 1..=3);
         let known_version =
             bytes[25] == 0 && bytes[26..28] == VERSION.to_le_bytes() && u32_at(bytes, 28) == 0;
-        let in_range = [u64_at(bytes, 8), u64_at(bytes, 16)].iter().all(|n| (1..=COUNTER_MAX).contains(n));
+        let counters = 1..=COUNTER_MAX;
+        let in_range = counters.contains(&u64_at(bytes, 8)) && counters.contains(&u64_at(bytes, 16));
         if !known_kind || !known_version || !in_range {
             return Err(EntryError::Unknown);
         }
@@ -160,8 +166,8 @@ impl fmt::Debug for Entry<'_> {
     }
 }
 
-/// Zero or more encoded entries. Invariants: indexes are consecutive, terms never decrease, and all checksums are
-/// valid.
+/// Zero or more encoded entries. Invariants: indexes are consecutive, terms never decrease, and all checksums
+/// are valid.
 #[derive(Clone, PartialEq, Eq, Default, Hash)]
 pub struct Entries {
     bytes: Vec<u8>,
@@ -272,8 +278,10 @@ mod tests {
     fn what_is_encoded_is_decoded() {
         let bytes = entry(3, 7, b"hello");
         let entry = Entry::decode(&bytes).expect("just encoded");
-        assert_eq!((entry.id().to_string().as_str(), entry.kind()), ("7@3", EntryKind::Command));
-        assert_eq!((entry.payload(), entry.bytes()), (b"hello".as_slice(), bytes.as_slice()));
+        assert_eq!(entry.id().to_string(), "7@3");
+        assert_eq!(entry.kind(), EntryKind::Command);
+        assert_eq!(entry.payload(), b"hello".as_slice());
+        assert_eq!(entry.bytes(), bytes.as_slice());
     }
 
     /// Every flipped bit and every truncation is detected.
@@ -298,11 +306,11 @@ mod tests {
             Entries::decode(list.iter().flat_map(|(term, index)| entry(*term, *index, b"x")).collect())
         };
         let good = batch(&[(1, 4), (1, 5), (3, 6)]).expect("contiguous");
-        assert_eq!(
-            (good.count(), good.first().to_string(), good.last().to_string()),
-            (3, "4@1".into(), "6@3".into())
-        );
+        assert_eq!(good.count(), 3);
+        assert_eq!(good.first().to_string(), "4@1");
+        assert_eq!(good.last().to_string(), "6@3");
         assert_eq!(good.iter().count(), 3);
+
         assert_eq!(batch(&[(1, 4), (1, 6)]), Err(EntryError::Order));
         assert_eq!(batch(&[(1, 4), (1, 4)]), Err(EntryError::Order));
         assert_eq!(batch(&[(2, 4), (1, 5)]), Err(EntryError::Order));

@@ -1,8 +1,8 @@
-//! Which members the cluster cannot rely on if another member fails. The leader determines this and sends it in
-//! heartbeats.
+//! Which members the cluster cannot rely on if another member fails. The leader determines this and sends it
+//! in heartbeats.
 //!
-//! A member is healthy if it has answered within an election timeout, keeps up with the log, and has disk space. Safety
-//! does not depend on this. It tells operators whether they can stop another node.
+//! A member is healthy if it has answered within an election timeout, keeps up with the log, and has disk
+//! space. Safety does not depend on this. It tells operators whether they can stop another node.
 
 use crate::raft::message::Trouble;
 use crate::raft::progress::Progress;
@@ -16,28 +16,44 @@ impl<S: Storage> Raft<S> {
     /// The unhealthy members. Empty unless this node is the leader.
     #[must_use]
     pub fn troubles(&self, now: Millis) -> Vec<Trouble> {
-        let timeout = self.config.election_timeout_ms;
-        let lag = |index: Index| self.last_index().0.saturating_sub(index.0);
-        let of_peer = |(id, progress): (NodeId, &Progress)| Trouble {
-            id,
-            silent_ms: Some(now - progress.last_contact).filter(|silent_ms| *silent_ms >= timeout),
-            lag: (!progress.keeps_up()).then(|| lag(progress.match_index())),
+        let peers = self.peers().map(|(id, progress)| self.peer_trouble(now, id, progress));
+        let mut troubles: Vec<Trouble> =
+            peers.filter(|trouble| *trouble != Trouble::none(trouble.id)).collect();
+
+        if self.is_leader() && self.is_disk_stalled(now) {
+            let unsynced = self.entries_after(self.durability.index());
+            troubles.push(Trouble { lag: Some(unsynced), ..Trouble::none(self.id()) });
+        }
+        troubles
+    }
+
+    /// What is wrong with a peer. [`Trouble::none`] if it is healthy.
+    fn peer_trouble(&self, now: Millis, id: NodeId, progress: &Progress) -> Trouble {
+        let mut trouble = Trouble {
             is_full: progress.is_full == Some(true),
             refuses: progress.is_backing_off(),
             ..Trouble::none(id)
         };
-        let own = Trouble {
-            lag: (self.is_leader() && self.is_disk_stalled(now)).then(|| lag(self.durability.index())),
-            ..Trouble::none(self.id())
-        };
-        self.peers().map(of_peer).chain([own]).filter(|it| *it != Trouble::none(it.id)).collect()
+
+        let silent_ms = now - progress.last_contact;
+        if silent_ms >= self.config.election_timeout_ms {
+            trouble.silent_ms = Some(silent_ms);
+        }
+        if !progress.keeps_up() {
+            trouble.lag = Some(self.entries_after(progress.match_index()));
+        }
+        trouble
+    }
+
+    fn entries_after(&self, index: Index) -> u64 {
+        self.last_index().0.saturating_sub(index.0)
     }
 
     /// On the leader: whether this peer has not answered for an election timeout.
     #[must_use]
     pub fn is_silent(&self, now: Millis, peer: NodeId) -> bool {
-        let progress = self.peers().find(|(id, _)| *id == peer);
-        progress.is_none_or(|(_, progress)| now - progress.last_contact >= self.config.election_timeout_ms)
+        let Some((_, progress)) = self.peers().find(|(id, _)| *id == peer) else { return true };
+        now - progress.last_contact >= self.config.election_timeout_ms
     }
 
     /// On the leader: the latest time since which a majority of the voters has responded.

@@ -30,8 +30,8 @@ impl InFlight {
         self.bytes += bytes;
     }
 
-    /// Removes the batches that end at or before `index`. Acknowledgements are cumulative, because links and the log
-    /// preserve order.
+    /// Removes the batches that end at or before `index`. Acknowledgements are cumulative, because links and
+    /// the log preserve order.
     pub fn free_to(&mut self, index: Index) {
         while let Some((_, bytes)) = self.batches.pop_front_if(|(last, _)| *last <= index) {
             self.bytes -= bytes;

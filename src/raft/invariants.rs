@@ -1,5 +1,5 @@
-//! Invariants of a node's protocol state and of its transitions. The checks are cheap and stay enabled in release
-//! builds: a node that violates one must stop before it sends wrong information.
+//! Invariants of a node's protocol state and of its transitions. The checks are cheap and stay enabled in
+//! release builds: a node that violates one must stop before it sends wrong information.
 
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
@@ -19,6 +19,7 @@ impl<S: Storage> Raft<S> {
     /// Must be called after each input.
     pub(super) fn check_invariants(&mut self) {
         self.check_state();
+
         let before = self.watermarks.hard_state;
         let after = HardState { commit_index: self.commit_index, ..self.hard_state };
         assert!(after.term >= before.term, "the term decreased from {} to {}", before.term, after.term);
@@ -30,12 +31,14 @@ impl<S: Storage> Raft<S> {
     }
 
     fn check_state(&self) {
-        let (last_index, commit) = (self.storage.last_index(), self.commit_index);
+        let last_index = self.storage.last_index();
+        let commit = self.commit_index;
         assert!(commit <= last_index, "commit index {commit} is beyond the last index {last_index}");
         let start = self.storage.log_start();
         assert!(start.index <= commit, "the log starts at {start}, beyond the commit index {commit}");
         assert!(self.durability.index() <= last_index, "the synced index is beyond the last index");
         assert!(self.durability.term() <= self.term(), "the synced term is beyond the current term");
+
         match &self.role {
             Role::Follower(follower) => {
                 assert!(follower.leader != Some(self.config.id), "a node must not follow itself");
@@ -50,7 +53,8 @@ impl<S: Storage> Raft<S> {
                 let last_term = self.storage.term(last_index);
                 assert!(last_term == Some(self.term()), "a leader's log must end in its own term");
                 for (peer, progress) in &leader.progress {
-                    let (matched, next) = (progress.match_index(), progress.next_index());
+                    let matched = progress.match_index();
+                    let next = progress.next_index();
                     assert!(matched < next, "peer {peer}: match {matched} is not before next {next}");
                     assert!(next <= last_index.next(), "peer {peer}: next {next} exceeds {last_index} + 1");
                 }

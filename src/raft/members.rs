@@ -1,11 +1,11 @@
 //! The cluster configuration: which nodes are members, and which of them vote.
 //!
-//! A configuration entry holds the complete configuration. It takes effect on a node as soon as it is in that node's
-//! log, committed or not (thesis, section 4.1). It is stored nowhere else: after a truncation or a snapshot
-//! installation, the newest remaining configuration applies.
+//! A configuration entry holds the complete configuration. It takes effect on a node as soon as it is in that
+//! node's log, committed or not (thesis, section 4.1). It is stored nowhere else: after a truncation or a
+//! snapshot installation, the newest remaining configuration applies.
 //!
-//! Consecutive configurations differ by at most one voter. So their majorities overlap, and the old and the new
-//! configuration cannot elect two leaders in one term.
+//! Consecutive configurations differ by at most one voter. So their majorities overlap, and the old and the
+//! new configuration cannot elect two leaders in one term.
 //!
 //! A member without a vote is a learner. It receives the log but does not count towards any majority.
 
@@ -24,21 +24,22 @@ use crate::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
 /// Longest heartbeat interval, in milliseconds, however long the election timeout is.
 pub const HEARTBEAT_INTERVAL_MS_MAX: u64 = 1_000;
 
-/// The version of the configuration encoding. Fields may be added without changing it: older nodes ignore them.
+/// The version of the configuration encoding. Fields may be added without changing it: older nodes ignore
+/// them.
 const VERSION: u8 = 1;
 
-/// The newest format level that this program supports. A level covers the kinds of messages, entries and commands, and
-/// the snapshot encoding.
+/// The newest format level that this program supports. A level covers the kinds of messages, entries and
+/// commands, and the snapshot encoding.
 ///
-/// A program that adds a format has a higher level. A cluster's level rises only with the first write that needs it, and
-/// only if all members support it. So nodes can be upgraded one at a time in any order, and can be downgraded until a
-/// new feature is used.
+/// A program that adds a format has a higher level. A cluster's level rises only with the first write that
+/// needs it, and only if all members support it. So nodes can be upgraded one at a time in any order, and can
+/// be downgraded until a new feature is used.
 pub const LEVEL: u16 = 2;
 /// The format level of a new cluster.
 pub const LEVEL_FIRST: u16 = 1;
 
-/// The placeholder for a node that was not told its own address. It is replaced by the address at which peers see the
-/// node.
+/// The placeholder for a node that was not told its own address. It is replaced by the address at which peers
+/// see the node.
 pub const ADDRESS_UNKNOWN: &str = "0.0.0.0";
 
 /// A member of the cluster.
@@ -60,19 +61,20 @@ pub struct Member {
     pub votes: bool,
     /// Whether the node may be promoted to voter once it has caught up. `false` for a read-only node.
     pub may_vote: bool,
-    /// The node's latest process that the cluster knows of. Incarnation 0 means that the node was never contacted, and
-    /// that `id` is a placeholder.
+    /// The node's latest process that the cluster knows of. Incarnation 0 means that the node was never
+    /// contacted, and that `id` is a placeholder.
     #[serde(rename = "life")]
     pub process_id: ProcessId,
-    /// The [`LEVEL`] of the node's program. A leader of level 1 drops this field from the configurations that it writes.
+    /// The [`LEVEL`] of the node's program. A leader of level 1 drops this field from the configurations that
+    /// it writes.
     #[serde(rename = "level_supported", default = "level_first")]
     pub level_max: u16,
-    /// Always [`LEVEL_FIRST`]. A leader of level 1 raises the cluster's level to the lowest of these numbers without
-    /// being asked, even if it cannot read the result.
+    /// Always [`LEVEL_FIRST`]. A leader of level 1 raises the cluster's level to the lowest of these numbers
+    /// without being asked, even if it cannot read the result.
     #[serde(rename = "level_max")]
     pub level_automatic: u16,
-    /// `keva recover` made a new cluster from this node's data. The other members accept no writes while it remains a
-    /// member: see [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
+    /// `keva recover` made a new cluster from this node's data. The other members accept no writes while it
+    /// remains a member: see [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_separate: bool,
 }
@@ -116,9 +118,14 @@ impl Membership {
     /// Whether `other` is a different cluster that descends from the same data (`keva recover`).
     #[must_use]
     pub fn is_related(self, other: Membership) -> bool {
-        let origins = |it: Membership| [Some(it.cluster), it.before];
-        let is_shared = |cluster: &Option<ClusterId>| cluster.is_some() && origins(other).contains(cluster);
-        self.cluster != other.cluster && origins(self).iter().any(is_shared)
+        let shares_origin = other.descends_from(self.cluster)
+            || self.before.is_some_and(|before| other.descends_from(before));
+        self.cluster != other.cluster && shares_origin
+    }
+
+    /// Whether this is `cluster`, or was recovered from it.
+    fn descends_from(self, cluster: ClusterId) -> bool {
+        self.cluster == cluster || self.before == Some(cluster)
     }
 }
 
@@ -138,13 +145,16 @@ impl Member {
     /// Whether the ID, name, address and election timeout are valid.
     #[must_use]
     pub fn is_sound(&self) -> bool {
-        let waits = ELECTION_TIMEOUT_MS_MIN..=ELECTION_TIMEOUT_MS_MAX;
-        let texts = [&self.name, &self.address];
-        let has_texts = texts.iter().all(|text| (1..=IDENTITY_BYTES_MAX).contains(&text.len()));
-        self.id != NodeId(0) && has_texts && waits.contains(&self.wait_time_ms)
+        let timeouts = ELECTION_TIMEOUT_MS_MIN..=ELECTION_TIMEOUT_MS_MAX;
+        let lengths = 1..=IDENTITY_BYTES_MAX;
+        self.id != NodeId(0)
+            && lengths.contains(&self.name.len())
+            && lengths.contains(&self.address.len())
+            && timeouts.contains(&self.wait_time_ms)
     }
 
-    /// Sets the address at which a peer sees the node, unless the address is already known. Returns whether it was set.
+    /// Sets the address at which a peer sees the node, unless the address is already known. Returns whether
+    /// it was set.
     pub fn see_at(&mut self, address: &str) -> bool {
         let is_unknown = self.address == ADDRESS_UNKNOWN;
         if is_unknown {
@@ -153,8 +163,8 @@ impl Member {
         is_unknown
     }
 
-    /// Whether this is a spare: a learner that is promoted when a voter is removed or a second spare joins (see
-    /// `plan`). A learner next to a sole voter does not count as a spare: it waits for a third node.
+    /// Whether this is a spare: a learner that is promoted when a voter is removed or a second spare joins
+    /// (see `plan`). A learner next to a sole voter does not count as a spare: it waits for a third node.
     #[must_use]
     pub fn is_spare(&self, members: &[Member]) -> bool {
         let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
@@ -165,7 +175,7 @@ impl Member {
     /// Whether both have the same address and peer port.
     #[must_use]
     pub fn has_address_of(&self, other: &Member) -> bool {
-        (&self.address, self.keva_port) == (&other.address, other.keva_port)
+        self.address == other.address && self.keva_port == other.keva_port
     }
 }
 
@@ -201,6 +211,7 @@ impl Configuration {
         if *version != VERSION {
             return Err(format!("the configuration has version {version}, but this Keva supports {VERSION}"));
         }
+
         let configuration: Configuration = rmp_serde::from_slice(body)
             .map_err(|error| format!("the configuration cannot be read: {error}"))?;
         if configuration.level > LEVEL {
@@ -214,7 +225,7 @@ impl Configuration {
         if self.members.len() > MEMBERS_MAX {
             return Err("has too many members");
         }
-        if !self.members.is_sorted_by(|one, next| one.id < next.id) {
+        if !self.members.is_sorted_by(|member, next| member.id < next.id) {
             return Err("is not sorted by node ID");
         }
         if self.voters().next().is_none() || !self.members.iter().all(Member::is_sound) {
@@ -274,35 +285,37 @@ impl Configuration {
         other
     }
 
-    /// This configuration with the members' own updates applied. An update cannot change a vote, and one that changes
-    /// the name is ignored unless the node is the only member.
+    /// This configuration with the members' own updates applied. An update cannot change a vote, and one that
+    /// changes the name is ignored unless the node is the only member.
     #[must_use]
     pub(super) fn with_updates(&self, updates: &BTreeMap<NodeId, Member>) -> Configuration {
-        let updated = |known: &Member| match updates.get(&known.id) {
-            Some(update) if update.name == known.name || self.members.len() == 1 => Member {
-                votes: known.votes,
-                // Only a later process of the node can clear this flag.
-                is_separate: update.is_separate || known.is_separate && update.process_id == known.process_id,
-                ..update.clone()
-            },
-            _ => known.clone(),
-        };
-        self.with_members(self.members.iter().map(updated).collect())
+        let mut members = Vec::with_capacity(self.members.len());
+        for known in &self.members {
+            match updates.get(&known.id) {
+                Some(update) if update.name == known.name || self.members.len() == 1 => {
+                    // Only a later process of the node can clear this flag.
+                    let stays_separate = known.is_separate && update.process_id == known.process_id;
+                    let is_separate = update.is_separate || stays_separate;
+                    members.push(Member { votes: known.votes, is_separate, ..update.clone() });
+                }
+                _ => members.push(known.clone()),
+            }
+        }
+        self.with_members(members)
     }
 
     /// The number of nodes that are voters in exactly one of the two configurations.
     #[must_use]
     pub fn voters_apart(&self, other: &Configuration) -> usize {
-        let missing = |one: &Configuration, other: &Configuration| {
-            one.voters().filter(|voter| !other.is_voter(*voter)).count()
-        };
-        missing(self, other) + missing(other, self)
+        let only_here = self.voters().filter(|voter| !other.is_voter(*voter)).count();
+        let only_there = other.voters().filter(|voter| !self.is_voter(*voter)).count();
+        only_here + only_there
     }
 }
 
-/// The newest configuration entry at or before `up_to`, which must not be before the start of the log. If the log has
-/// none, this is the entry at the start of the snapshot: a copy of the configuration at the snapshot's last index.
-/// `None` if no cluster was founded yet.
+/// The newest configuration entry at or before `up_to`, which must not be before the start of the log. If the
+/// log has none, this is the entry at the start of the snapshot: a copy of the configuration at the
+/// snapshot's last index. `None` if no cluster was founded yet.
 ///
 /// # Errors
 /// When the stored data is corrupt.
@@ -310,6 +323,7 @@ pub fn configuration_entry<S: Storage>(storage: &S, up_to: Index) -> Result<Opti
     if let Some(index) = storage.configuration_index(up_to) {
         return storage.entry(index).map(Some);
     }
+
     let Some(snapshot) = storage.snapshot() else { return Ok(None) };
     let len = usize::try_from(snapshot.bytes).unwrap_or(usize::MAX).min(SNAPSHOT_CHUNK_BYTES);
     Ok(first_entry(storage.read_snapshot(0, len)?))
@@ -322,7 +336,11 @@ pub fn configuration_entry<S: Storage>(storage: &S, up_to: Index) -> Result<Opti
 /// When the stored data is corrupt.
 pub fn list_crc<S: Storage>(storage: &S, index: Index) -> Result<Option<u32>> {
     let is_in_log = storage.log_start().index < index && index <= storage.last_index();
-    if is_in_log { Ok(Some(crc32c::crc32c(storage.entry(index)?.payload()))) } else { Ok(None) }
+    if !is_in_log {
+        return Ok(None);
+    }
+    let entry = storage.entry(index)?;
+    Ok(Some(crc32c::crc32c(entry.payload())))
 }
 
 /// The configuration entry at the start of a snapshot's content.

@@ -2,30 +2,33 @@
 //!
 //! # Founding a cluster
 //!
-//! New nodes that were started with the same keva.toml hold an ordinary election among the nodes listed there. The
-//! winner writes them as the first log entry. Each node votes once per term and any two majorities overlap, so only one
-//! initial configuration is ever committed. On a node that wrote a different one, the leader's entry overwrites it.
+//! New nodes that were started with the same keva.toml hold an ordinary election among the nodes listed
+//! there. The winner writes them as the first log entry. Each node votes once per term and any two majorities
+//! overlap, so only one initial configuration is ever committed. On a node that wrote a different one, the
+//! leader's entry overwrites it.
 //!
-//! Nodes that were started with the same `--join` list use that command for life, also after the loss of a disk. So their
-//! first leader needs the vote of every founder. A node that has any entry refuses that vote, so no second cluster is
-//! founded while one disk of the first is left. Only one founder campaigns, because two candidates would block each other.
+//! Nodes that were started with the same `--join` list use that command for life, also after the loss of a
+//! disk. So their first leader needs the vote of every founder. A node that has any entry refuses that vote,
+//! so no second cluster is founded while one disk of the first is left. Only one founder campaigns, because
+//! two candidates would block each other.
 //!
 //! # Changing the configuration
 //!
-//! The leader writes the next configuration only when the current one is committed, and when it has committed an entry
-//! of its own term. Before that, an uncommitted configuration of another leader may exist that it does not know of
-//! (erratum to the thesis, section 4.1).
+//! The leader writes the next configuration only when the current one is committed, and when it has committed
+//! an entry of its own term. Before that, an uncommitted configuration of another leader may exist that it
+//! does not know of (erratum to the thesis, section 4.1).
 //!
 //! # Changing votes
 //!
-//! A node that answered a moment ago may have ended since, and a vote for it can stop the cluster. So when the plan calls
-//! for a change of votes, the leader first starts a heartbeat round, the *roll call*. Only nodes that answer it count.
+//! A node that answered a moment ago may have ended since, and a vote for it can stop the cluster. So when
+//! the plan calls for a change of votes, the leader first starts a heartbeat round, the *roll call*. Only
+//! nodes that answer it count.
 //!
 //! # Member updates
 //!
-//! A member reports its own address and process ID. Such an update changes no majority, so even a new leader writes it
-//! at once. This is urgent because rollback detection relies on the process IDs in the log, and the process may end
-//! soon.
+//! A member reports its own address and process ID. Such an update changes no majority, so even a new leader
+//! writes it at once. This is urgent because rollback detection relies on the process IDs in the log, and the
+//! process may end soon.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,24 +41,25 @@ use crate::raft::plan::{PeerHealth, check_applicant, next_configuration};
 use crate::raft::progress::Progress;
 use crate::raft::quorum::majority;
 use crate::raft::raft::Raft;
-use crate::raft::role::{Leader, Role};
+use crate::raft::role::{Leader, Removal, Role};
 use crate::raft::storage::{Purpose, Result, Storage, StorageError};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
 
-/// What this node knows about the members. Only this file changes it, and only [`Raft::reload_members`] changes the
-/// configuration.
+/// What this node knows about the members. Only this file changes it, and only [`Raft::reload_members`]
+/// changes the configuration.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MemberTracker {
-    /// The newest configuration in the log or snapshot, committed or not. Without one, it holds the founders or is empty.
+    /// The newest configuration in the log or snapshot, committed or not. Without one, it holds the founders
+    /// or is empty.
     latest: Configuration,
-    /// The index of the entry that holds `latest`, or 0 if there is none. While it is above the commit index, the leader
-    /// does not add, remove or promote any member.
+    /// The index of the entry that holds `latest`, or 0 if there is none. While it is above the commit index,
+    /// the leader does not add, remove or promote any member.
     index: Index,
     /// The IDs in `latest` other than this node's, sorted.
     peers: Arc<[NodeId]>,
-    /// What members have reported about themselves. Every key is in `latest`, and no report is from an earlier process
-    /// than the one recorded there.
+    /// What members have reported about themselves. Every key is in `latest`, and no report is from an
+    /// earlier process than the one recorded there.
     updates: BTreeMap<NodeId, Member>,
 }
 
@@ -75,8 +79,8 @@ impl MemberTracker {
 }
 
 impl<S: Storage> Raft<S> {
-    /// Loads the newest configuration from the log or snapshot, or uses the founders if there is none. Must be called
-    /// whenever that configuration may have changed.
+    /// Loads the newest configuration from the log or snapshot, or uses the founders if there is none. Must
+    /// be called whenever that configuration may have changed.
     pub(super) fn reload_members(&mut self) -> Result<()> {
         let entry = configuration_entry(&self.storage, self.storage.last_index())?;
         self.members.index = entry.map_or(Index(0), Entry::index);
@@ -84,22 +88,26 @@ impl<S: Storage> Raft<S> {
             None => self.config.founders.clone().unwrap_or_default(),
             Some(entry) => Configuration::decode(entry.payload()).map_err(|error| {
                 StorageError::Refused(format!(
-                    "entry {} holds a cluster configuration that this version of Keva cannot read: {error}. Upgrade \
-                     this node to the version that the other nodes run",
+                    "entry {} holds a cluster configuration that this version of Keva cannot read: {error}. \
+                     Upgrade this node to the version that the other nodes run",
                     entry.id()
                 ))
             })?,
         };
+
         let MemberTracker { latest, peers, updates, .. } = &mut self.members;
         *peers = latest.members().iter().map(|member| member.id).filter(|id| *id != self.config.id).collect();
-        updates.retain(|id, it| latest.get(*id).is_some_and(|old| it.process_id.can_follow(old.process_id)));
+        updates.retain(|id, update| {
+            latest.get(*id).is_some_and(|written| update.process_id.can_follow(written.process_id))
+        });
         Ok(())
     }
 
-    /// Sets the initial configuration, including this node, with which it founds a cluster if it is elected. With
-    /// `None`, it founds no cluster. Has no effect once the log or snapshot holds a configuration.
+    /// Sets the initial configuration, including this node, with which it founds a cluster if it is elected.
+    /// With `None`, it founds no cluster. Has no effect once the log or snapshot holds a configuration.
     ///
-    /// Majorities are counted over all founders, reachable or not, so all founders must use lists of the same length.
+    /// Majorities are counted over all founders, reachable or not, so all founders must use lists of the same
+    /// length.
     ///
     /// # Errors
     /// When storage fails.
@@ -107,9 +115,11 @@ impl<S: Storage> Raft<S> {
         if self.members.index > Index(0) || self.config.founders == founders {
             return Ok(());
         }
+
         let was_member = self.is_member();
         self.config.founders = founders;
         self.reload_members()?;
+
         if !self.is_member() && !matches!(self.role, Role::Follower(_)) {
             self.become_follower(now, self.term(), None)?;
         }
@@ -120,8 +130,8 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Records what a member, possibly this node, reports about itself. The leader writes it into the configuration.
-    /// Reports from an earlier process or from a rolled-back directory are ignored.
+    /// Records what a member, possibly this node, reports about itself. The leader writes it into the
+    /// configuration. Reports from an earlier process or from a rolled-back directory are ignored.
     ///
     /// # Errors
     /// When storage fails.
@@ -130,6 +140,7 @@ impl<S: Storage> Raft<S> {
         if !member.process_id.can_follow(known.process_id) {
             return Ok(());
         }
+
         member.see_at(&known.address);
         self.members.updates.insert(member.id, member);
         self.write_member_updates(now)
@@ -144,39 +155,43 @@ impl<S: Storage> Raft<S> {
 
     /// Records that `keva recover` made a new cluster from this member's data, without the other members.
     ///
-    /// The others must stop accepting writes, because clients may be using the new cluster. The fact is written into
-    /// the configuration, so it survives restarts and reaches nodes that cannot contact that member. It holds until the
-    /// member is removed or replaced.
+    /// The others must stop accepting writes, because clients may be using the new cluster. The fact is
+    /// written into the configuration, so it survives restarts and reaches nodes that cannot contact that
+    /// member. It holds until the member is removed or replaced.
     ///
     /// # Errors
     /// When storage fails.
     pub fn handle_separation(&mut self, now: Millis, id: NodeId) -> Result<()> {
-        let Some(known) = self.last_met(id).filter(|known| !known.is_separate) else { return Ok(()) };
+        let Some(known) = self.last_met(id) else { return Ok(()) };
+        if known.is_separate {
+            return Ok(());
+        }
         self.learn(now, Member { is_separate: true, ..known.clone() })
     }
 
-    /// The members whose data was used for a new cluster. Includes those that only this node knows of, because a leader
-    /// of an older version does not write this into the configuration.
+    /// The members whose data was used for a new cluster. Includes those that only this node knows of,
+    /// because a leader of an older version does not write this into the configuration.
     pub fn separated(&self) -> impl Iterator<Item = &Member> {
         let is_known = |id| self.members.updates.get(&id).is_some_and(|member| member.is_separate);
         self.members.latest.members().iter().filter(move |member| member.is_separate || is_known(member.id))
     }
 
-    /// The members that have changed address or were separated since the configuration was written, as many as fit in a
-    /// message. Names are left out, because the receiver has them.
+    /// The members that have changed address or were separated since the configuration was written, as many
+    /// as fit in a message. Names are left out, because the receiver has them.
     pub(super) fn moved(&self) -> Vec<Member> {
         let has_moved = |member: &&Member| {
-            self.members.latest.get(member.id).is_some_and(|written| {
-                let is_newer = written.process_id.incarnation < member.process_id.incarnation;
-                is_newer && !written.has_address_of(member) || member.is_separate && !written.is_separate
-            })
+            let Some(written) = self.members.latest.get(member.id) else { return false };
+            let is_newer = written.process_id.incarnation < member.process_id.incarnation;
+            let has_new_address = is_newer && !written.has_address_of(member);
+            let is_newly_separate = member.is_separate && !written.is_separate;
+            has_new_address || is_newly_separate
         };
         let without_name = |member: &Member| Member { name: String::new(), ..member.clone() };
         self.members.updates.values().filter(has_moved).take(NODES_MAX).map(without_name).collect()
     }
 
-    /// On the leader: writes pending member updates into the configuration. Postponed during a leadership transfer,
-    /// whose target must catch up with the log.
+    /// On the leader: writes pending member updates into the configuration. Postponed during a leadership
+    /// transfer, whose target must catch up with the log.
     pub(super) fn write_member_updates(&mut self, now: Millis) -> Result<()> {
         let next = self.members.latest.with_updates(&self.members.updates);
         if next == self.members.latest || !self.is_leader() || self.is_transferring() {
@@ -185,20 +200,21 @@ impl<S: Storage> Raft<S> {
         self.change_members(now, &next)
     }
 
-    /// On the leader: raises the format level for a command of `bytes` bytes, which the caller proposes next. The caller
-    /// must have checked that all members support the level. Returns `false` and changes nothing if the disk has no
-    /// space for both entries.
+    /// On the leader: raises the format level for a command of `bytes` bytes, which the caller proposes next.
+    /// The caller must have checked that all members support the level. Returns `false` and changes nothing
+    /// if the disk has no space for both entries.
     ///
-    /// Like a member update, this changes no majority and is written at once. Every log has it before the command, so
-    /// no node can be admitted under the old level and then receive the command.
+    /// Like a member update, this changes no majority and is written at once. Every log has it before the
+    /// command, so no node can be admitted under the old level and then receive the command.
     ///
     /// # Errors
     /// When storage fails.
     pub fn raise_level(&mut self, now: Millis, level: u16, bytes: usize) -> Result<bool> {
         let mut next = self.members.latest.clone();
         next.level = next.level.max(level);
-        let both = 2 * ENTRY_HEADER_BYTES + next.encode().len() + bytes;
-        if self.storage.reserve(both, Purpose::Essential)? {
+
+        let both_entries_bytes = 2 * ENTRY_HEADER_BYTES + next.encode().len() + bytes;
+        if self.storage.reserve(both_entries_bytes, Purpose::Essential)? {
             self.change_members(now, &next)?;
         }
         Ok(self.members.latest.level >= level)
@@ -210,6 +226,7 @@ impl<S: Storage> Raft<S> {
     /// With the reason why it cannot join.
     pub fn apply_for_membership(&mut self, now: Millis, member: Member) -> Result<(), JoinError> {
         check_applicant(&self.members.latest, |id| self.peer_health(now, id), &member)?;
+
         let is_committed = self.members.index <= self.commit_index;
         let Role::Leader(leader) = &mut self.role else { return Err(JoinError::NoLeader) };
         if !leader.removed.contains(&member.id) || self.members.latest.get(member.id).is_some() {
@@ -220,8 +237,9 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// On the leader: requests the removal of the member called `name`. The caller must repeat the request until the
-    /// member is gone, even across leader changes. A leader that is to be removed transfers leadership first.
+    /// On the leader: requests the removal of the member called `name`. The caller must repeat the request
+    /// until the member is gone, even across leader changes. A leader that is to be removed transfers
+    /// leadership first.
     ///
     /// # Errors
     /// With the reason why the member cannot be removed.
@@ -234,54 +252,74 @@ impl<S: Storage> Raft<S> {
         if self.members.latest.voters().all(is_named) {
             return Err(RemoveError::VotesAlone);
         }
+
         let is_own = is_named(self.config.id);
         let timeout = self.config.election_timeout_ms;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
-        let (since, was_refused) = *leader.removals.entry(name.to_owned()).or_insert((now, false));
-        let is_refused = was_refused || now - since >= timeout && !self.can_remove(now, name, since);
-        if let Role::Leader(leader) = &mut self.role {
-            leader.removals.insert(name.to_owned(), (since, is_refused));
+        let request = Removal { since: now, is_refused: false };
+        let mut removal = *leader.removals.entry(name.to_owned()).or_insert(request);
+        if !removal.is_refused && now - removal.since >= timeout {
+            removal.is_refused = !self.can_remove(now, name, removal.since);
         }
-        if is_own && !is_refused && self.can_remove(now, name, since) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.removals.insert(name.to_owned(), removal);
+        }
+
+        if removal.is_refused {
+            return Err(RemoveError::IsNeeded);
+        }
+        if is_own && self.can_remove(now, name, removal.since) {
             self.transfer_leadership(now, None);
         }
-        if is_refused { Err(RemoveError::IsNeeded) } else { Ok(()) }
+        Ok(())
     }
 
-    /// Whether a majority of the remaining voters has responded after `since` and has disk space. Earlier responses do
-    /// not count, because a voter may have just failed. These voters must also keep up with the log, unless the member
-    /// to be removed is silent itself.
+    /// Whether a majority of the remaining voters has responded after `since` and has disk space. Earlier
+    /// responses do not count, because a voter may have just failed. These voters must also keep up with the
+    /// log, unless the member to be removed is silent itself.
     fn can_remove(&self, now: Millis, name: &str, since: Millis) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let voters = self.members.latest.members().iter().filter(|member| member.votes);
-        let (own, rest): (Vec<&Member>, Vec<&Member>) = voters.partition(|member| member.name == name);
-        let heard = |member: &Member| leader.progress.get(&member.id).filter(|it| it.last_contact > since);
-        let is_silent = own.iter().all(|member| self.peer_health(now, member.id).is_silent);
-        let is_available = |member: &&&Member| {
-            if member.id == self.config.id {
+        let (leaving, remaining): (Vec<&Member>, Vec<&Member>) =
+            voters.partition(|member| member.name == name);
+        let is_silent = leaving.iter().all(|member| self.peer_health(now, member.id).is_silent);
+
+        let is_available = |id: NodeId| {
+            if id == self.config.id {
                 return !self.is_disk_stalled(now) || is_silent;
             }
-            let Some(progress) = heard(member) else { return false };
+            let Some(progress) = leader.progress.get(&id) else { return false };
+            if progress.last_contact <= since {
+                return false;
+            }
             progress.is_full == Some(false) && (progress.keeps_up() || is_silent)
         };
-        rest.iter().filter(is_available).count() >= majority(rest.len())
+        let available = remaining.iter().filter(|member| is_available(member.id)).count();
+        available >= majority(remaining.len())
     }
 
-    /// The health of a member as the leader sees it. The leader itself is always healthy, and a rolled-back peer never
-    /// is.
+    /// The health of a member as the leader sees it. The leader itself is always healthy, and a rolled-back
+    /// peer never is.
     fn peer_health(&self, now: Millis, id: NodeId) -> PeerHealth {
         let Role::Leader(leader) = &self.role else { return PeerHealth::default() };
         if id == self.config.id {
             return PeerHealth { silent_ms: 0, is_silent: false, is_heard: true, keeps_up: true };
         }
+
         // The ID of a member that was never contacted is a placeholder, under which no node responds.
         let is_met = self.members.latest.get(id).is_some_and(Member::is_met);
-        let progress = leader.progress.get(&id).filter(|_| is_met && !self.rolled_back.contains(&id));
-        let silent_ms = progress.map_or(u64::MAX, |progress| now - progress.last_contact);
+        let progress = match leader.progress.get(&id) {
+            Some(progress) if is_met && !self.rolled_back.contains(&id) => progress,
+            _ => {
+                return PeerHealth { silent_ms: u64::MAX, is_silent: true, is_heard: false, keeps_up: false };
+            }
+        };
+
+        let silent_ms = now - progress.last_contact;
         let is_silent = silent_ms >= self.config.election_timeout_ms;
         // A new leader initializes `last_contact` before any response, so require an acknowledgement too.
-        let is_heard = !is_silent && progress.is_some_and(|progress| progress.match_index() > Index(0));
-        let keeps_up = is_heard && progress.is_some_and(Progress::keeps_up);
+        let is_heard = !is_silent && progress.match_index() > Index(0);
+        let keeps_up = is_heard && progress.keeps_up();
         PeerHealth { silent_ms, is_silent, is_heard, keeps_up }
     }
 
@@ -291,21 +329,18 @@ impl<S: Storage> Raft<S> {
         self.write_member_updates(now)?;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
         let applicants = std::mem::take(&mut leader.applicants);
-        // Forget old requests: the operator has received the refusal or has given up. Until then, a stored refusal
-        // answers duplicates.
+        // Forget old requests: the operator has received the refusal or has given up. Until then, a stored
+        // refusal answers duplicates.
         let timeout = self.config.election_timeout_ms;
-        leader.removals.retain(|_, (since, _)| now - *since < timeout + timeout.max(2 * JOIN_PAUSE_MS));
-        let removals = leader.removals.clone();
+        let kept_ms = timeout + timeout.max(2 * JOIN_PAUSE_MS);
+        leader.removals.retain(|_, removal| now - removal.since < kept_ms);
+
         let is_committed = self.has_committed_in_term() && self.members.index <= self.commit_index;
         if !is_committed || self.is_transferring() {
             return Ok(());
         }
-        let is_removable = |member: &&Member| {
-            let request = removals.get(&member.name).filter(|(_, is_refused)| !is_refused);
-            request.is_some_and(|(since, _)| self.can_remove(now, &member.name, *since))
-        };
-        let mut others = self.members.latest.members().iter().filter(|member| member.id != self.config.id);
-        let next = match others.find(is_removable).map(|member| member.name.clone()) {
+
+        let next = match self.name_to_remove(now) {
             Some(name) => Some(self.without_named(&name)),
             None => self.planned_configuration(now, &applicants),
         };
@@ -316,6 +351,21 @@ impl<S: Storage> Raft<S> {
             None => {}
         }
         Ok(())
+    }
+
+    /// The name of the first peer whose removal was requested and is possible now.
+    fn name_to_remove(&self, now: Millis) -> Option<String> {
+        let Role::Leader(leader) = &self.role else { return None };
+        for member in self.members.latest.members() {
+            if member.id != self.config.id
+                && let Some(removal) = leader.removals.get(&member.name)
+                && !removal.is_refused
+                && self.can_remove(now, &member.name, removal.since)
+            {
+                return Some(member.name.clone());
+            }
+        }
+        None
     }
 
     /// The next step of the plan. A change of votes waits for the answers to a roll call, which this starts.
@@ -350,20 +400,26 @@ impl<S: Storage> Raft<S> {
         Some(next)
     }
 
-    /// Whether the member has answered a heartbeat that was sent after the roll call began. True for the leader itself.
+    /// Whether the member has answered a heartbeat that was sent after the roll call began. True for the
+    /// leader itself.
     fn has_answered_roll_call(&self, id: NodeId) -> bool {
         let Role::Leader(Leader { roll_call: Some(round), progress, .. }) = &self.role else { return false };
         id == self.config.id || progress.get(&id).is_some_and(|peer| peer.round_acked >= *round)
     }
 
-    /// The configuration without the members called `name`. During a replacement there are two, at most one of them a
-    /// voter. Both are removed at once, because the one that remained would cause the other to join again.
+    /// The configuration without the members called `name`. During a replacement there are two, at most one
+    /// of them a voter. Both are removed at once, because the one that remained would cause the other to join
+    /// again.
     fn without_named(&mut self, name: &str) -> Configuration {
-        let named = self.members.latest.members().iter().filter(|member| member.name == name);
-        let gone: Vec<NodeId> = named.map(|member| member.id).filter(|id| *id != self.config.id).collect();
-        let next = gone.iter().fold(self.members.latest.clone(), |rest, id| rest.without(*id));
-        if let Role::Leader(leader) = &mut self.role {
-            leader.removed.extend(gone);
+        let mut next = self.members.latest.clone();
+        for member in self.members.latest.members() {
+            if member.name != name || member.id == self.config.id {
+                continue;
+            }
+            next = next.without(member.id);
+            if let Role::Leader(leader) = &mut self.role {
+                leader.removed.insert(member.id);
+            }
         }
         next
     }
@@ -373,12 +429,9 @@ impl<S: Storage> Raft<S> {
     /// # Errors
     /// When the stored data is corrupt.
     pub fn settled_configuration(&self) -> Result<Option<(Index, u32, Configuration)>> {
-        let entry = configuration_entry(&self.storage, self.commit_index)?;
-        let read = |entry: Entry<'_>| {
-            let configuration = Configuration::decode(entry.payload()).ok()?;
-            Some((entry.index(), crc32c::crc32c(entry.payload()), configuration))
-        };
-        Ok(entry.and_then(read))
+        let Some(entry) = configuration_entry(&self.storage, self.commit_index)? else { return Ok(None) };
+        let Ok(configuration) = Configuration::decode(entry.payload()) else { return Ok(None) };
+        Ok(Some((entry.index(), crc32c::crc32c(entry.payload()), configuration)))
     }
 
     fn change_members(&mut self, now: Millis, next: &Configuration) -> Result<()> {
@@ -393,6 +446,7 @@ impl<S: Storage> Raft<S> {
         if !self.storage.reserve(ENTRY_HEADER_BYTES + payload.len(), Purpose::Essential)? {
             return Ok(());
         }
+
         let changes = describe(&self.members.latest, next);
         // A mere restart is not worth a log line.
         if !changes.is_empty() {
@@ -400,6 +454,7 @@ impl<S: Storage> Raft<S> {
         }
         self.append_own(EntryKind::Configuration, &payload)?;
         self.reload_members()?;
+
         let next_index = self.storage.last_index().next();
         let Role::Leader(Leader { progress, removals, roll_call, .. }) = &mut self.role else {
             return Ok(());
@@ -407,11 +462,12 @@ impl<S: Storage> Raft<S> {
         // Each step needs answers of its own.
         *roll_call = None;
         // A later member of the same name is a different node, and a refused removal may be possible now.
-        removals.retain(|name, (_, is_refused)| !*is_refused && self.members.latest.has_name(name));
+        removals.retain(|name, removal| !removal.is_refused && self.members.latest.has_name(name));
         progress.retain(|peer, _| self.members.peers.contains(peer));
         for peer in self.members.peers.iter() {
             progress.entry(*peer).or_insert_with(|| Progress::new(next_index, now));
         }
+
         // A smaller majority may already have acknowledged more entries and read rounds.
         self.maybe_commit();
         self.confirm_reads();
@@ -421,19 +477,28 @@ impl<S: Storage> Raft<S> {
 
 /// Describes for the log which members are added, promoted, moved or removed.
 fn describe(before: &Configuration, after: &Configuration) -> String {
-    let change = |member: &Member| {
-        let Member { name, id, votes, .. } = member;
-        match before.get(*id) {
-            None => Some(format!("{name} joins as a learner")),
-            Some(old) if old.votes != *votes => Some(format!("{name} becomes a voter")),
-            Some(old) if old.place() != member.place() => Some(format!("{name} moved to {}", member.place())),
-            Some(_) => None,
+    let mut changes = Vec::new();
+    for member in after.members() {
+        let name = &member.name;
+        match before.get(member.id) {
+            None => changes.push(format!("{name} joins as a learner")),
+            Some(old) if old.votes != member.votes => changes.push(format!("{name} becomes a voter")),
+            Some(old) if old.place() != member.place() => {
+                changes.push(format!("{name} moved to {}", member.place()));
+            }
+            Some(_) => {}
         }
-    };
-    let gone = before.members().iter().filter(|member| after.get(member.id).is_none());
-    let gone = gone.map(|Member { name, .. }| match after.has_name(name) {
-        true => format!("the earlier working directory of {name} is removed"),
-        false => format!("{name} is removed"),
-    });
-    after.members().iter().filter_map(change).chain(gone).collect::<Vec<String>>().join(", ")
+    }
+
+    for Member { id, name, .. } in before.members() {
+        if after.get(*id).is_some() {
+            continue;
+        }
+        if after.has_name(name) {
+            changes.push(format!("the earlier working directory of {name} is removed"));
+        } else {
+            changes.push(format!("{name} is removed"));
+        }
+    }
+    changes.join(", ")
 }

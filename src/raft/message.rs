@@ -8,13 +8,14 @@ use crate::raft::storage::SnapshotMeta;
 use crate::raft::types::{EntryId, Index, NodeId, ProcessId, Term, counter};
 use crate::util::time::LogicalTime;
 
-/// The number of a heartbeat round. A response to round N confirms the reads of all rounds up to N, because those
-/// arrived before the heartbeat was sent. The leader counts rounds up within its term, and never takes the number from
-/// a request.
+/// The number of a heartbeat round. A response to round N confirms the reads of all rounds up to N, because
+/// those arrived before the heartbeat was sent. The leader counts rounds up within its term, and never takes
+/// the number from a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct ReadRound(#[serde(deserialize_with = "counter")] pub u64);
 
-/// The requesting node's ID for a batch of reads. Only that node interprets it, and only by testing for equality.
+/// The requesting node's ID for a batch of reads. Only that node interprets it, and only by testing for
+/// equality.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct ReadContext(pub u64);
 
@@ -33,20 +34,20 @@ pub struct Envelope {
 
 /// Everything that is sent on a peer link after the handshake.
 ///
-/// `Raft::step` handles the protocol's messages, and `Replica::handle_envelope` handles the rest. A new variant needs a
-/// new [`LEVEL`](crate::raft::members::LEVEL). A new field needs a default for nodes that do not send it. The compiler
-/// points out the other places to change.
+/// `Raft::step` handles the protocol's messages, and `Replica::handle_envelope` handles the rest. A new
+/// variant needs a new [`LEVEL`](crate::raft::members::LEVEL). A new field needs a default for nodes that do
+/// not send it. The compiler points out the other places to change.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum Message {
-    /// Asks whether the receiver would vote for the sender in `campaign_term`. Changes neither the receiver's term nor
-    /// its vote (thesis, section 9.6).
+    /// Asks whether the receiver would vote for the sender in `campaign_term`. Changes neither the receiver's
+    /// term nor its vote (thesis, section 9.6).
     PreVote {
         /// The sender's term plus one.
         campaign_term: Term,
         /// The sender's last log entry.
         last: EntryId,
-        /// Members that the sender has seen at another address than the configuration gives. Without a leader, the
-        /// configuration cannot be updated.
+        /// Members that the sender has seen at another address than the configuration gives. Without a
+        /// leader, the configuration cannot be updated.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         moved: Vec<Member>,
     },
@@ -61,8 +62,8 @@ pub enum Message {
     RequestVote {
         /// The candidate's last log entry, durable on the candidate.
         last: EntryId,
-        /// The election is part of a leadership transfer, so voters respond even if they have a live leader (thesis,
-        /// section 4.2.3).
+        /// The election is part of a leadership transfer, so voters respond even if they have a live leader
+        /// (thesis, section 4.2.3).
         transfer: bool,
     },
     /// Answers [`Message::RequestVote`].
@@ -94,12 +95,12 @@ pub enum Message {
         /// The leader's disk is full, so it would refuse new writes.
         #[serde(default)]
         is_full: bool,
-        /// The leader's logical time, or 0 while the leader may not use its clock yet. `Replica` sets and reads this
-        /// field; `Raft` leaves it at 0.
+        /// The leader's logical time, or 0 while the leader may not use its clock yet. `Replica` sets and
+        /// reads this field; `Raft` leaves it at 0.
         #[serde(default, deserialize_with = "logical_time")]
         time: LogicalTime,
-        /// The unhealthy members, so that every node can report the effect of another failure. `Replica` sets and reads
-        /// this field; `Raft` leaves it empty.
+        /// The unhealthy members, so that every node can report the effect of another failure. `Replica` sets
+        /// and reads this field; `Raft` leaves it empty.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         troubles: Vec<Trouble>,
     },
@@ -110,16 +111,17 @@ pub enum Message {
         /// The sender's disk is full.
         #[serde(default)]
         is_full: bool,
-        /// As in [`Message::PreVote`]. A member that has moved may not know the new leader, and the leader cannot reach
-        /// it at its old address.
+        /// As in [`Message::PreVote`]. A member that has moved may not know the new leader, and the leader
+        /// cannot reach it at its old address.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         moved: Vec<Member>,
-        /// The largest state that fits in the sender's memory, in bytes. `Raft` neither sets nor reads this field.
+        /// The largest state that fits in the sender's memory, in bytes. `Raft` neither sets nor reads this
+        /// field.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         state_max: Option<u64>,
     },
-    /// A chunk of the leader's newest snapshot, for a peer that needs compacted entries (paper, section 7). An empty
-    /// chunk is a probe for the peer's offset.
+    /// A chunk of the leader's newest snapshot, for a peer that needs compacted entries (paper, section 7).
+    /// An empty chunk is a probe for the peer's offset.
     InstallSnapshot {
         /// Identifies the snapshot.
         snapshot: SnapshotMeta,
@@ -137,14 +139,14 @@ pub enum Message {
         /// The receiver's progress, or its refusal.
         outcome: SnapshotOutcome,
     },
-    /// The receiver's disk was rolled back: it is older than a state that the sender has seen, or lacks entries that it
-    /// acknowledged. The receiver may have forgotten votes or entries, and must start over.
+    /// The receiver's disk was rolled back: it is older than a state that the sender has seen, or lacks
+    /// entries that it acknowledged. The receiver may have forgotten votes or entries, and must start over.
     RolledBack,
-    /// Names a process of the receiver that the cluster has seen. If the receiver's current process cannot follow it,
-    /// the working directory was rolled back.
+    /// Names a process of the receiver that the cluster has seen. If the receiver's current process cannot
+    /// follow it, the working directory was rolled back.
     StartKnown {
-        /// The process that was known before any that have connected to the sender's current process. The default value
-        /// if there was none.
+        /// The process that was known before any that have connected to the sender's current process. The
+        /// default value if there was none.
         #[serde(rename = "life")]
         process_id: ProcessId,
     },
@@ -152,7 +154,8 @@ pub enum Message {
     Replaced,
     /// The receiver was removed from the cluster.
     Removed,
-    /// Asks the leader which index must be applied before the reads of `context` may be answered (thesis, section 6.4).
+    /// Asks the leader which index must be applied before the reads of `context` may be answered (thesis,
+    /// section 6.4).
     ReadIndex {
         /// Echoed in the response.
         context: ReadContext,
@@ -166,21 +169,22 @@ pub enum Message {
     },
     /// Tells the target of a leadership transfer to start an election at once (thesis, section 3.10).
     TimeoutNow,
-    /// Forwards proposals from the sender's clients to the leader, in order. Without any, it is only a sign of life.
+    /// Forwards proposals from the sender's clients to the leader, in order. Without any, it is only a sign
+    /// of life.
     Forward {
         /// The payloads. On a link, their bytes follow the serialized message.
         #[serde(skip)]
         payloads: Vec<Vec<u8>>,
     },
-    /// Forwards a client's request for a leadership transfer. It is valid only in the envelope's term, so it never
-    /// deposes a later leader.
+    /// Forwards a client's request for a leadership transfer. It is valid only in the envelope's term, so it
+    /// never deposes a later leader.
     #[serde(rename = "HandOver")]
     TransferLeader {
         /// The target, or `None` for any suitable voter.
         to: Option<NodeId>,
     },
-    /// Reports that [`Message::TransferLeader`] failed. There is no response on success: the sender sees the new
-    /// leader.
+    /// Reports that [`Message::TransferLeader`] failed. There is no response on success: the sender sees the
+    /// new leader.
     #[serde(rename = "HandOverResponse")]
     TransferLeaderResponse {
         /// The request's target.
@@ -225,8 +229,8 @@ pub struct Trouble {
     pub id: NodeId,
     /// Milliseconds since its last response, if that is an election timeout or more.
     pub silent_ms: Option<u64>,
-    /// The number of entries that it lacks, if writes would have to wait for it. For the leader: the entries that its
-    /// stalled disk has not synced.
+    /// The number of entries that it lacks, if writes would have to wait for it. For the leader: the entries
+    /// that its stalled disk has not synced.
     pub lag: Option<u64>,
     /// Its disk has no space for more data. It still accepts entries while its reserve lasts.
     pub is_full: bool,
@@ -249,7 +253,8 @@ impl Trouble {
 pub enum TransferError {
     /// A transfer to another node is in progress.
     Busy,
-    /// The target has not responded recently or lags too far. Without a named target, this is true of all voters.
+    /// The target has not responded recently or lags too far. Without a named target, this is true of all
+    /// voters.
     NoSuccessor,
     /// The target did not become leader within an election timeout. It still may, if TimeoutNow arrives late.
     GivenUp,
@@ -309,16 +314,16 @@ pub enum SnapshotOutcome {
 pub enum AppendOutcome {
     /// The follower's durable log matches the leader's up to `match_index`.
     Accepted {
-        /// The index of `prev` plus the number of entries accepted. This is not the follower's last index, because its
-        /// log may continue with entries from another leader.
+        /// The index of `prev` plus the number of entries accepted. This is not the follower's last index,
+        /// because its log may continue with entries from another leader.
         match_index: Index,
     },
     /// The follower's log does not contain `prev`.
     Rejected {
         /// The index of the request's `prev`, by which the leader recognizes a stale response.
         prev_index: Index,
-        /// The follower's last entry that may still match: neither its index nor its term is greater than that of
-        /// `prev`.
+        /// The follower's last entry that may still match: neither its index nor its term is greater than
+        /// that of `prev`.
         hint: EntryId,
     },
 }
@@ -326,8 +331,8 @@ pub enum AppendOutcome {
 /// How a message relates to terms and to durable state.
 #[derive(PartialEq, Eq)]
 enum MessageClass {
-    /// Like `InTerm`, but the receiver relies on state that the sender must sync first (paper, section 5.1: "updated on
-    /// stable storage before responding").
+    /// Like `InTerm`, but the receiver relies on state that the sender must sync first (paper, section 5.1:
+    /// "updated on stable storage before responding").
     AfterSync,
     /// Valid only in its term. A receiver with a lower term moves to that term.
     InTerm,
@@ -347,9 +352,9 @@ impl Message {
             Message::AppendEntriesResponse { .. } => MessageClass::AfterSync,
             // Everything that the snapshot covers.
             Message::InstallSnapshotResponse { .. } => MessageClass::AfterSync,
-            // The leader counts itself only after its own sync, so it may send entries earlier. A heartbeat response
-            // says only that the sender knows no higher term. The remaining messages pass requests between followers
-            // and the leader, and have lasting effects only through the log.
+            // The leader counts itself only after its own sync, so it may send entries earlier. A heartbeat
+            // response says only that the sender knows no higher term. The remaining messages pass requests
+            // between followers and the leader, and have lasting effects only through the log.
             Message::AppendEntries { .. }
             | Message::Heartbeat { .. }
             | Message::HeartbeatResponse { .. }
@@ -384,8 +389,8 @@ impl Message {
         self.class() == MessageClass::AfterSync
     }
 
-    /// Whether the message is an AppendEntries, a heartbeat or a snapshot chunk. These show that the sender is the
-    /// leader.
+    /// Whether the message is an AppendEntries, a heartbeat or a snapshot chunk. These show that the sender
+    /// is the leader.
     pub(super) fn is_from_leader(&self) -> bool {
         matches!(
             self,

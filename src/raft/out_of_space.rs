@@ -1,12 +1,13 @@
 //! What happens when a follower has no disk space for the leader's entries or snapshot.
 //!
-//! The follower appends what fits and does not acknowledge the rest. Its heartbeat responses say that it is full, so
-//! the leader backs off. On each heartbeat, the follower checks for space, and tells the leader as soon as it has some.
+//! The follower appends what fits and does not acknowledge the rest. Its heartbeat responses say that it is
+//! full, so the leader backs off. On each heartbeat, the follower checks for space, and tells the leader as
+//! soon as it has some.
 //!
-//! Until then, its commit index does not advance, so it can neither serve linearizable reads nor learn the outcome of a
-//! write. It does not need space for data that was deleted in the meantime: see [`Raft::maybe_snapshot_full_peer`].
+//! Until then, its commit index does not advance, so it can neither serve linearizable reads nor learn the
+//! outcome of a write. It does not need space for data that was deleted in the meantime: see
+//! [`Raft::maybe_snapshot_full_peer`].
 
-use crate::raft::progress::Progress;
 use crate::raft::raft::Raft;
 use crate::raft::storage::{Purpose, Result, Storage};
 use crate::raft::types::{Index, NodeId};
@@ -43,15 +44,21 @@ impl<S: Storage> Raft<S> {
     /// Reserves space for `bytes` of the leader's entries and records the result. Returns whether they fit.
     pub(super) fn reserve_space(&mut self, bytes: usize) -> Result<bool> {
         let fits = self.storage.reserve(bytes, Purpose::Essential)?;
-        self.set_out_of_space((!fits).then_some(OutOfSpace::Entries(bytes)));
+        if fits {
+            self.set_out_of_space(None);
+        } else {
+            self.set_out_of_space(Some(OutOfSpace::Entries(bytes)));
+        }
         Ok(fits)
     }
 
-    /// Records what does not fit, if anything. Logs when the node runs out of space and when it has space again.
+    /// Records what does not fit, if anything. Logs when the node runs out of space and when it has space
+    /// again.
     pub(super) fn set_out_of_space(&mut self, missing: Option<OutOfSpace>) {
         match (self.out_of_space, missing) {
             (None, Some(_)) => log::warn!(
-                "the disk is full: this node cannot store what the leader sends, and falls behind until you free some space"
+                "the disk is full: this node cannot store what the leader sends, and falls behind until you \
+                 free some space"
             ),
             (Some(_), None) => log::info!("the disk has space again: this node is catching up"),
             _ => {}
@@ -71,24 +78,31 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// On the leader: switches a peer that is out of space to the newest snapshot if that is smaller than the missing
-    /// entries that it covers, for example after many deletions. Does the same if those entries are compacted.
+    /// On the leader: switches a peer that is out of space to the newest snapshot if that is smaller than the
+    /// missing entries that it covers, for example after many deletions. Does the same if those entries are
+    /// compacted.
     pub(super) fn maybe_snapshot_full_peer(&mut self, peer: NodeId) -> Result<()> {
-        let refuses =
-            |it: &&mut Progress| it.is_full == Some(true) && it.is_backing_off() && !it.is_sending_snapshot();
-        let Some(progress) = self.role.progress_mut(peer).filter(refuses) else { return Ok(()) };
+        let Some(progress) = self.role.progress_mut(peer) else { return Ok(()) };
+        let refuses = progress.is_full == Some(true) && progress.is_backing_off();
+        if !refuses || progress.is_sending_snapshot() {
+            return Ok(());
+        }
         let Some(snapshot) = self.storage.snapshot() else { return Ok(()) };
-        let (mut bytes, mut index) = (0, progress.next_index());
+
         // This runs for every heartbeat response, so do not repeat the same comparison.
-        let compared = Some((index, snapshot));
+        let compared = Some((progress.next_index(), snapshot));
         if progress.smaller_than_snapshot == compared {
             return Ok(());
         }
+
+        let mut index = progress.next_index();
+        let mut bytes = 0;
         let is_compacted = index <= self.storage.log_start().index;
         while !is_compacted && index <= snapshot.last.index && bytes <= snapshot.bytes {
             bytes += self.storage.entry(index)?.bytes().len() as u64;
             index = index.next();
         }
+
         if is_compacted || bytes > snapshot.bytes {
             progress.start_snapshot(snapshot);
         } else {

@@ -1,23 +1,25 @@
-//! Notifications from the network layer about peers: new connections, long messages, ended processes and rolled-back disks.
+//! Notifications from the network layer about peers: new connections, long messages, ended processes and
+//! rolled-back disks.
 //!
 //! # Rolled-back disks
 //!
-//! A node cannot tell that its disk was replaced by an older copy. It may then vote twice in one term, or vote for a
-//! candidate that lacks entries that it had acknowledged. Its peers detect the rollback in one of two ways:
+//! A node cannot tell that its disk was replaced by an older copy. It may then vote twice in one term, or
+//! vote for a candidate that lacks entries that it had acknowledged. Its peers detect the rollback in one of
+//! two ways:
 //!
 //! - The node's process ID cannot follow the last one that they saw, or the one in the configuration.
-//! - The node rejects an entry that it had acknowledged to the current leader. This detects a copy that was made during
-//!   the node's last run.
+//! - The node rejects an entry that it had acknowledged to the current leader. This detects a copy that was
+//!   made during the node's last run.
 //!
-//! The peers then ignore the node's messages and reply with [`Message::RolledBack`]. The node starts over with a new ID
-//! and no state, and receives all data from the cluster. The old ID is never used again.
+//! The peers then ignore the node's messages and reply with [`Message::RolledBack`]. The node starts over
+//! with a new ID and no state, and receives all data from the cluster. The old ID is never used again.
 //!
 //! Not covered: whatever happens between the rollback and its detection. These rollbacks are not detected:
 //!
-//! - The copy is from before the last start, the nodes that wrote entries with the forgotten process are down, and the
-//!   other nodes have seen neither that process nor a configuration that names it.
-//! - The copy is from a time when the node was the sole voter. The node serves clients until a peer reaches it, and
-//!   even after that if the copy is from the run in which the peers joined.
+//! - The copy is from before the last start, the nodes that wrote entries with the forgotten process are
+//!   down, and the other nodes have seen neither that process nor a configuration that names it.
+//! - The copy is from a time when the node was the sole voter. The node serves clients until a peer reaches
+//!   it, and even after that if the copy is from the run in which the peers joined.
 //! - The copy is from the last run, and either only a vote was lost, or the leader that received the lost
 //!   acknowledgements is no longer the leader.
 
@@ -33,23 +35,26 @@ impl<S: Storage> Raft<S> {
     /// Reports a new connection to the peer. Messages in flight on an earlier connection may be lost.
     pub fn handle_peer_connected(&mut self, peer: NodeId) {
         if self.rolled_back.contains(&peer) {
-            return self.send(peer, Message::RolledBack);
+            self.send(peer, Message::RolledBack);
+            return;
         }
+
         if let Some(progress) = self.role.progress_mut(peer) {
             progress.on_reconnected();
             progress.start_catching_up(self.storage.last_index());
             self.send_heartbeat(peer);
         }
-        // The network may have just recovered, so retry the pre-vote now. Other nodes may do the same, so keep the
-        // following timeouts short too.
+
+        // The network may have just recovered, so retry the pre-vote now. Other nodes may do the same, so
+        // keep the following timeouts short too.
         if matches!(self.role, Role::PreCandidate(_)) {
             self.timer.fire_now();
         }
     }
 
-    /// Reports that the peer forwarded a client request. Its client is waiting, so the peer gets the commit index
-    /// without delay. The request also counts as contact, because the peer's responses may be queued after large
-    /// requests.
+    /// Reports that the peer forwarded a client request. Its client is waiting, so the peer gets the commit
+    /// index without delay. The request also counts as contact, because the peer's responses may be queued
+    /// after large requests.
     pub fn handle_forwarded_request(&mut self, now: Millis, peer: NodeId) {
         if let Some(progress) = self.role.progress_mut(peer) {
             progress.last_contact = now;
@@ -57,8 +62,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Reports that a long message from the peer is still arriving. Heartbeats and their responses are queued after it, so
-    /// its bytes count as contact in their place. This affects only timers, never safety.
+    /// Reports that a long message from the peer is still arriving. Heartbeats and their responses are queued
+    /// after it, so its bytes count as contact in their place. This affects only timers, never safety.
     pub fn handle_peer_sending(&mut self, now: Millis, peer: NodeId) {
         if self.rolled_back.contains(&peer) {
             return;
@@ -67,24 +72,27 @@ impl<S: Storage> Raft<S> {
             progress.last_contact = now;
         } else if self.leader() == Some(peer) {
             self.timer.on_leader_contact(now, self.is_voter());
-            // The leader gets no responses meanwhile, and would step down. Leaders of every version count this message as
-            // contact. A heartbeat response would make them send a long probe again.
+            // The leader gets no responses meanwhile, and would step down. Leaders of every version count
+            // this message as contact. A heartbeat response would make them send a long probe again.
             self.send(peer, Message::Forward { payloads: Vec::new() });
         }
     }
 
-    /// Reports that the peer's process appears to have ended. If it was the leader, this node campaigns without waiting
-    /// for the election timeout. This is only a hint: a wrong report can cause an election, but cannot affect safety.
+    /// Reports that the peer's process appears to have ended. If it was the leader, this node campaigns
+    /// without waiting for the election timeout. This is only a hint: a wrong report can cause an election,
+    /// but cannot affect safety.
     pub fn handle_peer_lost(&mut self, now: Millis, peer: NodeId) {
-        if matches!(&self.role, Role::Follower(follower) if follower.leader == Some(peer)) {
+        if let Role::Follower(follower) = &self.role
+            && follower.leader == Some(peer)
+        {
             self.role = Role::Follower(Follower::of(None));
             self.timer.set_fast(true);
             self.reset_election_timer(now);
         }
     }
 
-    /// Reports that the peer's disk was replaced by an older copy. Must be called before any message from the peer's
-    /// new process is passed in. No message from its previous process may be passed in afterwards.
+    /// Reports that the peer's disk was replaced by an older copy. Must be called before any message from the
+    /// peer's new process is passed in. No message from its previous process may be passed in afterwards.
     pub fn handle_peer_rolled_back(&mut self, now: Millis, peer: NodeId) {
         log::error!("the disk of {peer} went back in time to an older copy: that node must start over");
         self.mark_rolled_back(now, peer);
@@ -94,19 +102,21 @@ impl<S: Storage> Raft<S> {
     ///
     /// This never happens to a peer whose disk is intact:
     ///
-    /// - The acknowledgement and the rejection are both of the current term. Messages of other terms are ignored, and a
-    ///   restarted leader never leads the same term again.
-    /// - Within a term, only the leader changes the peer's log, and the leader's log only grows. So the peer keeps
-    ///   every entry that it has acknowledged until the term ends.
-    /// - The rejection is not an older message that was overtaken by the acknowledgement or a duplicate of it. Both
-    ///   wait for the sync in the same queue, the peer sends on one link at a time, and a link preserves order. When a
-    ///   new link completes its handshake, the old link is closed and its unprocessed messages are dropped.
-    /// - A rejection counts as data loss only on a new connection, before the peer has confirmed its log there. Without
-    ///   a new connection, the peer is still the same process and has lost nothing.
+    /// - The acknowledgement and the rejection are both of the current term. Messages of other terms are
+    ///   ignored, and a restarted leader never leads the same term again.
+    /// - Within a term, only the leader changes the peer's log, and the leader's log only grows. So the peer
+    ///   keeps every entry that it has acknowledged until the term ends.
+    /// - The rejection is not an older message that was overtaken by the acknowledgement or a duplicate of
+    ///   it. Both wait for the sync in the same queue, the peer sends on one link at a time, and a link
+    ///   preserves order. When a new link completes its handshake, the old link is closed and its unprocessed
+    ///   messages are dropped.
+    /// - A rejection counts as data loss only on a new connection, before the peer has confirmed its log
+    ///   there. Without a new connection, the peer is still the same process and has lost nothing.
     /// - A node that knows that it lost data has already started over with a new ID.
     pub(super) fn handle_lost_entries(&mut self, now: Millis, peer: NodeId, matched: Index) {
         log::error!(
-            "{peer} lost entries that it had acknowledged, up to {matched}: its disk went back in time, and that node must start over"
+            "{peer} lost entries that it had acknowledged, up to {matched}: its disk went back in time, and \
+             that node must start over"
         );
         self.mark_rolled_back(now, peer);
         self.send(peer, Message::RolledBack);
@@ -122,7 +132,9 @@ impl<S: Storage> Raft<S> {
             }
             Role::Leader(leader) => {
                 // The peer could not become leader.
-                leader.transfer.take_if(|transfer| transfer.to == peer);
+                if leader.transfer.as_ref().is_some_and(|transfer| transfer.to == peer) {
+                    leader.transfer = None;
+                }
                 if let Some(progress) = leader.progress.get_mut(&peer) {
                     *progress = Progress::new(next_index, now);
                 }
@@ -131,8 +143,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Handles the report that this node's own disk is an older copy: makes the storage start over, and returns the
-    /// error that stops the node.
+    /// Handles the report that this node's own disk is an older copy: makes the storage start over, and
+    /// returns the error that stops the node.
     pub fn handle_rolled_back(&mut self) -> StorageError {
         let reason = "this node has lost data: it was started on an older copy of the working directory";
         self.storage.start_over(reason.into())

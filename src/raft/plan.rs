@@ -1,27 +1,33 @@
-//! Pure functions that choose the next configuration from the current one and the health of the members. Each step adds
-//! or removes at most one voter.
+//! Pure functions that choose the next configuration from the current one and the health of the members. Each
+//! step adds or removes at most one voter.
 //!
 //! The first rule that applies gives the next step:
 //!
-//! 1. A learner has the same name as a voter, because the voter's directory was lost or its host was replaced. If the
-//!    voter responds again, the learner is removed. If the voter is silent and the learner has caught up, the voter is
-//!    removed.
-//! 2. A learner that has caught up is promoted to voter, unless it is a read-only node or has to remain a spare.
+//! 1. A learner has the same name as a voter, because the voter's directory was lost or its host was
+//!    replaced. If the voter responds again, the learner is removed. If the voter is silent and the learner
+//!    has caught up, the voter is removed.
+//! 2. A learner that has caught up is promoted to voter, unless it is a read-only node or has to remain a
+//!    spare.
 //! 3. A node that asks to join is added as a learner.
 //!
 //! A member is never removed only because it is silent: small hosts are often switched off for days.
 //!
 //! # Spares
 //!
-//! Four voters survive one failure, as three do, but need three nodes for a majority instead of two. So a fourth voter
-//! only does harm: after one failure, losing the new node would stop a cluster that the other two could have kept
-//! running. The plan therefore keeps the number of voters odd:
+//! Four voters survive one failure, as three do, but need three nodes for a majority instead of two. So a
+//! fourth voter only does harm: after one failure, losing the new node would stop a cluster that the other
+//! two could have kept running. The plan therefore keeps the number of voters odd:
 //!
-//! - If the number is even, the next learner that has caught up is promoted. The size of a majority stays the same.
-//! - If the number is odd, two learners are promoted one after the other, and only while all voters are caught up. The
-//!   old voters then form a majority of the new configuration on their own. Until then, the learners are spares.
+//! - If the number is even, the next learner that has caught up is promoted. The size of a majority stays the
+//!   same.
+//! - If the number is odd, two learners are promoted one after the other, and only while all voters are
+//!   caught up. The old voters then form a majority of the new configuration on their own. Until then, the
+//!   learners are spares.
 //!
-//! The number stays even if a voter is removed and there is no spare, or if an earlier version of Keva made it even.
+//! The number stays even if a voter is removed and there is no spare, or if an earlier version of Keva made
+//! it even.
+
+use std::collections::BTreeSet;
 
 use crate::limits::{NODES_MAX, REPLACEMENT_SILENCE_MS};
 use crate::raft::members::{Configuration, Member};
@@ -53,23 +59,25 @@ pub fn check_applicant(
     if applicant.level_max < current.level {
         return Err(JoinError::TooOld);
     }
-    let mut names: Vec<&str> = current.members().iter().map(|member| member.name.as_str()).collect();
-    let is_in_use = |member: &Member| {
+
+    for member in current.members() {
+        if member.id == applicant.id || member.name != applicant.name {
+            continue;
+        }
         let PeerHealth { silent_ms, is_silent, .. } = peer_health(member.id);
-        // A voter stays until its replacement has caught up. A learner would be removed at once, so wait longer: it may
-        // only be restarting.
+        // A voter stays until its replacement has caught up. A learner would be removed at once, so wait
+        // longer: it may only be restarting.
         let is_gone = member.votes || silent_ms >= REPLACEMENT_SILENCE_MS || applicant.has_address_of(member);
-        !is_silent || !is_gone
-    };
-    let mut same_name =
-        current.members().iter().filter(|member| member.id != applicant.id && member.name == applicant.name);
-    if same_name.any(is_in_use) {
-        return Err(JoinError::NameInUse);
+        if !is_silent || !is_gone {
+            return Err(JoinError::NameInUse);
+        }
     }
-    names.sort_unstable();
-    names.dedup();
-    let is_new_name = !names.contains(&applicant.name.as_str());
-    if is_new_name && names.len() >= NODES_MAX { Err(JoinError::Full) } else { Ok(()) }
+
+    let names: BTreeSet<&str> = current.members().iter().map(|member| member.name.as_str()).collect();
+    if !current.has_name(&applicant.name) && names.len() >= NODES_MAX {
+        return Err(JoinError::Full);
+    }
+    Ok(())
 }
 
 /// The next configuration, or `None` if no change is due.
@@ -79,36 +87,68 @@ pub fn next_configuration(
     peer_health: impl Fn(NodeId) -> PeerHealth,
     applicants: impl IntoIterator<Item = Member>,
 ) -> Option<Configuration> {
-    let learners = || current.members().iter().filter(|member| !member.votes);
-    let voter_named = |name: &str| current.members().iter().find(|it| it.votes && it.name == name);
-    for learner in learners() {
-        let Some(voter) = voter_named(&learner.name) else { continue };
+    if let Some(next) = replacement_step(current, &peer_health) {
+        return Some(next);
+    }
+    if let Some(learner) = learner_to_promote(current, &peer_health) {
+        return Some(current.with(Member { votes: true, ..learner.clone() }));
+    }
+
+    let applicant = applicants.into_iter().find(|applicant| {
+        current.get(applicant.id).is_none() && check_applicant(current, &peer_health, applicant).is_ok()
+    })?;
+    // The applicant replaces a learner of the same name.
+    let rest = match learners(current).find(|learner| learner.name == applicant.name) {
+        Some(earlier) => current.without(earlier.id),
+        None => current.clone(),
+    };
+    Some(rest.with(Member { votes: false, ..applicant }))
+}
+
+/// Rule 1: of a learner and a voter with the same name, removes one as soon as it is clear which.
+fn replacement_step(
+    current: &Configuration,
+    peer_health: impl Fn(NodeId) -> PeerHealth,
+) -> Option<Configuration> {
+    for learner in learners(current) {
+        let Some(voter) = voter_named(current, &learner.name) else { continue };
         let PeerHealth { silent_ms, is_silent, is_heard, .. } = peer_health(voter.id);
         if is_heard {
             return Some(current.without(learner.id));
         }
+
         let is_due = is_silent && (silent_ms >= REPLACEMENT_SILENCE_MS || learner.has_address_of(voter));
         if is_due && peer_health(learner.id).keeps_up {
             return Some(current.without(voter.id));
         }
     }
-    let is_ready = |learner: &&Member| {
-        learner.may_vote && peer_health(learner.id).keeps_up && voter_named(&learner.name).is_none()
-    };
-    let is_even = current.voters().count().is_multiple_of(2);
-    let may_grow =
-        || learners().filter(is_ready).count() >= 2 && current.voters().all(|it| peer_health(it).keeps_up);
-    let promoted = learners().find(is_ready).filter(|_| is_even || may_grow());
-    if let Some(learner) = promoted {
-        return Some(current.with(Member { votes: true, ..learner.clone() }));
+    None
+}
+
+/// Rule 2: the learner that gets a vote next, if any.
+fn learner_to_promote(
+    current: &Configuration,
+    peer_health: impl Fn(NodeId) -> PeerHealth,
+) -> Option<&Member> {
+    let mut ready = learners(current).filter(|learner| {
+        learner.may_vote && peer_health(learner.id).keeps_up && voter_named(current, &learner.name).is_none()
+    });
+    let first = ready.next()?;
+    if current.voters().count().is_multiple_of(2) {
+        return Some(first);
     }
-    let may_join =
-        |it: &Member| current.get(it.id).is_none() && check_applicant(current, &peer_health, it).is_ok();
-    let applicant = applicants.into_iter().find(may_join)?;
-    // The applicant replaces a learner of the same name.
-    let earlier = learners().find(|learner| learner.name == applicant.name).map(|learner| learner.id);
-    let rest = earlier.map_or_else(|| current.clone(), |id| current.without(id));
-    Some(rest.with(Member { votes: false, ..applicant }))
+
+    let has_second = ready.next().is_some();
+    let voters_keep_up = current.voters().all(|voter| peer_health(voter).keeps_up);
+    if has_second && voters_keep_up { Some(first) } else { None }
+}
+
+fn learners(configuration: &Configuration) -> impl Iterator<Item = &Member> {
+    configuration.members().iter().filter(|member| !member.votes)
+}
+
+fn voter_named<'a>(configuration: &'a Configuration, name: &str) -> Option<&'a Member> {
+    configuration.members().iter().find(|member| member.votes && member.name == name)
 }
 
 #[cfg(test)]
@@ -128,8 +168,8 @@ mod tests {
     const GONE: PeerHealth = PeerHealth { silent_ms: REPLACEMENT_SILENCE_MS, ..SILENT };
     const HEALTH_STATES: [PeerHealth; 5] = [READY, BUSY, NEW_LEADER, SILENT, GONE];
 
-    /// `a` is a voter called a, `+b` a learner called b, and `+b!` a read-only node. An apostrophe gives the same name
-    /// a different address.
+    /// `a` is a voter called a, `+b` a learner called b, and `+b!` a read-only node. An apostrophe gives the
+    /// same name a different address.
     fn member(id: u64, text: &str) -> Member {
         let name = text.trim_matches(['+', '\'', '!']);
         Member {
@@ -155,7 +195,8 @@ mod tests {
 
     fn text(configuration: &Configuration) -> String {
         let text = |member: &Member| {
-            format!("{}{}{}", if member.votes { "" } else { "+" }, member.name, member.id.0)
+            let sign = if member.votes { "" } else { "+" };
+            format!("{sign}{}{}", member.name, member.id.0)
         };
         configuration.members().iter().map(text).collect::<Vec<String>>().join(" ")
     }
@@ -199,7 +240,7 @@ mod tests {
         ];
         for (members, health, applicant, expected) in rows {
             let peer_health = |id: NodeId| health[usize::try_from(id.0 - 1).expect("a few nodes")];
-            let applicant = Some(applicant).filter(|name| !name.is_empty()).map(|name| member(9, name));
+            let applicant = if applicant.is_empty() { None } else { Some(member(9, applicant)) };
             let next = next_configuration(&list(members), peer_health, applicant);
             let next = next.map_or("nothing".into(), |next| text(&next));
             assert_eq!(next, expected, "{members}: {health:?}");
@@ -213,10 +254,13 @@ mod tests {
         let update = Member { address: "elsewhere".into(), votes: true, process_id, ..member(3, "+c") };
         let renamed = BTreeMap::from([(NodeId(3), Member { name: "a".into(), ..update.clone() })]);
         assert_eq!(list("a b +c").with_updates(&renamed), list("a b +c"));
+
         let updates = BTreeMap::from([(NodeId(3), update)]);
         let next = list("a b +c").with_updates(&updates);
         let moved = next.get(NodeId(3)).expect("it stays");
-        assert_eq!((moved.address.as_str(), moved.votes, moved.process_id), ("elsewhere", false, process_id));
+        assert_eq!(moved.address, "elsewhere");
+        assert!(!moved.votes);
+        assert_eq!(moved.process_id, process_id);
         assert_eq!(next.with_updates(&updates), next);
     }
 
@@ -233,27 +277,36 @@ mod tests {
         assert_eq!(check("a b c d e f g h i", SILENT, "c"), Ok(()), "a replacement adds no name");
     }
 
-    /// Each step changes at most one voter, the leader remains a voter, and the plan terminates. The original live
-    /// voters remain a majority without the new ones, except that a sole voter needs one of its two new peers.
+    /// Node 1 is the leader. Each other node has one digit of `choice`, which selects its health.
+    fn chosen_health(choice: usize, id: NodeId) -> PeerHealth {
+        if id == NodeId(1) {
+            return READY;
+        }
+        let base = HEALTH_STATES.len();
+        let digit = choice / base.pow(id.0 as u32 - 2) % base;
+        HEALTH_STATES[digit]
+    }
+
+    /// Each step changes at most one voter, the leader remains a voter, and the plan terminates. The original
+    /// live voters remain a majority without the new ones, except that a sole voter needs one of its two new
+    /// peers.
     #[test]
     fn steps_are_small() {
         for members in ["a", "a +b +c", "a b c +c", "a b c +c +b'", "a b +c +d +b", "a b c +d +e"] {
             let first = list(members);
             let count = first.members().len() - 1;
             for choice in 0..HEALTH_STATES.len().pow(count as u32) {
-                let peer_health = |id: NodeId| match id.0 {
-                    1 => READY,
-                    id => {
-                        HEALTH_STATES[choice / HEALTH_STATES.len().pow(id as u32 - 2) % HEALTH_STATES.len()]
-                    }
-                };
-                let (mut current, mut steps) = (first.clone(), 0);
+                let peer_health = |id: NodeId| chosen_health(choice, id);
                 let live_voters = first.voters().filter(|voter| peer_health(*voter).is_heard).count();
                 let has_quorum = |list: &Configuration| live_voters >= majority(list.voters().count());
+
+                let mut current = first.clone();
+                let mut steps = 0;
                 while let Some(next) = next_configuration(&current, peer_health, None) {
                     assert!(next.voters_apart(&current) <= 1 && next.is_voter(NodeId(1)), "{next:?}");
                     assert!(has_quorum(&next) || !has_quorum(&first) || live_voters == 1, "{next:?}");
-                    (current, steps) = (next, steps + 1);
+                    current = next;
+                    steps += 1;
                     assert!(steps < 10, "{members} never stops changing");
                 }
             }

@@ -16,8 +16,8 @@
 //! | Snapshot | the peer acknowledges an index from which the leader's log can continue | Replicate |
 //! | Snapshot | the peer reconnects, and `match_index > 0` | Probe |
 //!
-//! A peer that is out of space ignores probes, reports a full disk in heartbeat responses, and refuses snapshots. The
-//! leader then pauses: see `backoff`.
+//! A peer that is out of space ignores probes, reports a full disk in heartbeat responses, and refuses
+//! snapshots. The leader then pauses: see `backoff`.
 
 use crate::limits::IN_FLIGHT_BYTES_MAX;
 use crate::raft::backoff::Backoff;
@@ -34,12 +34,13 @@ pub const IN_FLIGHT_MESSAGES_MAX: usize = 64;
 /// The leader's replication state for one peer. It lasts for one term.
 #[derive(Clone, Debug, Hash)]
 pub struct Progress {
-    /// The peer has acknowledged that its durable log matches the leader's up to this index. The commit rule counts these
-    /// values, so this is never a guess. It starts at 0 and only increases, unless the peer rejects an entry that it had
-    /// acknowledged: then it returns to 0.
+    /// The peer has acknowledged that its durable log matches the leader's up to this index. The commit rule
+    /// counts these values, so this is never a guess. It starts at 0 and only increases, unless the peer
+    /// rejects an entry that it had acknowledged: then it returns to 0.
     match_index: Index,
-    /// The first entry of the next AppendEntries. In Probe mode it is a guess, which rejections lower. In Replicate mode
-    /// it advances as soon as entries are sent, so the entries between `match_index` and it are in flight.
+    /// The first entry of the next AppendEntries. In Probe mode it is a guess, which rejections lower. In
+    /// Replicate mode it advances as soon as entries are sent, so the entries between `match_index` and it
+    /// are in flight.
     ///
     /// Invariant: `match_index < next_index <= last_index + 1`, where `last_index` is the leader's.
     next_index: Index,
@@ -48,35 +49,39 @@ pub struct Progress {
     pub(super) commit_sent: Index,
     /// When the last AppendEntries was sent.
     pub(super) sent_at: Millis,
-    /// The peer has forwarded a client request since the last periodic heartbeat, so it gets the commit index without
-    /// delay.
+    /// The peer has forwarded a client request since the last periodic heartbeat, so it gets the commit index
+    /// without delay.
     pub(super) has_waiting_client: bool,
     /// The latest heartbeat round that the peer has answered. Never above the latest round sent.
     pub(super) round_acked: ReadRound,
     /// When the peer last responded. Until its first response, this is when the leader began to track it.
     pub last_contact: Millis,
-    /// Whether the peer's disk is full, according to its latest heartbeat response. `None` before the first one.
+    /// Whether the peer's disk is full, according to its latest heartbeat response. `None` before the first
+    /// one.
     pub(super) is_full: Option<bool>,
-    /// Something was sent or acknowledged since the last periodic heartbeat. A heartbeat response while this is `false`
-    /// suggests that messages were lost. In Snapshot mode, such a response also sets this to `true`, so that the
-    /// snapshot sender is told of a possible loss at most once per heartbeat interval.
+    /// Something was sent or acknowledged since the last periodic heartbeat. A heartbeat response while this
+    /// is `false` suggests that messages were lost. In Snapshot mode, such a response also sets this to
+    /// `true`, so that the snapshot sender is told of a possible loss at most once per heartbeat interval.
     was_active: bool,
-    /// An empty AppendEntries is due, even if the window is full, to find out whether the messages in flight were lost.
+    /// An empty AppendEntries is due, even if the window is full, to find out whether the messages in flight
+    /// were lost.
     pub(super) needs_probe: bool,
-    /// The peer has reconnected and has not yet confirmed `match_index`. A rejection can mean that the peer lost data
-    /// only while this is `true`.
+    /// The peer has reconnected and has not yet confirmed `match_index`. A rejection can mean that the peer
+    /// lost data only while this is `true`.
     is_unconfirmed: bool,
-    /// When the peer last accepted a snapshot chunk, or entries that follow the snapshot. Reset to `None` once the
-    /// whole log has been sent. See [`Raft::is_sending_snapshot`](crate::raft::raft::Raft::is_sending_snapshot).
+    /// When the peer last accepted a snapshot chunk, or entries that follow the snapshot. Reset to `None`
+    /// once the whole log has been sent. See
+    /// [`Raft::is_sending_snapshot`](crate::raft::raft::Raft::is_sending_snapshot).
     pub(super) snapshot_progress_at: Option<Millis>,
     /// Pauses sending, in any mode, after the peer has refused data.
     backoff: Backoff,
-    /// Caches a comparison for a peer that is out of space. For this `next_index` and this snapshot, the missing
-    /// entries are no larger than the snapshot, so the leader keeps sending entries.
+    /// Caches a comparison for a peer that is out of space. For this `next_index` and this snapshot, the
+    /// missing entries are no larger than the snapshot, so the leader keeps sending entries.
     pub(super) smaller_than_snapshot: Option<(Index, SnapshotMeta)>,
-    /// A recent time, and the leader's last index at that time. The peer keeps up if it reaches the index within an
+    /// The leader's last index at `target_set_at`. The peer keeps up if it reaches this index within an
     /// election timeout. Renewed at the first periodic heartbeat after it is reached or overdue.
-    target: (Millis, Index),
+    target: Index,
+    target_set_at: Millis,
     /// Whether the peer reached the previous `target` within an election timeout.
     met_target: bool,
 }
@@ -84,11 +89,11 @@ pub struct Progress {
 /// How the leader sends to a peer.
 #[derive(Clone, Debug, Hash)]
 enum ProgressMode {
-    /// The leader is searching for the last index at which the logs match. It sends one message at a time, with at most
-    /// one entry. `sent`: that message is in flight, and sending is paused.
+    /// The leader is searching for the last index at which the logs match. It sends one message at a time,
+    /// with at most one entry. `sent`: that message is in flight, and sending is paused.
     Probe { sent: bool },
-    /// The logs match up to `match_index`, and the leader pipelines entries. `in_flight` holds the unacknowledged
-    /// messages. Sending is paused while it is at its limit on messages or bytes.
+    /// The logs match up to `match_index`, and the leader pipelines entries. `in_flight` holds the
+    /// unacknowledged messages. Sending is paused while it is at its limit on messages or bytes.
     Replicate { in_flight: InFlight },
     /// The leader sends its snapshot in chunks, and no entries. Rejections of earlier entries are ignored.
     Snapshot(SnapshotSender),
@@ -125,7 +130,8 @@ impl Progress {
             backoff: Backoff::default(),
             smaller_than_snapshot: None,
             // At least 1: a peer that has acknowledged no entry must not count as keeping up.
-            target: (now, next_index.prev().max(Index(1))),
+            target: next_index.prev().max(Index(1)),
+            target_set_at: now,
             met_target: false,
         }
     }
@@ -142,11 +148,11 @@ impl Progress {
         self.next_index
     }
 
-    /// Whether the peer has recently caught up with the log, so that writes would not have to wait for it (thesis,
-    /// section 4.2.1).
+    /// Whether the peer has recently caught up with the log, so that writes would not have to wait for it
+    /// (thesis, section 4.2.1).
     #[must_use]
     pub fn keeps_up(&self) -> bool {
-        self.met_target || self.match_index >= self.target.1
+        self.met_target || self.match_index >= self.target
     }
 
     /// Whether entries are pipelined: sent without waiting for responses.
@@ -180,14 +186,17 @@ impl Progress {
         awaits_answer || self.is_backing_off()
     }
 
-    /// When to send `commit_index` to the peer even without entries. `None` if it was sent already, or if the peer is
-    /// not in Replicate mode.
+    /// When to send `commit_index` to the peer even without entries. `None` if it was sent already, or if the
+    /// peer is not in Replicate mode.
     pub(super) fn commit_due_at(&self, commit_index: Index, pause: u64) -> Option<Millis> {
-        let is_due = self.is_replicating() && self.commit_sent < commit_index;
-        is_due.then(|| if self.has_waiting_client { self.sent_at } else { self.sent_at.after(pause) })
+        if !self.is_replicating() || self.commit_sent >= commit_index {
+            return None;
+        }
+        if self.has_waiting_client { Some(self.sent_at) } else { Some(self.sent_at.after(pause)) }
     }
 
-    /// Records an AppendEntries that ends at `last`. For a message without entries, `last` is `next_index - 1`.
+    /// Records an AppendEntries that ends at `last`. For a message without entries, `last` is
+    /// `next_index - 1`.
     pub(super) fn on_sent(&mut self, last: Index, entry_bytes: usize) {
         self.was_active = true;
         self.backoff.on_sent(entry_bytes);
@@ -203,14 +212,15 @@ impl Progress {
         }
     }
 
-    /// Handles an acknowledgement up to `index`. `floor` is the index before the leader's first entry. Returns whether
-    /// `match_index` advanced. Any acknowledgement ends a backoff pause, because it may signal that the peer has space
-    /// again.
+    /// Handles an acknowledgement up to `index`. `floor` is the index before the leader's first entry.
+    /// Returns whether `match_index` advanced. Any acknowledgement ends a backoff pause, because it may
+    /// signal that the peer has space again.
     pub(super) fn on_accepted(&mut self, now: Millis, index: Index, floor: Index) -> bool {
         self.backoff.resume();
         if index < self.match_index {
             return false;
         }
+
         let advanced = index > self.match_index;
         if advanced {
             self.backoff = Backoff::default();
@@ -218,9 +228,13 @@ impl Progress {
         self.is_unconfirmed = false;
         self.was_active = true;
         self.match_index = index;
-        if advanced && self.snapshot_progress_at.is_some() || self.is_sending_snapshot() && index >= floor {
+
+        let advances_after_snapshot = advanced && self.snapshot_progress_at.is_some();
+        let ends_snapshot = self.is_sending_snapshot() && index >= floor;
+        if advances_after_snapshot || ends_snapshot {
             self.snapshot_progress_at = Some(now);
         }
+
         match &mut self.mode {
             ProgressMode::Snapshot(_) if index < floor => self.next_index = self.next_index.max(index.next()),
             ProgressMode::Probe { .. } | ProgressMode::Snapshot(_) => {
@@ -235,38 +249,50 @@ impl Progress {
         advanced
     }
 
-    /// Handles the peer's rejection of the entry at `prev_index`. `candidate` is the last index at which the logs may
-    /// match.
+    /// Handles the peer's rejection of the entry at `prev_index`. `candidate` is the last index at which the
+    /// logs may match.
     pub(super) fn on_rejected(&mut self, prev_index: Index, candidate: Index) -> Rejection {
-        let is_latest_probe =
-            matches!(self.mode, ProgressMode::Probe { .. }) && prev_index == self.next_index.prev();
-        let mut rejection = Rejection::Retry;
-        match &self.mode {
-            // Every log matches at index 0.
-            _ if prev_index == Index(0) => return Rejection::Late,
-            ProgressMode::Snapshot(_) => return Rejection::Late,
-            ProgressMode::Probe { .. } if !is_latest_probe => return Rejection::Late,
-            ProgressMode::Replicate { .. } if prev_index <= self.match_index => return Rejection::Late,
-            ProgressMode::Replicate { .. } => self.next_index = self.match_index.next(),
-            ProgressMode::Probe { .. } => {
-                // A peer that still has the entry at `match_index` neither rejects it nor hints at an earlier one: see
-                // `Raft::handle_lost_entries`.
-                if prev_index <= self.match_index || candidate < self.match_index {
-                    // Only a restarted process can have lost entries, and it uses a new connection.
-                    if std::mem::take(&mut self.is_unconfirmed) {
-                        rejection = Rejection::Lost;
-                    }
-                    (self.match_index, self.commit_sent) = (Index(0), Index(0));
-                }
-                self.next_index = prev_index.min(candidate.next()).max(self.match_index.next());
+        // Every log matches at index 0.
+        if prev_index == Index(0) {
+            return Rejection::Late;
+        }
+
+        match self.mode {
+            ProgressMode::Probe { .. } if prev_index == self.next_index.prev() => {
+                self.on_probe_rejected(prev_index, candidate)
+            }
+            ProgressMode::Replicate { .. } if prev_index > self.match_index => {
+                self.probe_at(self.match_index.next());
+                Rejection::Retry
+            }
+            ProgressMode::Probe { .. } | ProgressMode::Replicate { .. } | ProgressMode::Snapshot(_) => {
+                Rejection::Late
             }
         }
-        self.mode = ProgressMode::Probe { sent: false };
+    }
+
+    /// Handles the rejection of the latest probe.
+    fn on_probe_rejected(&mut self, prev_index: Index, candidate: Index) -> Rejection {
+        let mut rejection = Rejection::Retry;
+        // A peer that still has the entry at `match_index` neither rejects it nor hints at an earlier one:
+        // see `Raft::handle_lost_entries`.
+        if prev_index <= self.match_index || candidate < self.match_index {
+            // Only a restarted process can have lost entries, and it uses a new connection.
+            if self.is_unconfirmed {
+                rejection = Rejection::Lost;
+            }
+            self.is_unconfirmed = false;
+            self.match_index = Index(0);
+            self.commit_sent = Index(0);
+        }
+
+        let next_index = prev_index.min(candidate.next()).max(self.match_index.next());
+        self.probe_at(next_index);
         rejection
     }
 
-    /// Switches to Probe mode at `next_index`. If the entries to send were compacted, a probe at the start of the log
-    /// shows whether the peer needs a snapshot.
+    /// Switches to Probe mode at `next_index`. If the entries to send were compacted, a probe at the start of
+    /// the log shows whether the peer needs a snapshot.
     pub(super) fn probe_at(&mut self, next_index: Index) {
         self.next_index = next_index;
         self.mode = ProgressMode::Probe { sent: false };
@@ -275,19 +301,22 @@ impl Progress {
     /// Records a periodic heartbeat. `last_index` is the leader's, and `timeout` is the election timeout in
     /// milliseconds.
     pub(super) fn on_heartbeat_sent(&mut self, now: Millis, last_index: Index, timeout: u64) {
-        (self.was_active, self.has_waiting_client) = (false, false);
+        self.was_active = false;
+        self.has_waiting_client = false;
         self.backoff.handle_time(now);
-        let (since, index) = self.target;
-        let (is_reached, is_late) = (self.match_index >= index, now - since >= timeout);
+
+        let is_reached = self.match_index >= self.target;
+        let is_late = now - self.target_set_at >= timeout;
         if is_reached || is_late {
             self.met_target = is_reached && !is_late;
-            self.target = (now, last_index);
+            self.target = last_index;
+            self.target_set_at = now;
         }
     }
 
-    /// Handles a heartbeat response. If nothing was sent or acknowledged since the last periodic heartbeat, the
-    /// messages in flight may be lost, so one more is sent even if the window is full. If a peer with a full disk
-    /// ignores a probe, it has no space for the entry, and the leader backs off.
+    /// Handles a heartbeat response. If nothing was sent or acknowledged since the last periodic heartbeat,
+    /// the messages in flight may be lost, so one more is sent even if the window is full. If a peer with a
+    /// full disk ignores a probe, it has no space for the entry, and the leader backs off.
     pub(super) fn on_heartbeat_answered(&mut self, now: Millis, is_full: bool) {
         self.is_full = Some(is_full);
         match &mut self.mode {
@@ -318,15 +347,19 @@ impl Progress {
         self.mode = ProgressMode::Snapshot(SnapshotSender::new(snapshot));
     }
 
-    /// The offset and length of the chunk of `newest` that may be sent now. If `newest` is not the snapshot that was
-    /// being sent, sending restarts from the beginning.
+    /// The offset and length of the chunk of `newest` that may be sent now. If `newest` is not the snapshot
+    /// that was being sent, sending restarts from the beginning.
     pub(super) fn next_snapshot_chunk(&mut self, newest: SnapshotMeta) -> Option<(u64, usize)> {
         let ProgressMode::Snapshot(sender) = &mut self.mode else { return None };
         if sender.snapshot != newest {
             *sender = SnapshotSender::new(newest);
             self.snapshot_progress_at = None;
         }
-        sender.next_chunk().filter(|_| !self.backoff.is_paused())
+
+        if self.backoff.is_paused() {
+            return None;
+        }
+        sender.next_chunk()
     }
 
     pub(super) fn on_snapshot_chunk_sent(&mut self, len: usize) {
@@ -345,22 +378,29 @@ impl Progress {
     }
 
     pub(super) fn on_snapshot_receiving(&mut self, now: Millis, snapshot: SnapshotMeta, next_offset: u64) {
-        let advanced = self.sender(snapshot).is_some_and(|sender| sender.on_receiving(next_offset));
-        self.was_active |= advanced;
-        if advanced && next_offset > 0 {
+        let Some(sender) = self.sender(snapshot) else { return };
+        if !sender.on_receiving(next_offset) {
+            return;
+        }
+
+        self.was_active = true;
+        if next_offset > 0 {
             self.snapshot_progress_at = Some(now);
         }
     }
 
     pub(super) fn on_snapshot_refused(&mut self, now: Millis, snapshot: SnapshotMeta) {
-        if self.sender(snapshot).is_some_and(SnapshotSender::on_refused) {
+        let Some(sender) = self.sender(snapshot) else { return };
+        if sender.on_refused() {
             self.backoff.on_refused(now);
         }
     }
 
-    /// Records that the peer was disconnected, even for a moment. `keeps_up` is `false` until it has reached `last_index`.
+    /// Records that the peer was disconnected, even for a moment. `keeps_up` is `false` until it has reached
+    /// `last_index`.
     pub(super) fn start_catching_up(&mut self, last_index: Index) {
-        (self.met_target, self.target.1) = (false, last_index);
+        self.met_target = false;
+        self.target = last_index;
     }
 
     /// Handles a new connection. Messages in flight may be lost, and the reason for a backoff may be gone.
@@ -371,9 +411,11 @@ impl Progress {
             ProgressMode::Probe { sent } => *sent = false,
             ProgressMode::Replicate { .. } => self.probe_at(self.match_index.next()),
             ProgressMode::Snapshot(sender) if self.match_index == Index(0) => sender.probe_again(),
-            // The peer may have lost acknowledged entries. Probe its log first; the snapshot resumes afterwards.
+            // The peer may have lost acknowledged entries. Probe its log first; the snapshot resumes
+            // afterwards.
             ProgressMode::Snapshot(_) => self.probe_at(self.match_index.next()),
         }
+
         self.needs_probe = false;
         self.is_unconfirmed = true;
         self.commit_sent = Index(0);
@@ -423,7 +465,8 @@ mod tests {
         assert_eq!((progress.match_index(), progress.next_index()), (Index(10), Index(11)));
     }
 
-    /// When a peer rejects an entry that it had acknowledged, its progress is reset and it is sent everything again.
+    /// When a peer rejects an entry that it had acknowledged, its progress is reset and it is sent everything
+    /// again.
     #[test]
     fn a_peer_that_lost_entries_starts_over() {
         let mut progress = replicating(10);
@@ -431,6 +474,7 @@ mod tests {
         progress.on_sent(Index(10), 0);
         assert_eq!(progress.on_rejected(Index(10), Index(2)), Rejection::Lost);
         assert_eq!((progress.match_index(), progress.next_index()), (Index(0), Index(3)));
+
         progress.on_sent(Index(3), 0);
         assert_eq!(progress.on_rejected(Index(10), Index(2)), Rejection::Late);
         assert_eq!(progress.on_rejected(Index(0), Index(0)), Rejection::Late, "every log matches at index 0");
@@ -438,7 +482,8 @@ mod tests {
         assert_eq!((progress.match_index(), progress.next_index()), (Index(2), Index(3)));
     }
 
-    /// A reordered rejection does not count as data loss if the peer has confirmed its log on this connection.
+    /// A reordered rejection does not count as data loss if the peer has confirmed its log on this
+    /// connection.
     #[test]
     fn nothing_is_lost_without_a_new_connection() {
         let mut progress = replicating(9);
@@ -450,8 +495,8 @@ mod tests {
         assert_eq!((progress.match_index(), progress.next_index()), (Index(0), Index(3)));
     }
 
-    /// Data loss is detected even if the acknowledged entry is compacted and the probe tests a later one. A peer that
-    /// only lacks the later entry has lost nothing.
+    /// Data loss is detected even if the acknowledged entry is compacted and the probe tests a later one. A
+    /// peer that only lacks the later entry has lost nothing.
     #[test]
     fn data_loss_is_detected_after_compaction() {
         for (candidate, rejection) in [(9, Rejection::Lost), (10, Rejection::Retry), (11, Rejection::Retry)] {
@@ -463,15 +508,15 @@ mod tests {
         }
     }
 
-    /// Snapshot mode ends with any acknowledgement at or after the start of the leader's log, whether it answers the
-    /// snapshot or an earlier AppendEntries.
+    /// Snapshot mode ends with any acknowledgement at or after the start of the leader's log, whether it
+    /// answers the snapshot or an earlier AppendEntries.
     #[test]
     fn snapshot_mode_ends_when_the_logs_match() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 100, crc: 1 };
-        let (floor, start) = (Index(11), |progress: &mut Progress| progress.start_snapshot(snapshot));
+        let floor = Index(11);
         for (accepted, ends) in [(9, false), (10, false), (11, true), (12, true)] {
             let mut progress = replicating(9);
-            start(&mut progress);
+            progress.start_snapshot(snapshot);
             assert_eq!(progress.on_rejected(Index(11), Index(3)), Rejection::Late);
             progress.on_accepted(Millis(0), Index(accepted), floor);
             assert_eq!(progress.is_replicating(), ends, "accepted {accepted}");
@@ -480,7 +525,8 @@ mod tests {
         }
     }
 
-    /// Responses to the heartbeats that reads trigger do not count as stalled intervals, so chunks are not sent twice.
+    /// Responses to the heartbeats that reads trigger do not count as stalled intervals, so chunks are not
+    /// sent twice.
     #[test]
     fn reads_do_not_restart_a_snapshot() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 1 << 30, crc: 1 };
@@ -489,7 +535,9 @@ mod tests {
         progress.on_snapshot_chunk_sent(0);
         progress.on_snapshot_receiving(Millis(0), snapshot, 0);
         progress.on_heartbeat_sent(Millis(1), Index(20), 100);
-        (0..1000).for_each(|_| progress.on_heartbeat_answered(Millis(2), false));
+        for _ in 0..1000 {
+            progress.on_heartbeat_answered(Millis(2), false);
+        }
         assert_eq!(progress.next_snapshot_chunk(snapshot), Some((0, SNAPSHOT_CHUNK_BYTES)));
     }
 
@@ -497,14 +545,17 @@ mod tests {
     #[test]
     fn catching_up_continues_after_the_snapshot() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 100, crc: 1 };
-        let (floor, mut progress) = (Index(11), replicating(9));
+        let floor = Index(11);
+        let mut progress = replicating(9);
         assert_eq!(progress.snapshot_progress_at, None);
         progress.on_accepted(Millis(1), Index(10), floor);
         assert_eq!(progress.snapshot_progress_at, None, "no snapshot was needed");
         progress.start_snapshot(snapshot);
         assert_eq!(progress.snapshot_progress_at, None, "nothing was accepted yet");
+
         progress.on_accepted(Millis(2), Index(11), floor);
         assert_eq!(progress.snapshot_progress_at, Some(Millis(2)));
+
         progress.on_sent(Index(12), 1);
         progress.on_accepted(Millis(3), Index(11), floor);
         assert_eq!(progress.snapshot_progress_at, Some(Millis(2)), "nothing new was accepted");
@@ -512,20 +563,21 @@ mod tests {
         assert_eq!(progress.snapshot_progress_at, Some(Millis(4)));
         progress.on_reconnected();
         assert_eq!(progress.snapshot_progress_at, Some(Millis(4)), "entries are still missing");
+
         progress.snapshot_progress_at = None;
         progress.on_accepted(Millis(5), Index(13), floor);
         assert_eq!(progress.snapshot_progress_at, None);
     }
 
-    /// After a reconnect, a peer that had acknowledged entries is probed first. It still counts as receiving a
-    /// snapshot.
+    /// After a reconnect, a peer that had acknowledged entries is probed first. It still counts as receiving
+    /// a snapshot.
     #[test]
     fn a_new_connection_probes_the_log_first() {
         let snapshot = SnapshotMeta { last: EntryId::new(Term(1), Index(11)), bytes: 1 << 30, crc: 1 };
         for (match_index, is_probing) in [(0, false), (9, true)] {
             let mut progress = replicating(match_index);
             progress.start_snapshot(snapshot);
-            let first = crate::limits::SNAPSHOT_CHUNK_BYTES as u64;
+            let first = SNAPSHOT_CHUNK_BYTES as u64;
             progress.on_snapshot_chunk_sent(0);
             progress.on_snapshot_receiving(Millis(1), snapshot, first);
             progress.on_reconnected();
@@ -545,21 +597,25 @@ mod tests {
         let mut progress = replicating(9);
         progress.start_snapshot(snapshot);
         let ask = |progress: &mut Progress| {
-            let part = progress.next_snapshot_chunk(snapshot);
-            part.inspect(|(_, len)| progress.on_snapshot_chunk_sent(*len))
+            let (offset, len) = progress.next_snapshot_chunk(snapshot)?;
+            progress.on_snapshot_chunk_sent(len);
+            Some((offset, len))
         };
         assert_eq!(ask(&mut progress), Some((0, 0)));
         assert_eq!(ask(&mut progress), None);
         progress.on_heartbeat_answered(Millis(0), false);
         assert_eq!(ask(&mut progress), None, "the answer may still come");
+
         progress.on_heartbeat_sent(Millis(0), Index(9), 1_000);
         progress.on_heartbeat_answered(Millis(0), false);
         assert_eq!(ask(&mut progress), Some((0, 0)), "a whole interval without an answer");
+
         progress.on_snapshot_refused(Millis(0), snapshot);
         progress.on_heartbeat_sent(Millis(REFUSAL_PAUSE_MS_MIN - 1), Index(9), 1_000);
         assert_eq!(ask(&mut progress), None);
         progress.on_heartbeat_sent(Millis(REFUSAL_PAUSE_MS_MIN), Index(9), 1_000);
         assert_eq!(ask(&mut progress), Some((0, 0)));
+
         let other = SnapshotMeta { crc: 2, ..snapshot };
         progress.on_snapshot_receiving(Millis(1), other, 0);
         assert_eq!(ask(&mut progress), None, "an answer about another snapshot");

@@ -36,12 +36,21 @@ pub fn reached_by_majority<T: Ord + Copy>(values: &mut [T]) -> T {
 /// Tallies `votes`. Votes from nodes that are not in `voters` do not count.
 #[must_use]
 pub fn vote_result(voters: impl Iterator<Item = NodeId>, votes: &BTreeMap<NodeId, bool>) -> VoteResult {
-    let votes: Vec<Option<&bool>> = voters.map(|voter| votes.get(&voter)).collect();
-    let count = |wanted: bool| votes.iter().filter(|vote| **vote == Some(&wanted)).count();
-    let needed = majority(votes.len());
-    if count(true) >= needed {
+    let mut granted = 0;
+    let mut refused = 0;
+    let mut pending = 0;
+    for voter in voters {
+        match votes.get(&voter) {
+            Some(true) => granted += 1,
+            Some(false) => refused += 1,
+            None => pending += 1,
+        }
+    }
+
+    let needed = majority(granted + refused + pending);
+    if granted >= needed {
         VoteResult::Won
-    } else if count(false) + needed > votes.len() {
+    } else if granted + pending < needed {
         VoteResult::Lost
     } else {
         VoteResult::Pending
@@ -86,6 +95,7 @@ mod tests {
             vote_result(voters.into_iter(), &votes(&[(1, true), (2, false), (3, false)])),
             VoteResult::Lost
         );
+
         let four = [NodeId(1), NodeId(2), NodeId(3), NodeId(4)];
         assert_eq!(vote_result(four.into_iter(), &votes(&[(1, true), (2, true)])), VoteResult::Pending);
         assert_eq!(vote_result(four.into_iter(), &votes(&[(1, false), (2, false)])), VoteResult::Lost);

@@ -31,11 +31,12 @@ use crate::util::time::Millis;
 pub struct Config {
     /// This node's ID.
     pub id: NodeId,
-    /// The election timeout T, in milliseconds. A follower campaigns after a random time in [T, 2T) without a leader.
+    /// The election timeout T, in milliseconds. A follower campaigns after a random time in [T, 2T) without a
+    /// leader.
     pub election_timeout_ms: u64,
-    /// How long after the last AppendEntries the leader waits before it sends one that carries only the commit index,
-    /// in milliseconds. The next entries may carry the index instead. The delay does not apply to a peer whose clients
-    /// are waiting.
+    /// How long after the last AppendEntries the leader waits before it sends one that carries only the
+    /// commit index, in milliseconds. The next entries may carry the index instead. The delay does not apply
+    /// to a peer whose clients are waiting.
     pub commit_delay_ms: u64,
     /// The seed for the randomized timeouts.
     pub seed: u64,
@@ -62,13 +63,14 @@ pub enum ProposeError {
 #[must_use]
 #[derive(Default, Debug)]
 pub struct Synced {
-    /// Messages that had to wait for the sync: vote requests, votes and acknowledgements. All are of the current term.
+    /// Messages that had to wait for the sync: vote requests, votes and acknowledgements. All are of the
+    /// current term.
     pub messages: Vec<Envelope>,
-    /// Confirmed reads. A context identifies one `ReadIndex` request. Its reads may be answered once the index is
-    /// applied.
+    /// Confirmed reads. A context identifies one `ReadIndex` request. Its reads may be answered once the
+    /// index is applied.
     pub reads: Vec<(ReadContext, Index)>,
-    /// Set when a snapshot from the leader was installed: the caller must reload the state machine from it. It is the
-    /// storage's newest snapshot, and its last entry is committed.
+    /// Set when a snapshot from the leader was installed: the caller must reload the state machine from it.
+    /// It is the storage's newest snapshot, and its last entry is committed.
     pub restore: Option<SnapshotMeta>,
 }
 
@@ -86,16 +88,17 @@ pub struct Raft<S: Storage> {
     pub(super) config: Config,
     /// The log, the newest snapshot and the hard state.
     pub(super) storage: S,
-    /// Term and vote as last written to `storage`, durable or not. The term never decreases, and a vote does not change
-    /// within its term.
+    /// Term and vote as last written to `storage`, durable or not. The term never decreases, and a vote does
+    /// not change within its term.
     pub(super) hard_state: HardState,
-    /// The highest index known to be committed. It never decreases, and lies between the start and the end of the log. It
-    /// may be ahead of what is durable on this node, and of the copy in `hard_state`.
+    /// The highest index known to be committed. It never decreases, and lies between the start and the end of
+    /// the log. It may be ahead of what is durable on this node, and of the copy in `hard_state`.
     pub(super) commit_index: Index,
-    /// The copy in `hard_state` is brought up to this index as soon as possible: see [`Raft::keep_committed`].
+    /// The copy in `hard_state` is brought up to this index as soon as possible: see
+    /// [`Raft::keep_committed`].
     commit_index_to_keep: Index,
-    /// On a follower: this process has verified that its log matches the current leader's up to this index. Reset to 0
-    /// in each new term. A heartbeat cannot advance `commit_index` beyond it.
+    /// On a follower: this process has verified that its log matches the current leader's up to this index.
+    /// Reset to 0 in each new term. A heartbeat cannot advance `commit_index` beyond it.
     pub(super) verified_index: Index,
     /// The role in the current term, with the state that belongs to it.
     pub(super) role: Role,
@@ -103,12 +106,13 @@ pub struct Raft<S: Storage> {
     pub(super) members: MemberTracker,
     pub(super) durability: Durability,
     pub(super) incoming: IncomingSnapshot,
-    /// The peers whose disks were rolled back, that is, replaced by an older copy. Their messages are ignored for as
-    /// long as this process runs.
+    /// The peers whose disks were rolled back, that is, replaced by an older copy. Their messages are ignored
+    /// for as long as this process runs.
     pub(super) rolled_back: BTreeSet<NodeId>,
     /// What the leader last sent, if it did not fit on the disk. Always `None` on a leader.
     pub(super) out_of_space: Option<OutOfSpace>,
-    /// Output: the messages for the next [`drain_immediate`](Raft::drain_immediate). None of them requires a sync.
+    /// Output: the messages for the next [`drain_immediate`](Raft::drain_immediate). None of them requires a
+    /// sync.
     pub(super) outbox: Vec<Envelope>,
     /// Output: the next [`Synced::reads`].
     pub(super) confirmed_reads: Vec<(ReadContext, Index)>,
@@ -118,26 +122,31 @@ pub struct Raft<S: Storage> {
 }
 
 impl<S: Storage> Raft<S> {
-    /// Starts as a follower from the stored state. No leader is known, so the node campaigns after a short delay. This
-    /// does not disturb a working leader, because nodes that have a live leader refuse the pre-vote.
+    /// Starts as a follower from the stored state. No leader is known, so the node campaigns after a short
+    /// delay. This does not disturb a working leader, because nodes that have a live leader refuse the
+    /// pre-vote.
     ///
     /// # Errors
     /// When the hard state and the log contradict each other, which means that files were lost or mixed up.
     pub fn new(config: Config, storage: S, now: Millis) -> Result<Raft<S>> {
         let hard_state = storage.hard_state();
-        let (snapshot, last_index) = (snapshot_id(&storage), storage.last_index());
+        let snapshot = snapshot_id(&storage);
+        let last_index = storage.last_index();
         if hard_state.commit_index > last_index {
             return Err(StorageError::Refused(format!(
-                "the log ends at entry {last_index}, but entry {} is known to be committed: log files are missing",
+                "the log ends at entry {last_index}, but entry {} is known to be committed: log files are \
+                 missing",
                 hard_state.commit_index
             )));
         }
         if storage.term(last_index).is_none_or(|last_term| last_term > hard_state.term) {
             return Err(StorageError::Refused(format!(
-                "the log ends in a later term than the hard state's term {}: the file hard-state is from an older copy",
+                "the log ends in a later term than the hard state's term {}: the file hard-state is from an \
+                 older copy",
                 hard_state.term
             )));
         }
+
         let mut raft = Raft {
             timer: ElectionTimer::new(config.election_timeout_ms, config.seed, now),
             config,
@@ -165,12 +174,12 @@ impl<S: Storage> Raft<S> {
 
     /// Processes a message from a peer. Messages addressed to another node are ignored.
     ///
-    /// The sender need not be in this node's configuration: it may have joined while this node was down. It does not
-    /// count towards any majority until it is in the configuration.
+    /// The sender need not be in this node's configuration: it may have joined while this node was down. It
+    /// does not count towards any majority until it is in the configuration.
     ///
     /// # Errors
-    /// When storage fails, or a peer reports that this node was rolled back or replaced. [`StorageError::Refused`] when
-    /// the leader contradicts a committed entry.
+    /// When storage fails, or a peer reports that this node was rolled back or replaced.
+    /// [`StorageError::Refused`] when the leader contradicts a committed entry.
     ///
     /// # Panics
     /// When two nodes claim to lead the same term.
@@ -183,12 +192,21 @@ impl<S: Storage> Raft<S> {
             self.send(from, Message::RolledBack);
             return Ok(());
         }
+
         if !message.is_valid_in_any_term() && !self.enter_term(now, from, term, &message)? {
             return Ok(());
         }
         if message.is_from_leader() {
             self.follow_leader(now, from)?;
         }
+
+        self.dispatch(now, from, term, message)?;
+        self.check_invariants();
+        Ok(())
+    }
+
+    /// Passes a message to its handler.
+    fn dispatch(&mut self, now: Millis, from: NodeId, term: Term, message: Message) -> Result<()> {
         match message {
             Message::PreVote { campaign_term, last, .. } => {
                 self.handle_pre_vote(now, from, campaign_term, last);
@@ -207,10 +225,11 @@ impl<S: Storage> Raft<S> {
             }
             Message::HeartbeatResponse { round, is_full, moved, .. } => {
                 self.handle_heartbeat_response(now, from, round, is_full)?;
-                // `moved` lists the members that have a new address. It also lists those from whose data `keva recover`
-                // has made a new cluster (`is_separate`).
-                let separated = moved.iter().filter(|member| member.is_separate);
-                separated.map(|member| member.id).try_for_each(|id| self.handle_separation(now, id))?;
+                // `moved` lists the members that have a new address. It also lists those from whose data
+                // `keva recover` has made a new cluster (`is_separate`).
+                for member in moved.iter().filter(|member| member.is_separate) {
+                    self.handle_separation(now, member.id)?;
+                }
             }
             Message::InstallSnapshot { snapshot, offset, chunk } => {
                 self.handle_install_snapshot(from, snapshot, offset, &chunk)?;
@@ -223,8 +242,9 @@ impl<S: Storage> Raft<S> {
                 let reason = "another working directory has replaced this node in the cluster";
                 return Err(self.storage.start_over(reason.into()));
             }
-            // The leader drops a request if the peer already has `READ_CONTEXTS_MAX` unanswered ones. That needs no reply,
-            // because a peer never has more than `READ_CONTEXTS_ASKED_MAX` open, which is lower.
+            // The leader drops a request if the peer already has `READ_CONTEXTS_MAX` unanswered ones. That
+            // needs no reply, because a peer never has more than `READ_CONTEXTS_ASKED_MAX` open, which is
+            // lower.
             Message::ReadIndex { context } => {
                 self.handle_forwarded_request(now, from);
                 self.register_read(from, context);
@@ -242,11 +262,11 @@ impl<S: Storage> Raft<S> {
             | Message::Join { .. }
             | Message::JoinResponse { .. } => {}
         }
-        self.check_invariants();
         Ok(())
     }
 
-    /// Becomes a follower in the message's term if that term is newer. Returns whether the message is to be processed.
+    /// Becomes a follower in the message's term if that term is newer. Returns whether the message is to be
+    /// processed.
     fn enter_term(&mut self, now: Millis, from: NodeId, term: Term, message: &Message) -> Result<bool> {
         if term < self.term() {
             self.handle_stale(from, message);
@@ -261,19 +281,25 @@ impl<S: Storage> Raft<S> {
         Ok(true)
     }
 
-    /// A message from an earlier term changes no state. A stale leader or candidate gets a reply, from which it learns
-    /// the current term. Without the reply, a leader could never reach a node whose term has run ahead.
+    /// A message from an earlier term changes no state. A stale leader or candidate gets a reply, from which
+    /// it learns the current term. Without the reply, a leader could never reach a node whose term has run
+    /// ahead.
     fn handle_stale(&mut self, from: NodeId, message: &Message) {
         if message.is_from_leader() {
-            let (round, is_full, moved) = (ReadRound(0), self.is_full(), Vec::new());
-            self.send(from, Message::HeartbeatResponse { round, is_full, moved, state_max: None });
+            let response = Message::HeartbeatResponse {
+                round: ReadRound(0),
+                is_full: self.is_full(),
+                moved: Vec::new(),
+                state_max: None,
+            };
+            self.send(from, response);
         } else if matches!(message, Message::RequestVote { .. }) {
             self.send(from, Message::RequestVoteResponse { granted: false });
         }
     }
 
-    /// Appends a command to the leader's log. The entry is readable at once and durable after the next sync. It can
-    /// still be lost until it is committed.
+    /// Appends a command to the leader's log. The entry is readable at once and durable after the next sync.
+    /// It can still be lost until it is committed.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -282,6 +308,7 @@ impl<S: Storage> Raft<S> {
         if leader.transfer.is_some() {
             return Err(ProposeError::Transferring);
         }
+
         let bytes = ENTRY_HEADER_BYTES + payload.len();
         if !self.storage.reserve(bytes, purpose).map_err(ProposeError::Storage)? {
             leader.has_refused = true;
@@ -290,44 +317,47 @@ impl<S: Storage> Raft<S> {
         self.append_own(EntryKind::Command, payload).map_err(ProposeError::Storage)
     }
 
-    /// Runs the timers that are due at `now`: the node campaigns, sends heartbeats, or steps down because no majority
-    /// responds.
+    /// Runs the timers that are due at `now`: the node campaigns, sends heartbeats, or steps down because no
+    /// majority responds.
     ///
     /// # Errors
     /// When storage fails.
     pub fn handle_deadline(&mut self, now: Millis) -> Result<()> {
-        match &self.role {
-            Role::Leader(_) => self.handle_leader_deadline(now)?,
-            _ if now >= self.timer.deadline() => self.handle_election_deadline(now)?,
-            _ => {}
+        if self.is_leader() {
+            self.handle_leader_deadline(now)?;
+        } else if now >= self.timer.deadline() {
+            self.handle_election_deadline(now)?;
         }
         self.check_invariants();
         Ok(())
     }
 
-    /// When the next turn is due: see [`handle_deadline`](Raft::handle_deadline). `Millis(0)` if there is output to
-    /// collect or a sync to start. A running sync sets no deadline, because the storage wakes the caller when it ends.
+    /// When the next turn is due: see [`handle_deadline`](Raft::handle_deadline). `Millis(0)` if there is
+    /// output to collect or a sync to start. A running sync sets no deadline, because the storage wakes the
+    /// caller when it ends.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
         let must_sync = !self.durability.held().is_empty() || self.storage.is_dirty();
         let has_work = !self.outbox.is_empty() || !self.confirmed_reads.is_empty() || self.restored.is_some();
-        if has_work || must_sync && self.durability.syncing_since().is_none() {
+        if has_work || (must_sync && self.durability.syncing_since().is_none()) {
             return Millis(0);
         }
-        match &self.role {
-            Role::Leader(leader) => {
-                let transfer = leader.transfer.iter().map(|transfer| transfer.deadline);
-                let peers = leader.progress.values();
-                let pause = self.config.commit_delay_ms;
-                let commits = peers.filter_map(|progress| progress.commit_due_at(self.commit_index, pause));
-                transfer.chain(commits).fold(leader.heartbeat_deadline, Millis::min)
-            }
-            _ => self.timer.deadline(),
+        let Role::Leader(leader) = &self.role else { return self.timer.deadline() };
+
+        let mut deadline = leader.heartbeat_deadline;
+        if let Some(transfer) = &leader.transfer {
+            deadline = deadline.min(transfer.deadline);
         }
+        for progress in leader.progress.values() {
+            if let Some(due_at) = progress.commit_due_at(self.commit_index, self.config.commit_delay_ms) {
+                deadline = deadline.min(due_at);
+            }
+        }
+        deadline
     }
 
-    /// Appends to `out` the messages that need not wait for the sync. On the leader, these include the new entries for
-    /// every peer, so replication overlaps with the leader's own disk write.
+    /// Appends to `out` the messages that need not wait for the sync. On the leader, these include the new
+    /// entries for every peer, so replication overlaps with the leader's own disk write.
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -339,30 +369,33 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Starts a sync unless one is running, and returns the output that completed syncs have released. If nothing is
-    /// waiting to be written, held messages are released at once.
+    /// Starts a sync unless one is running, and returns the output that completed syncs have released. If
+    /// nothing is waiting to be written, held messages are released at once.
     ///
-    /// A candidate counts its own vote only when that is durable, so it can become the leader in this call. It then
-    /// appends an entry that needs another sync: see [`next_deadline`](Raft::next_deadline).
+    /// A candidate counts its own vote only when that is durable, so it can become the leader in this call.
+    /// It then appends an entry that needs another sync: see [`next_deadline`](Raft::next_deadline).
     ///
     /// # Errors
     /// When the disk fails.
     pub fn sync(&mut self, now: Millis) -> Result<Synced> {
         self.advance_installation()?;
         let mut messages = self.durability.sync(&mut self.storage, self.hard_state.term, now)?;
+
         // Drop held messages of earlier terms: they may refer to entries that have been truncated since.
         messages.retain(|envelope| envelope.term == self.term());
-        // Drop the vote requests of an ended candidacy: a leader of the same term may have replaced the log that they
-        // describe.
+        // Drop the vote requests of an ended candidacy: a leader of the same term may have replaced the log
+        // that they describe.
         if !matches!(self.role, Role::Candidate(_)) {
             messages.retain(|envelope| !matches!(envelope.message, Message::RequestVote { .. }));
         }
+
         if self.durability.term() == self.term() {
             self.count_own_vote(now)?;
         }
         self.maybe_commit();
         self.keep_committed(self.commit_index_to_keep)?;
         self.check_invariants();
+
         let reads = std::mem::take(&mut self.confirmed_reads);
         Ok(Synced { messages, reads, restore: self.restored.take() })
     }
@@ -376,8 +409,8 @@ impl<S: Storage> Raft<S> {
         self.storage.sync()
     }
 
-    /// Like [`checkpoint`](Raft::checkpoint) for the committed entry at `index`, but in the background, once that entry is
-    /// durable here.
+    /// Like [`checkpoint`](Raft::checkpoint) for the committed entry at `index`, but in the background, once
+    /// that entry is durable here.
     ///
     /// # Errors
     /// When the disk fails.
@@ -391,22 +424,29 @@ impl<S: Storage> Raft<S> {
 
     // ---- internals ------------------------------------------------------------------------------
 
-    /// Queues a message. All outgoing messages pass through here, including those of `Replica`. A message that depends
-    /// on durable state is held until the next sync completes (paper, figure 2).
+    /// Queues a message. All outgoing messages pass through here, including those of `Replica`. A message
+    /// that depends on durable state is held until the next sync completes (paper, figure 2).
     pub fn send(&mut self, to: NodeId, message: Message) {
         let must_wait = message.requires_sync();
         let envelope = Envelope { from: self.config.id, to, term: self.hard_state.term, message };
-        if must_wait { self.durability.hold(envelope) } else { self.outbox.push(envelope) }
+        if must_wait {
+            self.durability.hold(envelope);
+        } else {
+            self.outbox.push(envelope);
+        }
     }
 
     /// Sends a message to every peer.
     pub(super) fn broadcast(&mut self, message: &Message) {
-        self.members.peers().clone().iter().for_each(|peer| self.send(*peer, message.clone()));
+        for &peer in self.members.peers().clone().iter() {
+            self.send(peer, message.clone());
+        }
     }
 
     pub(super) fn last_id(&self) -> EntryId {
         let index = self.storage.last_index();
-        EntryId::new(self.storage.term(index).expect("the term of the last entry is always known"), index)
+        let term = self.storage.term(index).expect("the term of the last entry is always known");
+        EntryId::new(term, index)
     }
 
     pub(super) fn append_own(&mut self, kind: EntryKind, payload: &[u8]) -> Result<EntryId> {
@@ -416,23 +456,25 @@ impl<S: Storage> Raft<S> {
         Ok(id)
     }
 
-    /// Writes term and vote atomically. The record also gets the commit index, limited to what is durable locally.
+    /// Writes term and vote atomically. The record also gets the commit index, limited to what is durable
+    /// locally.
     pub(super) fn set_hard_state(&mut self, term: Term, vote: Option<NodeId>) -> Result<()> {
         if term > self.term() {
             self.verified_index = Index(0);
         }
-        self.hard_state =
-            HardState { term, vote, commit_index: self.commit_index.min(self.durability.index()) };
+        let commit_index = self.commit_index.min(self.durability.index());
+        self.hard_state = HardState { term, vote, commit_index };
         self.storage.set_hard_state(self.hard_state)
     }
 
-    /// Becomes a follower in `term`. The election timer keeps running, because a higher term alone is no reason to
-    /// postpone an election. Only a former leader, whose timer was not running, restarts it.
+    /// Becomes a follower in `term`. The election timer keeps running, because a higher term alone is no
+    /// reason to postpone an election. Only a former leader, whose timer was not running, restarts it.
     pub(super) fn become_follower(&mut self, now: Millis, term: Term, leader: Option<NodeId>) -> Result<()> {
         assert!(term >= self.term(), "the term must not decrease");
         if term > self.term() {
             self.set_hard_state(term, None)?;
         }
+
         let was_leader = self.is_leader();
         self.role = Role::Follower(Follower::of(leader));
         if was_leader {

@@ -1,15 +1,16 @@
 //! Linearizable reads without a log entry (ReadIndex; thesis, section 6.4).
 //!
-//! A read may be answered from the state at the leader's commit index, provided that the leader was still the leader
-//! after the read arrived. The leader confirms this with numbered heartbeat rounds. A read is assigned the next round,
-//! and is confirmed when a majority has answered that round or a later one. So a response confirms only reads that
-//! arrived before its heartbeat was sent.
+//! A read may be answered from the state at the leader's commit index, provided that the leader was still the
+//! leader after the read arrived. The leader confirms this with numbered heartbeat rounds. A read is assigned
+//! the next round, and is confirmed when a majority has answered that round or a later one. So a response
+//! confirms only reads that arrived before its heartbeat was sent.
 //!
-//! A follower's ReadIndex request counts as that follower's confirmation, because it shows that the follower was in the
-//! leader's term after its reads arrived. If the two nodes form a majority, as with three voters, no round is needed.
+//! A follower's ReadIndex request counts as that follower's confirmation, because it shows that the follower
+//! was in the leader's term after its reads arrived. If the two nodes form a majority, as with three voters,
+//! no round is needed.
 //!
-//! Reads wait until the leader has committed an entry of its own term, because its commit index may be too low before
-//! that (paper, section 8).
+//! Reads wait until the leader has committed an entry of its own term, because its commit index may be too
+//! low before that (paper, section 8).
 
 use crate::limits::READ_CONTEXTS_MAX;
 use crate::raft::message::{Message, ReadContext};
@@ -20,20 +21,19 @@ use crate::raft::storage::Storage;
 use crate::raft::types::{Index, NodeId};
 
 impl<S: Storage> Raft<S> {
-    /// Requests the index that must be applied before the reads of `context` may be answered. The result arrives in
-    /// [`Synced::reads`](crate::raft::raft::Synced). It may never arrive if the role, term or leader changes, or if the
-    /// link to the leader breaks. The caller must then retry with a new context.
+    /// Requests the index that must be applied before the reads of `context` may be answered. The result
+    /// arrives in [`Synced::reads`](crate::raft::raft::Synced). It may never arrive if the role, term or
+    /// leader changes, or if the link to the leader breaks. The caller must then retry with a new context.
     ///
     /// Returns `false` and does nothing if no leader is known or too many contexts are pending.
     pub fn read_index(&mut self, context: ReadContext) -> bool {
-        match (&self.role, self.leader()) {
-            (Role::Leader(_), _) => self.register_read(self.config.id, context),
-            (_, Some(leader)) => {
-                self.send(leader, Message::ReadIndex { context });
-                true
-            }
-            (_, None) => false,
+        if self.is_leader() {
+            return self.register_read(self.config.id, context);
         }
+
+        let Some(leader) = self.leader() else { return false };
+        self.send(leader, Message::ReadIndex { context });
+        true
     }
 
     pub(super) fn handle_read_response(&mut self, from: NodeId, context: ReadContext, index: Index) {
@@ -42,22 +42,25 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Confirms or queues a read. Returns `false` if this node is not the leader, or if `from` has too many pending
-    /// reads.
+    /// Confirms or queues a read. Returns `false` if this node is not the leader, or if `from` has too many
+    /// pending reads.
     pub(super) fn register_read(&mut self, from: NodeId, context: ReadContext) -> bool {
-        let index = self.has_committed_in_term().then_some(self.commit_index);
-        if let Some(index) = index
-            && self.is_majority_with(from)
-        {
-            self.confirm_read(from, context, index);
+        let has_committed = self.has_committed_in_term();
+        if has_committed && self.is_majority_with(from) {
+            self.confirm_read(from, context, self.commit_index);
             return true;
         }
+
         let Role::Leader(leader) = &mut self.role else { return false };
-        let has_capacity = leader.reads.waiting_from(from) < READ_CONTEXTS_MAX;
-        if has_capacity {
-            leader.reads.add(from, context, index);
+        if leader.reads.waiting_from(from) >= READ_CONTEXTS_MAX {
+            return false;
         }
-        has_capacity
+        if has_committed {
+            leader.reads.add(from, context, self.commit_index);
+        } else {
+            leader.reads.add_before_commit(from, context);
+        }
+        true
     }
 
     /// Whether this node and `other` form a majority of the voters.

@@ -31,8 +31,9 @@ pub(super) struct Read {
 impl ReadQueue {
     /// The number of pending reads from `node`.
     pub(super) fn waiting_from(&self, node: NodeId) -> usize {
-        self.before_commit.iter().filter(|(from, _)| *from == node).count()
-            + self.queue.iter().filter(|read| read.from == node).count()
+        let before_commit = self.before_commit.iter().filter(|(from, _)| *from == node).count();
+        let queued = self.queue.iter().filter(|read| read.from == node).count();
+        before_commit + queued
     }
 
     /// The first round that was not sent yet.
@@ -45,10 +46,13 @@ impl ReadQueue {
         self.queue.back().is_some_and(|read| read.round > self.round)
     }
 
-    /// Adds a read. With an `index`, it waits for the next round. Without one, it waits for the first commit of the
-    /// term.
-    pub(super) fn add(&mut self, from: NodeId, context: ReadContext, index: Option<Index>) {
-        let Some(index) = index else { return self.before_commit.push((from, context)) };
+    /// Adds a read that waits for the first commit of the term.
+    pub(super) fn add_before_commit(&mut self, from: NodeId, context: ReadContext) {
+        self.before_commit.push((from, context));
+    }
+
+    /// Adds a read that waits for the next round.
+    pub(super) fn add(&mut self, from: NodeId, context: ReadContext, index: Index) {
         let round = self.next_round();
         self.queue.push_back(Read { round, from, context, index });
     }
@@ -56,12 +60,16 @@ impl ReadQueue {
     /// Assigns `index` to the reads that waited for the first commit of the term.
     pub(super) fn on_first_commit(&mut self, index: Index) {
         for (from, context) in std::mem::take(&mut self.before_commit) {
-            self.add(from, context, Some(index));
+            self.add(from, context, index);
         }
     }
 
     /// Removes and returns the reads of all rounds up to `confirmed`.
     pub(super) fn take_confirmed(&mut self, confirmed: ReadRound) -> Vec<Read> {
-        std::iter::from_fn(|| self.queue.pop_front_if(|read| read.round <= confirmed)).collect()
+        let mut reads = Vec::new();
+        while let Some(read) = self.queue.pop_front_if(|read| read.round <= confirmed) {
+            reads.push(read);
+        }
+        reads
     }
 }

@@ -44,37 +44,50 @@ pub(super) struct Leader {
     pub(super) reads: ReadQueue,
     /// Nodes that have asked to join since the last periodic heartbeat.
     pub(super) applicants: BTreeMap<NodeId, Member>,
-    /// Recent requests to remove a member, by name: when the request first arrived, and whether it was refused. A
-    /// refusal is remembered because a duplicate of the request may still arrive and must not be granted.
-    pub(super) removals: BTreeMap<String, (Millis, bool)>,
-    /// The members that this leader removed on request. One that was still catching up may not know that it had been a
-    /// member, and asks to join again.
+    /// Recent requests to remove a member, by name.
+    pub(super) removals: BTreeMap<String, Removal>,
+    /// The members that this leader removed on request. One that was still catching up may not know that it
+    /// had been a member, and asks to join again.
     pub(super) removed: BTreeSet<NodeId>,
-    /// The heartbeat round that members must answer before the planned change of votes is made. See `membership`.
+    /// The heartbeat round that members must answer before the planned change of votes is made. See
+    /// `membership`.
     pub(super) roll_call: Option<ReadRound>,
     /// When the next periodic heartbeat and quorum check are due.
     pub(super) heartbeat_deadline: Millis,
     /// The index of the first entry of this leader's term.
     pub(super) noop_index: Index,
     pub(super) transfer: Option<Transfer>,
-    /// A proposal was refused for lack of space. Smaller ones may still fit, so the disk does not count as full.
+    /// A proposal was refused for lack of space. Smaller ones may still fit, so the disk does not count as
+    /// full.
     pub(super) has_refused: bool,
-    /// The earliest time for the next attempt to transfer leadership because of a full disk, or a missing vote.
+    /// The earliest time for the next attempt to transfer leadership because of a full disk, or a missing
+    /// vote.
     pub(super) next_transfer_at: Millis,
 }
 
 impl Leader {
-    /// The largest value that a majority of the voters has reached. `own` is the leader's value, which counts only if
-    /// the leader is a voter. The commit index, the confirmed read round and the quorum check all use this.
+    /// The largest value that a majority of the voters has reached. `own` is the leader's value, which counts
+    /// only if the leader is a voter. The commit index, the confirmed read round and the quorum check all use
+    /// this.
     pub(super) fn reached<T: Ord + Copy>(
         &self,
         members: &Configuration,
         own: T,
-        of: impl Fn(&Progress) -> T,
+        of_peer: impl Fn(&Progress) -> T,
     ) -> T {
-        let mut values: Vec<T> = members.voters().map(|id| self.progress.get(&id).map_or(own, &of)).collect();
+        let value_of = |id: NodeId| self.progress.get(&id).map_or(own, &of_peer);
+        let mut values: Vec<T> = members.voters().map(value_of).collect();
         reached_by_majority(&mut values)
     }
+}
+
+/// A request to remove a member.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) struct Removal {
+    /// When the request first arrived.
+    pub(super) since: Millis,
+    /// A refusal is remembered because a duplicate of the request may still arrive and must not be granted.
+    pub(super) is_refused: bool,
 }
 
 /// A leadership transfer in progress. Proposals are refused while it lasts.

@@ -1,7 +1,8 @@
-//! Both sides of InstallSnapshot (paper, section 7), for a peer that needs entries that the leader has compacted.
+//! Both sides of InstallSnapshot (paper, section 7), for a peer that needs entries that the leader has
+//! compacted.
 //!
-//! The follower writes the chunks to a draft and changes nothing else until the draft is complete, read back and
-//! verified. Then it makes the snapshot durable atomically, and only then acknowledges it.
+//! The follower writes the chunks to a draft and changes nothing else until the draft is complete, read back
+//! and verified. Then it makes the snapshot durable atomically, and only then acknowledges it.
 
 use crate::raft::message::{Message, SnapshotOutcome};
 use crate::raft::out_of_space::OutOfSpace;
@@ -11,11 +12,12 @@ use crate::raft::storage::{Result, SnapshotMeta, SnapshotProgress, Storage};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
 
-/// A follower's state for receiving a snapshot. The content is in the storage's draft. Only this file changes the state.
+/// A follower's state for receiving a snapshot. The content is in the storage's draft. Only this file changes
+/// the state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct IncomingSnapshot {
-    /// The leader's snapshot for which a draft was started. A local snapshot may have replaced that draft since, which
-    /// [`Raft::receiving`] checks.
+    /// The leader's snapshot for which a draft was started. A local snapshot may have replaced that draft
+    /// since, which [`Raft::receiving`] checks.
     meta: Option<SnapshotMeta>,
     /// The sender of the last chunk, while the response to it waits for the disk.
     respond_to: Option<NodeId>,
@@ -30,8 +32,8 @@ impl IncomingSnapshot {
 impl<S: Storage> Raft<S> {
     // ---- follower -------------------------------------------------------------------------------
 
-    /// Handles a chunk of the leader's snapshot. An empty chunk is a probe: the response gives the next offset, or says
-    /// that there is no space.
+    /// Handles a chunk of the leader's snapshot. An empty chunk is a probe: the response gives the next
+    /// offset, or says that there is no space.
     pub(super) fn handle_install_snapshot(
         &mut self,
         from: NodeId,
@@ -48,6 +50,7 @@ impl<S: Storage> Raft<S> {
             log::warn!("ignoring an invalid chunk from {from} of the snapshot up to {}", snapshot.last);
             return Ok(());
         }
+
         let outcome = match self.match_without_snapshot(snapshot) {
             Some(match_index) => Some(SnapshotOutcome::Installed { match_index }),
             None => self.store_chunk(from, snapshot, offset, chunk)?,
@@ -59,9 +62,11 @@ impl<S: Storage> Raft<S> {
 
     /// Sends `outcome` to the leader. `None` means that the disk is still busy, and defers the response.
     fn respond_to_chunk(&mut self, from: NodeId, snapshot: SnapshotMeta, outcome: Option<SnapshotOutcome>) {
-        self.incoming.respond_to = outcome.is_none().then_some(from);
         if let Some(outcome) = outcome {
+            self.incoming.respond_to = None;
             self.send(from, Message::InstallSnapshotResponse { snapshot, outcome });
+        } else {
+            self.incoming.respond_to = Some(from);
         }
     }
 
@@ -74,9 +79,9 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// If the snapshot is not needed, returns the index up to which the log is known to match the leader's. It is not
-    /// needed if its last entry is already committed here, or if the log contains that entry (paper, figure 13, rule
-    /// 6).
+    /// If the snapshot is not needed, returns the index up to which the log is known to match the leader's.
+    /// It is not needed if its last entry is already committed here, or if the log contains that entry
+    /// (paper, figure 13, rule 6).
     fn match_without_snapshot(&mut self, snapshot: SnapshotMeta) -> Option<Index> {
         let last = snapshot.last;
         if last.index <= self.commit_index {
@@ -85,6 +90,7 @@ impl<S: Storage> Raft<S> {
         if self.storage.term(last.index) != Some(last.term) {
             return None;
         }
+
         // A snapshot covers only committed entries.
         self.commit_index = last.index;
         self.verified_index = self.verified_index.max(last.index);
@@ -99,22 +105,16 @@ impl<S: Storage> Raft<S> {
         chunk: &[u8],
     ) -> Result<Option<SnapshotOutcome>> {
         if self.receiving() != Some(snapshot) {
-            // Only a probe or the first chunk starts a draft. Any other chunk is late, or its predecessors were lost.
+            // Only a probe or the first chunk starts a draft. Any other chunk is late, or its predecessors
+            // were lost.
             if offset > 0 {
                 return Ok(Some(SnapshotOutcome::Receiving { next_offset: 0 }));
             }
-            // This node's own snapshot will free space. Do not abandon it for one that did not fit before.
-            if self.out_of_space == Some(OutOfSpace::Snapshot) && self.storage.snapshot_draft().is_some() {
+            if !self.begin_draft(snapshot)? {
                 return Ok(Some(SnapshotOutcome::Refused));
             }
-            // Reserve the space now, so that a refusal comes before any content is sent.
-            let has_space = self.storage.begin_snapshot(snapshot.last, snapshot.bytes)?;
-            self.set_out_of_space((!has_space).then_some(OutOfSpace::Snapshot));
-            if !has_space {
-                return Ok(Some(SnapshotOutcome::Refused));
-            }
-            self.incoming.meta = Some(snapshot);
         }
+
         if offset == self.draft_written() && !chunk.is_empty() {
             if offset == 0 {
                 let SnapshotMeta { last, bytes, .. } = snapshot;
@@ -125,8 +125,25 @@ impl<S: Storage> Raft<S> {
         self.advance_draft(from, snapshot)
     }
 
-    /// The response for the current state of the draft. Installs the draft if it is complete. Returns `None` while the
-    /// disk is busy, which keeps the leader from sending faster than the disk can write.
+    /// Starts a draft for the leader's snapshot. Returns `false` if there is no space for it.
+    fn begin_draft(&mut self, snapshot: SnapshotMeta) -> Result<bool> {
+        // This node's own snapshot will free space. Do not abandon it for one that did not fit before.
+        if self.out_of_space == Some(OutOfSpace::Snapshot) && self.storage.snapshot_draft().is_some() {
+            return Ok(false);
+        }
+
+        // Reserve the space now, so that a refusal comes before any content is sent.
+        if !self.storage.begin_snapshot(snapshot.last, snapshot.bytes)? {
+            self.set_out_of_space(Some(OutOfSpace::Snapshot));
+            return Ok(false);
+        }
+        self.set_out_of_space(None);
+        self.incoming.meta = Some(snapshot);
+        Ok(true)
+    }
+
+    /// The response for the current state of the draft. Installs the draft if it is complete. Returns `None`
+    /// while the disk is busy, which keeps the leader from sending faster than the disk can write.
     fn advance_draft(&mut self, from: NodeId, snapshot: SnapshotMeta) -> Result<Option<SnapshotOutcome>> {
         let written = self.draft_written();
         if self.storage.is_writing_snapshot()? {
@@ -141,7 +158,8 @@ impl<S: Storage> Raft<S> {
     /// The leader's snapshot, if the storage's draft still belongs to it.
     fn receiving(&self) -> Option<SnapshotMeta> {
         let draft = self.storage.snapshot_draft()?;
-        self.incoming.meta.filter(|snapshot| (draft.last, draft.bytes) == (snapshot.last, snapshot.bytes))
+        let snapshot = self.incoming.meta?;
+        if draft.last == snapshot.last && draft.bytes == snapshot.bytes { Some(snapshot) } else { None }
     }
 
     fn draft_written(&self) -> u64 {
@@ -149,12 +167,13 @@ impl<S: Storage> Raft<S> {
     }
 
     fn install(&mut self, from: NodeId, snapshot: SnapshotMeta) -> Result<Option<SnapshotOutcome>> {
-        // The log will restart in a new file, and the space for it may have been used up since the draft began.
-        // Dropping the draft lets this node take its own snapshot, which frees space.
+        // The log will restart in a new file, and the space for it may have been used up since the draft
+        // began. Dropping the draft lets this node take its own snapshot, which frees space.
         if !self.reserve_space(0)? {
             self.drop_installation()?;
             return Ok(Some(SnapshotOutcome::Refused));
         }
+
         let progress = self.storage.finish_snapshot(Some(snapshot))?;
         if progress == SnapshotProgress::More {
             return Ok(None);
@@ -165,6 +184,7 @@ impl<S: Storage> Raft<S> {
             log::error!("the snapshot up to entry {index} from {from} is corrupt: requesting it again");
             return Ok(Some(SnapshotOutcome::Refused));
         };
+
         let index = installed.last.index;
         self.commit_index = index;
         self.verified_index = self.verified_index.max(index);
@@ -186,15 +206,15 @@ impl<S: Storage> Raft<S> {
 
     /// Must be called when the commit index may have advanced.
     pub(super) fn drop_overtaken_installation(&mut self) -> Result<()> {
-        match self.incoming.meta {
-            Some(snapshot) if snapshot.last.index <= self.commit_index => self.drop_installation(),
-            _ => Ok(()),
+        if self.incoming.meta.is_some_and(|snapshot| snapshot.last.index <= self.commit_index) {
+            self.drop_installation()?;
         }
+        Ok(())
     }
 
-    /// Whether the storage's draft is a partly received snapshot. A local snapshot would discard that draft, so it has
-    /// to wait. Receiving ends when the snapshot is complete, when the commit index passes it, or when a leader sends
-    /// entries instead.
+    /// Whether the storage's draft is a partly received snapshot. A local snapshot would discard that draft,
+    /// so it has to wait. Receiving ends when the snapshot is complete, when the commit index passes it, or
+    /// when a leader sends entries instead.
     #[must_use]
     pub fn is_receiving_snapshot(&self) -> bool {
         self.receiving().is_some()
@@ -208,6 +228,7 @@ impl<S: Storage> Raft<S> {
         let Some(progress) = self.role.progress_mut(peer) else { return Ok(false) };
         let Some((offset, len)) = progress.next_snapshot_chunk(newest) else { return Ok(false) };
         progress.on_snapshot_chunk_sent(len);
+
         let chunk = if len == 0 { Vec::new() } else { self.storage.read_snapshot(offset, len)?.to_vec() };
         self.send(peer, Message::InstallSnapshot { snapshot: newest, offset, chunk });
         Ok(len > 0)
@@ -232,9 +253,9 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether a peer is catching up from the newest snapshot, or from the entries after it, and has made progress
-    /// within two election timeouts. A new snapshot would force that peer to restart, because it replaces the old one
-    /// and compacts those entries.
+    /// Whether a peer is catching up from the newest snapshot, or from the entries after it, and has made
+    /// progress within two election timeouts. A new snapshot would force that peer to restart, because it
+    /// replaces the old one and compacts those entries.
     #[must_use]
     pub fn is_sending_snapshot(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };

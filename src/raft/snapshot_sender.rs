@@ -1,7 +1,8 @@
 //! The leader's state for sending its newest snapshot to one peer (paper, section 7).
 //!
-//! The leader first probes with an empty chunk. The peer may be down, may be out of space, or may already have some or
-//! all of the snapshot. After the peer has responded, the leader streams chunks, with a limit on the bytes in flight.
+//! The leader first probes with an empty chunk. The peer may be down, may be out of space, or may already
+//! have some or all of the snapshot. After the peer has responded, the leader streams chunks, with a limit on
+//! the bytes in flight.
 
 use crate::limits::{HEARTBEATS_PER_ELECTION_TIMEOUT, SNAPSHOT_CHUNK_BYTES};
 use crate::raft::storage::SnapshotMeta;
@@ -14,7 +15,8 @@ pub const SNAPSHOT_IN_FLIGHT_BYTES_MAX: u64 = 4 * SNAPSHOT_CHUNK_BYTES as u64;
 pub(super) struct SnapshotSender {
     pub(super) snapshot: SnapshotMeta,
     stage: SenderStage,
-    /// Consecutive heartbeat intervals in which the peer answered heartbeats but reported no snapshot progress.
+    /// Consecutive heartbeat intervals in which the peer answered heartbeats but reported no snapshot
+    /// progress.
     silent_intervals: u32,
 }
 
@@ -22,8 +24,8 @@ pub(super) struct SnapshotSender {
 enum SenderStage {
     /// The peer's offset is unknown. `sent`: a probe is in flight.
     Probe { sent: bool },
-    /// The peer has all bytes before `acked`, and the bytes from there to `sent` are in flight. Invariant: `acked <=
-    /// sent <= snapshot.bytes`.
+    /// The peer has all bytes before `acked`, and the bytes from there to `sent` are in flight. Invariant:
+    /// `acked <= sent <= snapshot.bytes`.
     Stream { acked: u64, sent: u64 },
 }
 
@@ -36,12 +38,15 @@ impl SnapshotSender {
     /// The offset and length of the chunk that may be sent now. A length of 0 is a probe.
     pub(super) fn next_chunk(&self) -> Option<(u64, usize)> {
         match self.stage {
-            SenderStage::Probe { sent } => (!sent).then_some((0, 0)),
+            SenderStage::Probe { sent: false } => Some((0, 0)),
+            SenderStage::Probe { sent: true } => None,
             SenderStage::Stream { acked, sent } => {
                 let left = self.snapshot.bytes - sent;
-                let is_open = left > 0 && sent - acked < SNAPSHOT_IN_FLIGHT_BYTES_MAX;
+                if left == 0 || sent - acked >= SNAPSHOT_IN_FLIGHT_BYTES_MAX {
+                    return None;
+                }
                 let len = usize::try_from(left).unwrap_or(usize::MAX).min(SNAPSHOT_CHUNK_BYTES);
-                is_open.then_some((sent, len))
+                Some((sent, len))
             }
         }
     }
@@ -57,29 +62,28 @@ impl SnapshotSender {
 
     /// Handles the peer's request for the bytes from `next_offset`. Returns whether the state changed.
     ///
-    /// An offset below `acked` means that the peer lost data. An offset that is not the start of a chunk is ignored. So
-    /// is any response before the probe is sent: it belongs to chunks that were in flight when the peer refused or went
-    /// silent.
+    /// An offset below `acked` means that the peer lost data. An offset that is not the start of a chunk is
+    /// ignored. So is any response before the probe is sent: it belongs to chunks that were in flight when
+    /// the peer refused or went silent.
     pub(super) fn on_receiving(&mut self, next_offset: u64) -> bool {
         let is_start = next_offset.is_multiple_of(SNAPSHOT_CHUNK_BYTES as u64);
         if !is_start || next_offset >= self.snapshot.bytes {
             return false;
         }
-        let (acked, sent) = match self.stage {
+
+        let sent = match self.stage {
             SenderStage::Probe { sent: false } => return false,
             SenderStage::Stream { acked, .. } if next_offset == acked => return false,
-            SenderStage::Stream { acked, sent } if next_offset > acked => {
-                (next_offset, sent.max(next_offset))
-            }
-            _ => (next_offset, next_offset),
+            SenderStage::Stream { acked, sent } if next_offset > acked => sent.max(next_offset),
+            _ => next_offset,
         };
-        self.stage = SenderStage::Stream { acked, sent };
+        self.stage = SenderStage::Stream { acked: next_offset, sent };
         self.silent_intervals = 0;
         true
     }
 
-    /// Handles a refusal. Returns `false` for a repeated one, since the peer also refuses the chunks that were in
-    /// flight.
+    /// Handles a refusal. Returns `false` for a repeated one, since the peer also refuses the chunks that
+    /// were in flight.
     pub(super) fn on_refused(&mut self) -> bool {
         let is_first = self.stage != SenderStage::Probe { sent: false };
         self.probe_again();
@@ -88,8 +92,9 @@ impl SnapshotSender {
 
     /// Called when the peer answered heartbeats for a whole interval but reported no snapshot progress.
     ///
-    /// A probe or its response may be lost, so a probe is repeated at once. Chunks may only be slow, and a new probe
-    /// would make the slow link carry them twice. So a stream falls back to probing only after an election timeout.
+    /// A probe or its response may be lost, so a probe is repeated at once. Chunks may only be slow, and a
+    /// new probe would make the slow link carry them twice. So a stream falls back to probing only after an
+    /// election timeout.
     pub(super) fn on_silence(&mut self) {
         self.silent_intervals += 1;
         let is_long = u64::from(self.silent_intervals) >= HEARTBEATS_PER_ELECTION_TIMEOUT;
@@ -118,12 +123,12 @@ mod tests {
     }
 
     fn send_all(sender: &mut SnapshotSender) -> Vec<(u64, usize)> {
-        let next = || {
-            let part = sender.next_chunk()?;
-            sender.on_sent(part.1);
-            Some(part)
-        };
-        std::iter::from_fn(next).collect()
+        let mut chunks = Vec::new();
+        while let Some((offset, len)) = sender.next_chunk() {
+            sender.on_sent(len);
+            chunks.push((offset, len));
+        }
+        chunks
     }
 
     /// No content is sent before the probe is answered. After that, each acknowledgement moves the window.
@@ -152,6 +157,7 @@ mod tests {
         assert_eq!(send_all(&mut sender)[0].0, 2 * CHUNK);
         assert!(!sender.on_receiving(2 * CHUNK), "nothing new: nothing is repeated");
         assert_eq!(send_all(&mut sender), []);
+
         for invalid in [1, CHUNK + 1, 6 * CHUNK, u64::MAX] {
             assert!(!sender.on_receiving(invalid), "{invalid}");
         }
@@ -166,12 +172,14 @@ mod tests {
         send_all(&mut sender);
         assert!(sender.on_receiving(0));
         assert_eq!(send_all(&mut sender).len(), 4);
+
         for _ in 1..HEARTBEATS_PER_ELECTION_TIMEOUT {
             sender.on_silence();
             assert_eq!(send_all(&mut sender), []);
         }
         assert!(sender.on_receiving(CHUNK));
         assert_eq!(send_all(&mut sender).len(), 1);
+
         for _ in 1..HEARTBEATS_PER_ELECTION_TIMEOUT {
             sender.on_silence();
             assert_eq!(send_all(&mut sender), []);

@@ -39,8 +39,8 @@ pub enum SnapshotProgress {
     More,
     /// The snapshot is durable and verified, and is now the newest one.
     Done(SnapshotMeta),
-    /// The content that was read back differs from what was written or expected. The draft was discarded, and nothing
-    /// else has changed.
+    /// The content that was read back differs from what was written or expected. The draft was discarded, and
+    /// nothing else has changed.
     Damaged,
 }
 
@@ -89,22 +89,22 @@ pub struct DiskSpace {
 ///
 /// There is never a gap between snapshot and log: `log_start.index <= snapshot.last.index <= last_index`.
 ///
-/// Writes are visible to the read methods at once, but are durable only after [`Storage::sync`]. Every error is fatal:
-/// after a failed write or sync, the contents of the disk are unknown, so the process stops and recovers from the
-/// files.
+/// Writes are visible to the read methods at once, but are durable only after [`Storage::sync`]. Every error
+/// is fatal: after a failed write or sync, the contents of the disk are unknown, so the process stops and
+/// recovers from the files.
 pub trait Storage {
     /// The hard state as last written.
     fn hard_state(&self) -> HardState;
 
-    /// Writes the hard state atomically. It becomes durable before any entry that is appended later, so the log never
-    /// ends in a higher term than the hard state's.
+    /// Writes the hard state atomically. It becomes durable before any entry that is appended later, so the
+    /// log never ends in a higher term than the hard state's.
     ///
     /// # Errors
     /// When the disk fails.
     fn set_hard_state(&mut self, hard_state: HardState) -> Result<()>;
 
-    /// Records durably that this node has lost data and must restart as a new node. Returns the error that ends this
-    /// process, with `reason` as its text.
+    /// Records durably that this node has lost data and must restart as a new node. Returns the error that
+    /// ends this process, with `reason` as its text.
     fn start_over(&mut self, reason: String) -> StorageError {
         StorageError::StartOver(reason)
     }
@@ -129,8 +129,11 @@ pub trait Storage {
 
     /// The index of the log's last configuration entry at or before `up_to`.
     fn configuration_index(&self, up_to: Index) -> Option<Index> {
-        let indexes = (self.log_start().index.0 + 1..=up_to.min(self.last_index()).0).map(Index);
-        indexes.rev().find(|index| self.entry(*index).is_ok_and(|it| it.kind() == EntryKind::Configuration))
+        let first = self.log_start().index.next();
+        let last = up_to.min(self.last_index());
+        let is_configuration =
+            |index: &Index| self.entry(*index).is_ok_and(|entry| entry.kind() == EntryKind::Configuration);
+        (first.0..=last.0).rev().map(Index).find(is_configuration)
     }
 
     /// Appends an entry to the log.
@@ -148,8 +151,8 @@ pub trait Storage {
     /// When the disk fails.
     fn truncate_suffix(&mut self, last_kept: Index) -> Result<()>;
 
-    /// Reserves space for `bytes` of entries. Returns `false`, and changes nothing, if the disk is full. Later calls
-    /// notice when space has been freed.
+    /// Reserves space for `bytes` of entries. Returns `false`, and changes nothing, if the disk is full.
+    /// Later calls notice when space has been freed.
     ///
     /// # Errors
     /// When the disk fails.
@@ -162,7 +165,8 @@ pub trait Storage {
     fn snapshot(&self) -> Option<SnapshotMeta>;
 
     /// Reads and verifies a chunk of the newest snapshot. `len` is at most
-    /// [`SNAPSHOT_CHUNK_BYTES`](crate::limits::SNAPSHOT_CHUNK_BYTES), and `offset` is a multiple of that size.
+    /// [`SNAPSHOT_CHUNK_BYTES`](crate::limits::SNAPSHOT_CHUNK_BYTES), and `offset` is a multiple of that
+    /// size.
     ///
     /// # Errors
     /// When the stored data is corrupt.
@@ -171,10 +175,11 @@ pub trait Storage {
     /// When there is no such chunk.
     fn read_snapshot(&self, offset: u64, len: usize) -> Result<&[u8]>;
 
-    /// Starts a draft for a snapshot of `bytes` that covers the log up to `last`. An existing draft is discarded.
+    /// Starts a draft for a snapshot of `bytes` that covers the log up to `last`. An existing draft is
+    /// discarded.
     ///
-    /// Returns `false` if the disk has no space for it. [`Purpose::Growth`] is then refused until a later attempt
-    /// succeeds.
+    /// Returns `false` if the disk has no space for it. [`Purpose::Growth`] is then refused until a later
+    /// attempt succeeds.
     ///
     /// # Errors
     /// When the disk fails.
@@ -183,8 +188,8 @@ pub trait Storage {
     /// The snapshot that is being written.
     fn snapshot_draft(&self) -> Option<SnapshotDraft>;
 
-    /// Appends to the draft without waiting for the disk. The draft is synced incrementally, so that no single sync
-    /// takes long. [`Storage::is_writing_snapshot`] tells when to append more.
+    /// Appends to the draft without waiting for the disk. The draft is synced incrementally, so that no
+    /// single sync takes long. [`Storage::is_writing_snapshot`] tells when to append more.
     ///
     /// # Errors
     /// When the disk fails.
@@ -193,7 +198,8 @@ pub trait Storage {
     /// When there is no draft, or the bytes exceed its length.
     fn append_snapshot(&mut self, bytes: &[u8]) -> Result<()>;
 
-    /// Whether the disk is still writing earlier parts of the draft. Appending more now would only fill memory.
+    /// Whether the disk is still writing earlier parts of the draft. Appending more now would only fill
+    /// memory.
     ///
     /// # Errors
     /// When the disk fails.
@@ -201,12 +207,12 @@ pub trait Storage {
         Ok(false)
     }
 
-    /// Verifies the complete draft by reading it back, and durably makes it the newest snapshot (paper, section 7).
-    /// `expected` is the sender's metadata, or `None` for a local snapshot.
+    /// Verifies the complete draft by reading it back, and durably makes it the newest snapshot (paper,
+    /// section 7). `expected` is the sender's metadata, or `None` for a local snapshot.
     ///
-    /// If the log contains the snapshot's last entry, later entries are kept. Earlier entries are compacted, except for
-    /// a margin for peers that lag slightly. Otherwise the log is emptied and restarts after the snapshot (paper,
-    /// figure 13, rules 6 and 7).
+    /// If the log contains the snapshot's last entry, later entries are kept. Earlier entries are compacted,
+    /// except for a margin for peers that lag slightly. Otherwise the log is emptied and restarts after the
+    /// snapshot (paper, figure 13, rules 6 and 7).
     ///
     /// # Errors
     /// When the disk fails.
@@ -221,8 +227,8 @@ pub trait Storage {
     /// When the disk fails.
     fn drop_snapshot_draft(&mut self) -> Result<()>;
 
-    /// Whether any write is not yet durable. This includes redundant copies that protect against later corruption, so
-    /// it can be true right after a sync. No message waits for the sync of those copies.
+    /// Whether any write is not yet durable. This includes redundant copies that protect against later
+    /// corruption, so it can be true right after a sync. No message waits for the sync of those copies.
     fn is_dirty(&self) -> bool;
 
     /// Makes all writes durable, and blocks until they are.
@@ -242,7 +248,8 @@ pub trait Storage {
         self.sync()
     }
 
-    /// Whether the last sync is still running. Always `false` for a storage whose [`Storage::begin_sync`] blocks.
+    /// Whether the last sync is still running. Always `false` for a storage whose [`Storage::begin_sync`]
+    /// blocks.
     ///
     /// # Errors
     /// When the disk fails.
@@ -251,9 +258,11 @@ pub trait Storage {
     }
 }
 
-/// What a node needs from its storage beyond the protocol: identity records that outlive the log, and maintenance.
+/// What a node needs from its storage beyond the protocol: identity records that outlive the log, and
+/// maintenance.
 pub trait NodeStorage: Storage {
-    /// Allows [`Storage::begin_sync`] to return before the sync is done. `wake` is called when a sync completes.
+    /// Allows [`Storage::begin_sync`] to return before the sync is done. `wake` is called when a sync
+    /// completes.
     ///
     /// # Errors
     /// When the operating system cannot start the background thread.
@@ -261,8 +270,8 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
-    /// Records durably whether this node is the sole voter. A sole voter must not start over, because no other node is
-    /// sure to have its data.
+    /// Records durably whether this node is the sole voter. A sole voter must not start over, because no
+    /// other node is sure to have its data.
     ///
     /// # Errors
     /// When the disk fails.
@@ -270,8 +279,8 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
-    /// Whether `process_id` may be this process or an earlier one on this working directory. Also `true` if the stored
-    /// history does not reach back far enough to tell.
+    /// Whether `process_id` may be this process or an earlier one on this working directory. Also `true` if
+    /// the stored history does not reach back far enough to tell.
     fn may_have_had(&self, _process_id: ProcessId) -> bool {
         true
     }
@@ -281,7 +290,8 @@ pub trait NodeStorage: Storage {
         false
     }
 
-    /// Records durably whether this node was removed. A node that was still joining has no other evidence of that.
+    /// Records durably whether this node was removed. A node that was still joining has no other evidence of
+    /// that.
     ///
     /// # Errors
     /// When the disk fails.
@@ -305,9 +315,9 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
-    /// Runs periodic maintenance: verifies a part of the stored data, and checks whether a full disk has space again.
-    /// Call it every [`MAINTENANCE_PAUSE_MS`](crate::limits::MAINTENANCE_PAUSE_MS). `has_all` means that this node has
-    /// caught up with the cluster, so files that were set aside may be deleted.
+    /// Runs periodic maintenance: verifies a part of the stored data, and checks whether a full disk has
+    /// space again. Call it every [`MAINTENANCE_PAUSE_MS`](crate::limits::MAINTENANCE_PAUSE_MS). `has_all`
+    /// means that this node has caught up with the cluster, so files that were set aside may be deleted.
     ///
     /// # Errors
     /// When the disk fails, and [`StorageError::Damaged`] when corruption is found.
@@ -327,13 +337,14 @@ pub fn snapshot_id(storage: &impl Storage) -> EntryId {
 }
 
 const MAKE_SPACE: &str = "; make space on that disk, then start the node again";
-const MAKE_ADDRESSES: &str = "; this process has no addresses left to map its files into memory: raise its limit \
-                              (ulimit -v), or run it on a 64-bit system";
+const MAKE_ADDRESSES: &str = "; this process has no addresses left to map its files into memory: raise its \
+                              limit (ulimit -v), or run it on a 64-bit system";
 
 /// A result whose error is a [`StorageError`] unless another type is given.
 pub(super) type Result<T, E = StorageError> = std::result::Result<T, E>;
 
-/// Why storage failed. Every error stops the process. Its text tells the operator what happened and what to do.
+/// Why storage failed. Every error stops the process. Its text tells the operator what happened and what to
+/// do.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// A system call failed.
@@ -357,14 +368,16 @@ pub enum StorageError {
     /// The working directory does not belong to this node, or this version cannot use it.
     #[error("{0}")]
     Refused(String),
-    /// The cluster has removed this node, or has continued without this copy of its files. The node does not start
-    /// again while those files are there.
+    /// The cluster has removed this node, or has continued without this copy of its files. The node does not
+    /// start again while those files are there.
     #[error(
-        "this node was removed from its cluster, or its working directory is an older copy that the cluster no longer accepts. \
-         To join again, move that directory away and start the node. To make a new cluster from its data, run `keva recover`"
+        "this node was removed from its cluster, or its working directory is an older copy that the cluster \
+         no longer accepts. To join again, move that directory away and start the node. To make a new \
+         cluster from its data, run `keva recover`"
     )]
     Removed,
-    /// The node has lost data and must give up its ID. The next process on this working directory starts as a new node.
+    /// The node has lost data and must give up its ID. The next process on this working directory starts as a
+    /// new node.
     #[error("{0}")]
     StartOver(String),
 }
@@ -377,16 +390,18 @@ impl StorageError {
     }
 }
 
-/// Whether the disk is full, the user's quota is exceeded, or there is no address space left to map a file. The last is
-/// how a 32-bit process runs out of space.
+/// Whether the disk is full, the user's quota is exceeded, or there is no address space left to map a file.
+/// The last is how a 32-bit process runs out of space.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::OutOfMemory)
 }
 
 fn advice(error: &io::Error) -> &'static str {
-    match error.kind() {
-        ErrorKind::OutOfMemory => MAKE_ADDRESSES,
-        _ if is_full(error) => MAKE_SPACE,
-        _ => "",
+    if error.kind() == ErrorKind::OutOfMemory {
+        MAKE_ADDRESSES
+    } else if is_full(error) {
+        MAKE_SPACE
+    } else {
+        ""
     }
 }

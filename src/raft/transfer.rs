@@ -1,5 +1,6 @@
-//! Leadership transfer (thesis, section 3.10). The leader stops accepting proposals, brings one follower fully up to
-//! date, and tells it to campaign at once. Voters grant its request even though they have a live leader.
+//! Leadership transfer (thesis, section 3.10). The leader stops accepting proposals, brings one follower
+//! fully up to date, and tells it to campaign at once. Voters grant its request even though they have a live
+//! leader.
 
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
@@ -9,20 +10,26 @@ use crate::raft::storage::{Result, Storage};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
 
-/// Election timeouts between two transfers that a leader starts by itself. Each one blocks proposals while it lasts.
+/// Election timeouts between two transfers that a leader starts by itself. Each one blocks proposals while it
+/// lasts.
 const TRANSFER_PAUSE_TIMEOUTS: u64 = 4;
 
 impl<S: Storage> Raft<S> {
-    /// Starts a transfer to `to`, or to the most up-to-date follower if `to` is `None`. The target must have answered
-    /// within the election timeout. The transfer is abandoned after one election timeout.
+    /// Starts a transfer to `to`, or to the most up-to-date follower if `to` is `None`. The target must have
+    /// answered within the election timeout. The transfer is abandoned after one election timeout.
     ///
-    /// Does nothing if this node is not the leader, a transfer is in progress, or there is no suitable target.
+    /// Does nothing if this node is not the leader, a transfer is in progress, or there is no suitable
+    /// target.
     pub fn transfer_leadership(&mut self, now: Millis, to: Option<NodeId>) {
         let timeout = self.config.election_timeout_ms;
         self.transfer_to_best(now, |id, progress| {
-            // A new leader initializes `last_contact` before any peer has answered, so require an acknowledgement too.
-            // A named target is exempt: there is no alternative, so it gets the time to answer.
-            let is_wanted = to.map_or(progress.match_index() > Index(0), |to| id == to);
+            // A new leader initializes `last_contact` before any peer has answered, so require an
+            // acknowledgement too. A named target is exempt: there is no alternative, so it gets the time to
+            // answer.
+            let is_wanted = match to {
+                Some(target) => id == target,
+                None => progress.match_index() > Index(0),
+            };
             is_wanted && now - progress.last_contact < timeout
         });
     }
@@ -33,8 +40,9 @@ impl<S: Storage> Raft<S> {
         if leader.transfer.is_some() {
             return;
         }
-        // Writes are blocked during a transfer, so skip peers that cannot catch up soon: those that are receiving a
-        // snapshot, are out of space, or were rolled back and are about to start over.
+
+        // Writes are blocked during a transfer, so skip peers that cannot catch up soon: those that are
+        // receiving a snapshot, are out of space, or were rolled back and are about to start over.
         let can_lead = |id: &NodeId, progress: &Progress| {
             let is_eligible = self.members.latest().is_voter(*id) && !self.rolled_back.contains(id);
             is_eligible && !progress.is_sending_snapshot() && !progress.is_backing_off()
@@ -45,19 +53,23 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// If the disk is full, transfers leadership to a peer that is up to date and has space. Without such a peer, this
-    /// node remains leader, serves reads, and refuses writes that grow the data. Attempts are spaced out, because each
-    /// one blocks proposals.
+    /// If the disk is full, transfers leadership to a peer that is up to date and has space. Without such a
+    /// peer, this node remains leader, serves reads, and refuses writes that grow the data. Attempts are
+    /// spaced out, because each one blocks proposals.
     pub(super) fn maybe_transfer_for_space(&mut self, now: Millis) {
-        let (timeout, last_index) = (self.config.election_timeout_ms, self.storage.last_index());
+        let timeout = self.config.election_timeout_ms;
+        let last_index = self.storage.last_index();
         let is_full = self.storage.is_full();
         let Role::Leader(leader) = &mut self.role else { return };
-        // A single large write that does not fit here may not fit on any node, so it triggers a transfer less often.
+
+        // A single large write that does not fit here may not fit on any node, so it triggers a transfer less
+        // often.
         let extra_wait = if is_full { 0 } else { 9 * timeout };
         let is_wanted = is_full || leader.has_refused;
         if !is_wanted || leader.transfer.is_some() || now < leader.next_transfer_at.after(extra_wait) {
             return;
         }
+
         self.transfer_to_best(now, |_, progress| {
             let is_alive = now - progress.last_contact < timeout;
             is_alive && progress.is_full == Some(false) && progress.match_index() == last_index
@@ -65,14 +77,14 @@ impl<S: Storage> Raft<S> {
         if let Role::Leader(leader) = &mut self.role
             && leader.transfer.is_some()
         {
-            (leader.has_refused, leader.next_transfer_at) =
-                (false, now.after(TRANSFER_PAUSE_TIMEOUTS * timeout));
+            leader.has_refused = false;
+            leader.next_transfer_at = now.after(TRANSFER_PAUSE_TIMEOUTS * timeout);
             log::warn!("the disk is full: transferring leadership to a node that has space");
         }
     }
 
-    /// If this leader has no vote, transfers leadership to a voter that keeps up and has space. Every write waits for the
-    /// leader, and a learner may be on a slow host or link.
+    /// If this leader has no vote, transfers leadership to a voter that keeps up and has space. Every write
+    /// waits for the leader, and a learner may be on a slow host or link.
     pub(super) fn maybe_transfer_to_voter(&mut self, now: Millis) {
         let Role::Leader(leader) = &self.role else { return };
         if self.is_voter() || leader.transfer.is_some() || now < leader.next_transfer_at {
@@ -121,8 +133,9 @@ impl<S: Storage> Raft<S> {
         let last_index = self.storage.last_index();
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.transfer else { return };
-        let is_complete =
-            leader.progress.get(&transfer.to).is_some_and(|peer| peer.match_index() == last_index);
+        let Some(progress) = leader.progress.get(&transfer.to) else { return };
+
+        let is_complete = progress.match_index() == last_index;
         if is_complete && !transfer.timeout_now_sent && now < transfer.deadline {
             transfer.timeout_now_sent = true;
             let to = transfer.to;

@@ -7,18 +7,19 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::limits::COUNTER_MAX;
 
-/// Deserializes a counter. Values above [`COUNTER_MAX`] are rejected, so the receiver can increment it without
-/// overflow.
+/// Deserializes a counter. Values above [`COUNTER_MAX`] are rejected, so the receiver can increment it
+/// without overflow.
 pub(super) fn counter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     let number = u64::deserialize(deserializer)?;
-    let is_valid = number <= COUNTER_MAX;
-    let message = "a term, index, round or time is out of range";
-    is_valid.then_some(number).ok_or_else(|| D::Error::custom(message))
+    if number > COUNTER_MAX {
+        return Err(D::Error::custom("a term, index, round or time is out of range"));
+    }
+    Ok(number)
 }
 
-/// Identifies a node, or more exactly its working directory. It is chosen at random when the directory is created, is
-/// never reused, and is never 0. A node that loses data returns with a new ID, so that the cluster does not rely on its
-/// earlier votes and acknowledgements. Tests use small IDs.
+/// Identifies a node, or more exactly its working directory. It is chosen at random when the directory is
+/// created, is never reused, and is never 0. A node that loses data returns with a new ID, so that the
+/// cluster does not rely on its earlier votes and acknowledgements. Tests use small IDs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
@@ -30,8 +31,8 @@ pub struct Term(#[serde(deserialize_with = "counter")] pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct Index(#[serde(deserialize_with = "counter")] pub u64);
 
-/// Counts the starts of a node on its working directory, from 1. A higher value in a peer's handshake means that the
-/// peer has restarted.
+/// Counts the starts of a node on its working directory, from 1. A higher value in a peer's handshake means
+/// that the peer has restarted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
@@ -40,14 +41,14 @@ pub struct Incarnation(pub u64);
 pub struct ProcessId {
     /// The number of starts on the node's directory, including this one.
     pub incarnation: Incarnation,
-    /// A random number. It distinguishes two processes with the same incarnation, which occur when a directory is
-    /// rolled back.
+    /// A random number. It distinguishes two processes with the same incarnation, which occur when a
+    /// directory is rolled back.
     pub process: u64,
 }
 
 impl ProcessId {
-    /// Whether this process is `known` or can have started after it. If not, the directory was replaced by an older
-    /// copy.
+    /// Whether this process is `known` or can have started after it. If not, the directory was replaced by an
+    /// older copy.
     #[must_use]
     pub fn can_follow(self, known: ProcessId) -> bool {
         self == known || self.incarnation > known.incarnation
@@ -65,8 +66,8 @@ pub struct EntryId {
     pub index: Index,
 }
 
-/// Identifies a cluster. The founding node chooses it at random, so even clusters that were created from the same
-/// keva.toml differ. 0 if there is no cluster yet.
+/// Identifies a cluster. The founding node chooses it at random, so even clusters that were created from the
+/// same keva.toml differ. 0 if there is no cluster yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u64);
 
@@ -77,7 +78,8 @@ pub struct HardState {
     pub term: Term,
     /// The candidate that this node voted for in `term`.
     pub vote: Option<NodeId>,
-    /// An index that was committed and locally durable when this record was written. It may lag the real commit index.
+    /// An index that was committed and locally durable when this record was written. It may lag the real
+    /// commit index.
     pub commit_index: Index,
 }
 

@@ -125,9 +125,9 @@ impl<S: Storage> Raft<S> {
         self.durability.index()
     }
 
-    /// Feeds the protocol state to `hasher`, so that a model checker can recognize states that it has visited. Storage,
-    /// settings and timers are left out. Two nodes with equal hashes and storage react to the same input in the same
-    /// way, apart from timing.
+    /// Feeds the protocol state to `hasher`, so that a model checker can recognize states that it has
+    /// visited. Storage, settings and timers are left out. Two nodes with equal hashes and storage react to
+    /// the same input in the same way, apart from timing.
     pub fn hash_state(&self, hasher: &mut impl Hasher) {
         (&self.role, self.hard_state, self.commit_index, self.verified_index).hash(hasher);
         (self.durability.index(), self.durability.term(), self.incoming.meta(), self.restored).hash(hasher);
