@@ -1,7 +1,7 @@
 //! Writes a snapshot of the state at one index incrementally, while later entries are applied.
 //!
-//! Idempotency records come first, in log order. They are few and immutable, so the snapshot shares them with the
-//! state. The items come from a [`FrozenView`].
+//! Idempotency records come first, in log order. They are few and immutable, so the snapshot shares them with
+//! the state. The items come from a [`FrozenView`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -46,12 +46,13 @@ impl Capture {
         }
     }
 
-    /// Appends about `budget` bytes to `out`, and at most one item or record more. `items` is the current state.
-    /// Returns whether the snapshot is complete.
+    /// Appends about `budget` bytes to `out`, and at most one item or record more. `items` is the current
+    /// state. Returns whether the snapshot is complete.
     pub(super) fn write(&mut self, items: &Items, out: &mut Vec<u8>, budget: usize) -> bool {
         let Capture { records, view, hash, .. } = self;
         let start = out.len();
         let full = start.saturating_add(budget.max(1));
+
         out.append(&mut self.frame);
         while out.len() < full
             && let Some(record) = records.pop_front()
@@ -59,6 +60,7 @@ impl Capture {
             encode_record(&record, out);
             hash_record(hash, &record);
         }
+
         let is_complete = view.scan(items, full.saturating_sub(out.len()), |key, item| {
             let start = out.len();
             encode_item(key, item, out);
@@ -68,6 +70,7 @@ impl Capture {
         if is_complete {
             out.extend_from_slice(&hash.get().to_le_bytes());
         }
+
         self.written += (out.len() - start) as u64;
         assert!(!is_complete || self.written == self.bytes, "the snapshot must have the announced length");
         is_complete

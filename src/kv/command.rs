@@ -16,8 +16,8 @@ use crate::raft::types::Index;
 pub struct Write {
     /// The command.
     pub command: Command,
-    /// The client's ID for this request: 1 to `IDEMPOTENCY_KEY_BYTES_MAX` bytes. Only the first write with this key is
-    /// executed. Later ones get its outcome.
+    /// The client's ID for this request: 1 to `IDEMPOTENCY_KEY_BYTES_MAX` bytes. Only the first write with
+    /// this key is executed. Later ones get its outcome.
     pub idempotency_key: Option<String>,
 }
 
@@ -29,8 +29,8 @@ impl From<Command> for Write {
 
 /// A change to the state. Conditions are evaluated when the command is applied, never earlier.
 ///
-/// A time to live (TTL) is 1 to `TTL_MS_MAX` milliseconds of logical time, counted from the entry's time. A key that is
-/// written without a TTL never expires.
+/// A time to live (TTL) is 1 to `TTL_MS_MAX` milliseconds of logical time, counted from the entry's time. A
+/// key that is written without a TTL never expires.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
     /// Set the value of a key.
@@ -90,8 +90,8 @@ pub enum Command {
     Transaction(Transaction),
     /// Delete expired keys. Only the leader proposes this.
     Expire {
-        /// At most `EXPIRIES_MAX` keys, each with the revision that the leader saw expire. A key that was written again
-        /// since then is kept.
+        /// At most `EXPIRIES_MAX` keys, each with the revision that the leader saw expire. A key that was
+        /// written again since then is kept.
         keys: Vec<(String, Index)>,
     },
     /// Only advance the logical time. Only the leader proposes this.
@@ -100,14 +100,14 @@ pub enum Command {
     Token(Box<TokenChange>),
 }
 
-/// Runs `then` if all `conditions` hold, and `otherwise` if not. It is atomic: if one operation is refused, none takes
-/// effect.
+/// Runs `then` if all `conditions` hold, and `otherwise` if not. It is atomic: if one operation is refused,
+/// none takes effect.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Transaction {
     /// At most `TRANSACTION_OPERATIONS_MAX`.
     pub conditions: Vec<(String, Requirement)>,
-    /// At most `TRANSACTION_OPERATIONS_MAX`, together with `otherwise`. Each operation sees the effects of earlier
-    /// ones.
+    /// At most `TRANSACTION_OPERATIONS_MAX`, together with `otherwise`. Each operation sees the effects of
+    /// earlier ones.
     pub then: Vec<Operation>,
     /// With `None`, the transaction fails if a condition does not hold.
     pub otherwise: Option<Vec<Operation>>,
@@ -180,7 +180,8 @@ pub enum Matcher {
     Revisions(#[serde(deserialize_with = "named_revisions")] Vec<Index>),
 }
 
-/// Accepts any number, unlike [`Index`]. A client may name a revision that no log can reach; it simply never matches.
+/// Accepts any number, unlike [`Index`]. A client may name a revision that no log can reach; it simply never
+/// matches.
 fn named_revisions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Index>, D::Error> {
     Vec::<u64>::deserialize(deserializer).map(|list| list.into_iter().map(Index).collect())
 }
@@ -224,14 +225,14 @@ pub enum CommandError {
     Expiries,
     /// A token's name or rights are too long, or the root token is to be limited or removed.
     #[error(
-        "a token has a name and at most {TOKEN_PREFIXES_MAX} prefixes of {TOKEN_PREFIX_BYTES_MAX} bytes in total; root \
-         takes no prefixes, because it has all rights"
+        "a token has a name and at most {TOKEN_PREFIXES_MAX} prefixes of {TOKEN_PREFIX_BYTES_MAX} bytes in \
+         total; root takes no prefixes, because it has all rights"
     )]
     Token,
 }
 
-/// An upper bound on the encoded size of an operation or requirement, without its key, content type and value. It must
-/// be the same on all nodes: see `limits`.
+/// An upper bound on the encoded size of an operation or requirement, without its key, content type and
+/// value. It must be the same on all nodes: see `limits`.
 pub(super) const OPERATION_OVERHEAD_BYTES: usize = 64;
 
 impl Write {
@@ -240,9 +241,9 @@ impl Write {
     /// # Errors
     /// With the first rule that is broken.
     pub fn check(&self) -> Result<(), CommandError> {
-        let mut keys = self.idempotency_key.iter();
-        let is_valid = keys.all(|key| (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()));
-        ensure(is_valid, CommandError::IdempotencyKey)?;
+        if let Some(key) = &self.idempotency_key {
+            ensure((1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()), CommandError::IdempotencyKey)?;
+        }
         self.command.check()
     }
 }
@@ -287,7 +288,8 @@ impl Command {
         if let Command::Token(_) = self { TOKENS_LEVEL } else { 1 }
     }
 
-    /// The size of the command's value in bytes. For a transaction, an upper bound on the size of its keys and values.
+    /// The size of the command's value in bytes. For a transaction, an upper bound on the size of its keys
+    /// and values.
     #[must_use]
     pub fn value_len(&self) -> usize {
         match self {
@@ -311,6 +313,7 @@ impl Command {
             check_key(key)?;
             condition.check()?;
         }
+
         match self {
             Command::Put { value, content_type, ttl_ms, .. } => {
                 check_value(value, content_type.as_deref(), *ttl_ms)
@@ -359,6 +362,7 @@ impl Transaction {
         let count = self.conditions.len().max(self.operations().count());
         ensure(count <= TRANSACTION_OPERATIONS_MAX, CommandError::TooManyOperations)?;
         ensure(self.bytes() <= VALUE_BYTES_MAX, CommandError::TransactionTooLong)?;
+
         self.conditions.iter().try_for_each(|(key, _)| check_key(key))?;
         self.operations().try_for_each(Operation::check)
     }
@@ -415,12 +419,16 @@ pub fn check_key(key: &str) -> Result<(), CommandError> {
 
 impl Condition {
     fn check(&self) -> Result<(), CommandError> {
-        let mut matchers = [&self.if_match, &self.if_none_match].into_iter().flatten();
-        let is_long = |matcher: &Matcher| matches!(matcher, Matcher::Revisions(list) if list.len() > CONDITION_REVISIONS_MAX);
-        ensure(!matchers.any(is_long), CommandError::TooManyRevisions)
+        for matcher in [&self.if_match, &self.if_none_match] {
+            if let Some(Matcher::Revisions(revisions)) = matcher {
+                ensure(revisions.len() <= CONDITION_REVISIONS_MAX, CommandError::TooManyRevisions)?;
+            }
+        }
+        Ok(())
     }
 
-    /// Whether the condition holds for a key with revision `current`. `None` means that the key does not exist.
+    /// Whether the condition holds for a key with revision `current`. `None` means that the key does not
+    /// exist.
     #[must_use]
     pub fn holds(&self, current: Option<Index>) -> bool {
         self.if_match.as_ref().is_none_or(|matcher| matcher.matches(current))
@@ -432,10 +440,11 @@ impl Matcher {
     /// Whether a key with revision `current` matches. A missing key (`None`) never matches.
     #[must_use]
     pub fn matches(&self, current: Option<Index>) -> bool {
-        current.is_some_and(|revision| match self {
+        let Some(revision) = current else { return false };
+        match self {
             Matcher::Any => true,
             Matcher::Revisions(list) => list.contains(&revision),
-        })
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Counts the keys of a range incrementally, while entries are applied.
 //!
-//! Keys are counted up to a cursor. When an entry adds or deletes a key that the cursor has passed, the count is
-//! adjusted at once. So the count is correct for the current state when the cursor reaches the end of the range.
+//! Keys are counted up to a cursor. When an entry adds or deletes a key that the cursor has passed, the count
+//! is adjusted at once. So the count is correct for the current state when the cursor reaches the end of the
+//! range.
 
 use std::ops::Bound;
 
@@ -24,11 +25,13 @@ impl Count {
         Count { request, range, cursor: None, count: 0 }
     }
 
-    /// Counts up to `left` more keys, and subtracts them from `left`. Returns the total once the range is exhausted.
+    /// Counts up to `left` more keys, and subtracts them from `left`. Returns the total once the range is
+    /// exhausted.
     pub(super) fn advance(&mut self, items: &Items, left: &mut usize) -> Option<u64> {
         if self.range.is_whole() {
             return Some(items.count());
         }
+
         let first = self.cursor.as_deref().map_or(self.range.first(), Bound::Excluded);
         let keys = items.iter_from(first).map(|(key, _)| key).take_while(|key| self.range.contains(key));
         let mut last = None;
@@ -40,15 +43,24 @@ impl Count {
         if *left > 0 {
             return Some(self.count);
         }
-        self.cursor = last.map(Box::from).or(self.cursor.take());
+
+        if let Some(last) = last {
+            self.cursor = Some(Box::from(last));
+        }
         None
     }
 
     /// Adjusts the count after an entry wrote or deleted `key`.
     pub(super) fn on_change(&mut self, key: &str, existed: bool, exists: bool) {
         let is_counted = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
-        if is_counted && self.range.contains(key) {
-            self.count = self.count + u64::from(exists) - u64::from(existed);
+        if !is_counted || !self.range.contains(key) {
+            return;
+        }
+
+        if exists && !existed {
+            self.count += 1;
+        } else if existed && !exists {
+            self.count -= 1;
         }
     }
 }

@@ -8,13 +8,13 @@ use crate::kv::idempotency::{Record, StoredOutcome, decode_outcome, fingerprint}
 use crate::kv::items::Item;
 use crate::kv::outcome::{Applied, Refusal};
 use crate::kv::store::Store;
-use crate::kv::transaction::Overlay;
+use crate::kv::transaction::{Overlay, Writes};
 use crate::kv::writer::Writer;
 use crate::raft::types::Index;
 
 impl Store {
-    /// Executes the write of the entry at `index`, unless its idempotency key was used before. Returns `None` if a
-    /// prefix deletion has deleted `removals_max` keys in this call; repeat the call to continue.
+    /// Executes the write of the entry at `index`, unless its idempotency key was used before. Returns `None`
+    /// if a prefix deletion has deleted `removals_max` keys in this call; repeat the call to continue.
     pub(super) fn execute(&mut self, index: Index, write: Write, removals_max: usize) -> Option<Applied> {
         let Write { mut command, idempotency_key } = write;
         let request = idempotency_key.map(|key| (key, fingerprint(&mut command)));
@@ -23,14 +23,16 @@ impl Store {
         {
             return Some(repeated(known, *fingerprint));
         }
+
         let outcome = match command {
             Command::DeletePrefix { prefix } => self.remove_prefix(index, &prefix, removals_max)?,
             _ => self.run_command(index, command, request.is_some()).unwrap_or_else(Applied::Refused),
         };
+
         if let Some((key, fingerprint)) = request {
             let time = self.logical_time;
-            let written = StoredOutcome::of(&outcome);
-            let record = Record { key: key.into(), fingerprint, time, revision: index, outcome: written };
+            let stored = StoredOutcome::of(&outcome);
+            let record = Record { key: key.into(), fingerprint, time, revision: index, outcome: stored };
             let is_new = self.idempotency.push(record);
             assert!(is_new, "a key that is remembered is not executed again");
             self.idempotency.evict(time);
@@ -43,11 +45,16 @@ impl Store {
         // An unconditional put does not need the current item, and the lookup would be its largest cost.
         let is_plain =
             matches!(&command, Command::Put { condition, .. } if *condition == Condition::default());
-        let current = command.key().filter(|_| !is_plain).and_then(|key| self.items.get(key));
+        let current = match command.key() {
+            Some(key) if !is_plain => self.items.get(key),
+            _ => None,
+        };
         let revision = current.map(|item| item.revision);
-        if !command.condition().is_none_or(|condition| condition.holds(revision)) {
+        let holds = command.condition().is_none_or(|condition| condition.holds(revision));
+        if !holds {
             return Ok(Applied::ConditionFailed { current: revision });
         }
+
         let writer = Writer { revision: index, now: self.logical_time };
         match command {
             Command::Put { key, value, content_type, ttl_ms, .. } => {
@@ -56,7 +63,10 @@ impl Store {
             Command::Delete { key, .. } => self.remove(index, &key, ChangeKind::Delete),
             Command::Append { key, value, content_type, ttl_ms, bytes_max, .. } => {
                 let value = appended(current, &value, bytes_max)?;
-                let content_type = content_type.map(Arc::from).or_else(|| current?.content_type.clone());
+                let content_type = match content_type {
+                    Some(content_type) => Some(Arc::from(content_type)),
+                    None => current.and_then(|item| item.content_type.clone()),
+                };
                 self.put(key, writer.item(value, content_type, ttl_ms));
             }
             Command::Add { key, by, ttl_ms, .. } => {
@@ -66,12 +76,7 @@ impl Store {
             }
             Command::Transaction(transaction) => {
                 let (outcome, writes) = Overlay::new(&self.items, writer, is_stored).run(transaction)?;
-                for (key, item) in writes {
-                    match item {
-                        Some(item) => self.put(key, item),
-                        None => self.remove(index, &key, ChangeKind::Delete),
-                    }
-                }
+                self.apply_writes(index, writes);
                 return Ok(outcome);
             }
             Command::Expire { keys } => self.expire(index, keys),
@@ -82,8 +87,19 @@ impl Store {
         Ok(Applied::Written)
     }
 
+    /// Applies what a transaction has written.
+    fn apply_writes(&mut self, index: Index, writes: Writes) {
+        for (key, item) in writes {
+            match item {
+                Some(item) => self.put(key, item),
+                None => self.remove(index, &key, ChangeKind::Delete),
+            }
+        }
+    }
+
     fn put(&mut self, key: String, item: Item) {
-        let (revision, name) = (item.revision, Arc::from(key.as_str()));
+        let revision = item.revision;
+        let name = Arc::from(key.as_str());
         let kind = ChangeKind::Put(item.clone());
         let old = self.items.put(key, item);
         self.on_change(revision, name, kind, old.as_ref());
@@ -104,6 +120,7 @@ impl Store {
         for (key, old) in removed {
             self.on_change(revision, key.into(), ChangeKind::Delete, Some(&old));
         }
+
         if is_complete {
             return Some(Applied::Deleted(count));
         }
@@ -116,9 +133,9 @@ impl Store {
         // Changes must be reported in key order.
         keys.sort_unstable();
         for (key, revision) in keys {
-            let has_expired = |end| end <= self.logical_time;
-            let current = self.items.get(&key).filter(|item| item.revision == revision);
-            if current.and_then(|item| item.expires_at).is_some_and(has_expired) {
+            let Some(item) = self.items.get(&key) else { continue };
+            let has_expired = item.expires_at.is_some_and(|end| end <= self.logical_time);
+            if item.revision == revision && has_expired {
                 self.remove(index, &key, ChangeKind::Expire);
             }
         }

@@ -1,9 +1,9 @@
-//! A copy-on-write view of the items at one index. It is read incrementally in key order, while later entries are
-//! applied.
+//! A copy-on-write view of the items at one index. It is read incrementally in key order, while later entries
+//! are applied.
 //!
-//! Creating the view copies nothing. When an entry changes or deletes an item that was not visited yet, the view saves
-//! the old item until the cursor reaches it. Values are shared, so this costs a key and a few words, and keeps the old
-//! value in memory.
+//! Creating the view copies nothing. When an entry changes or deletes an item that was not visited yet, the
+//! view saves the old item until the cursor reaches it. Values are shared, so this costs a key and a few
+//! words, and keeps the old value in memory.
 //!
 //! ```text
 //!            cursor
@@ -47,12 +47,14 @@ impl FrozenView {
         if is_newer || is_visited {
             return;
         }
+
         self.saved_bytes += item_bytes(key, old);
         self.saved.insert(key.into(), old.clone());
     }
 
-    /// Passes the next items to `visit` until `budget` bytes are used. `visit` returns the cost of each item, and the
-    /// last item may exceed the budget. `items` is the current state. Returns whether all items were visited.
+    /// Passes the next items to `visit` until `budget` bytes are used. `visit` returns the cost of each item,
+    /// and the last item may exceed the budget. `items` is the current state. Returns whether all items were
+    /// visited.
     pub(super) fn scan(
         &mut self,
         items: &Items,
@@ -63,16 +65,17 @@ impl FrozenView {
         let mut items = items.iter_from(after).peekable();
         let mut left = budget;
         let mut reached = None;
+
         let is_complete = loop {
             if left == 0 {
                 break false;
             }
-            let next = items.peek().map(|(key, _)| *key);
-            let is_next = |saved: &str| next.is_none_or(|next| saved <= next);
-            let cost = if self.saved.first_key_value().is_some_and(|(saved, _)| is_next(saved)) {
-                let (key, old) = self.saved.pop_first().expect("the map is not empty");
-                self.saved_bytes -= item_bytes(&key, &old);
-                items.next_if(|(next, _)| **next == *key);
+            let next_key = items.peek().map(|(key, _)| *key);
+            let cost = if let Some((key, old)) = self.pop_saved_up_to(next_key) {
+                // The saved item stands in for the current one.
+                if next_key == Some(&*key) {
+                    items.next();
+                }
                 let cost = visit(&key, &old);
                 reached = Some(Cow::Owned(key.into_string()));
                 cost
@@ -84,9 +87,23 @@ impl FrozenView {
             };
             left = left.saturating_sub(cost);
         };
+
         if let Some(reached) = reached {
             self.cursor = Some(reached.into());
         }
         is_complete
+    }
+
+    /// Removes and returns the first saved item, unless its key is after `limit`.
+    fn pop_saved_up_to(&mut self, limit: Option<&str>) -> Option<(Box<str>, Item)> {
+        let first = self.saved.first_entry()?;
+        let first_key: &str = first.key();
+        if limit.is_some_and(|limit| first_key > limit) {
+            return None;
+        }
+
+        let (key, old) = first.remove_entry();
+        self.saved_bytes -= item_bytes(&key, &old);
+        Some((key, old))
     }
 }

@@ -1,8 +1,9 @@
 //! The recent changes to keys, in log order, for watches.
 //!
-//! Each change has a sequence number, counted from 1 in each process. Sequence numbers are local to a node, while
-//! revisions are the same across the cluster. All changes of one entry have the same revision. The last of them is
-//! marked, so a reader knows when it has the whole entry. An entry yields at most one change per key.
+//! Each change has a sequence number, counted from 1 in each process. Sequence numbers are local to a node,
+//! while revisions are the same across the cluster. All changes of one entry have the same revision. The last
+//! of them is marked, so a reader knows when it has the whole entry. An entry yields at most one change per
+//! key.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -38,13 +39,16 @@ pub enum ChangeKind {
 impl Change {
     /// The size that counts towards limits, in bytes: the struct, its key, its value and its content type.
     fn bytes(&self) -> usize {
-        let content = if let ChangeKind::Put(item) = &self.kind { item.bytes() } else { 0 };
+        let content = match &self.kind {
+            ChangeKind::Put(item) => item.bytes(),
+            ChangeKind::Delete | ChangeKind::Expire => 0,
+        };
         size_of::<Change>() + self.key.len() + content
     }
 }
 
-/// The changes of the last entry, until the caller takes them. They can be limited, because one entry may delete
-/// millions of keys.
+/// The changes of the last entry, until the caller takes them. They can be limited, because one entry may
+/// delete millions of keys.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Changes {
     list: Vec<Change>,
@@ -80,7 +84,7 @@ impl Changes {
         if let Some(last) = self.list.last_mut() {
             last.is_last = true;
         }
-        are_kept.then(|| self.list.drain(..))
+        if are_kept { Some(self.list.drain(..)) } else { None }
     }
 
     fn is_over_limit(&self) -> bool {
@@ -107,8 +111,8 @@ impl History {
         History { changes: VecDeque::new(), first: 1, bytes: 0, bytes_max, floor }
     }
 
-    /// Adds the changes of one entry, in key order. If the limit is exceeded, the oldest changes are dropped, one whole
-    /// entry at a time. If this entry alone exceeds the limit, its changes are dropped too.
+    /// Adds the changes of one entry, in key order. If the limit is exceeded, the oldest changes are dropped,
+    /// one whole entry at a time. If this entry alone exceeds the limit, its changes are dropped too.
     ///
     /// # Panics
     /// When the changes have different revisions, or are not newer than all earlier ones.
@@ -119,12 +123,14 @@ impl History {
         assert!(revision > newest, "changes must come in log order");
         let is_one_entry = list.iter().all(|change| change.revision == revision);
         assert!(is_one_entry, "all changes must be of one entry");
+
         let bytes: usize = list.iter().map(Change::bytes).sum();
         if bytes > self.bytes_max {
             self.clear(revision);
             self.first += list.len() as u64;
             return;
         }
+
         while self.bytes > self.bytes_max - bytes {
             self.drop_oldest();
         }
@@ -142,8 +148,8 @@ impl History {
         self.floor = oldest;
     }
 
-    /// Drops all changes, and restarts after revision `floor`. Used when a snapshot has replaced the state, or when an
-    /// entry had too many changes to keep.
+    /// Drops all changes, and restarts after revision `floor`. Used when a snapshot has replaced the state,
+    /// or when an entry had too many changes to keep.
     pub fn clear(&mut self, floor: Index) {
         self.first = self.next_number();
         self.changes.clear();
@@ -169,7 +175,8 @@ impl History {
         self.floor
     }
 
-    /// The sequence number of the first change after `revision`. `None` if some changes after it were dropped.
+    /// The sequence number of the first change after `revision`. `None` if some changes after it were
+    /// dropped.
     #[must_use]
     pub fn number_after(&self, revision: Index) -> Option<u64> {
         if revision < self.floor {

@@ -1,8 +1,8 @@
-//! Stores the outcomes of writes that have an idempotency key. A client that does not know whether its write was
-//! executed sends it again, and receives the stored outcome instead of a second execution.
+//! Stores the outcomes of writes that have an idempotency key. A client that does not know whether its write
+//! was executed sends it again, and receives the stored outcome instead of a second execution.
 //!
-//! Records are kept in log order. The oldest are evicted when they exceed the limit on age (in logical time), count or
-//! total size. So all nodes evict the same records at the same entry.
+//! Records are kept in log order. The oldest are evicted when they exceed the limit on age (in logical time),
+//! count or total size. So all nodes evict the same records at the same entry.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -51,15 +51,16 @@ pub(super) struct Record {
 pub(super) enum StoredOutcome {
     /// As in a snapshot: see [`decode_outcome`].
     Encoded(Box<[u8]>),
-    /// A large outcome, with its encoded length. It shares the values that were read with the store and with other
-    /// outcomes, so reading one value many times costs its memory once.
+    /// A large outcome, with its encoded length. It shares the values that were read with the store and with
+    /// other outcomes, so reading one value many times costs its memory once.
     Shared(Box<Applied>, usize),
 }
 
 impl StoredOutcome {
     pub(super) fn of(outcome: &Applied) -> StoredOutcome {
         let encoded = encode_outcome(outcome);
-        // A transaction's list of results is larger in memory than encoded, so only values make sharing worthwhile.
+        // A transaction's list of results is larger in memory than encoded, so only values make sharing
+        // worthwhile.
         if outcome.read_bytes() > SHARED_BYTES_MIN.max(encoded.len() / 10 * 9) {
             return StoredOutcome::Shared(Box::new(outcome.clone()), encoded.len());
         }
@@ -109,7 +110,8 @@ impl Idempotency {
         self.by_key.get(key).map(Arc::as_ref)
     }
 
-    /// Adds the record of the newest entry. Returns whether its key is new; the caller must treat `false` as an error.
+    /// Adds the record of the newest entry. Returns whether its key is new; the caller must treat `false` as
+    /// an error.
     #[must_use]
     pub(super) fn push(&mut self, record: Record) -> bool {
         let record = Arc::new(record);
@@ -135,9 +137,9 @@ impl Idempotency {
     }
 }
 
-/// A hash of the encoded command, which detects an idempotency key that is reused for a different command. The
-/// `bytes_max` of an append is left out: it is a setting of the node that received the request, and may differ on a
-/// retry.
+/// A hash of the encoded command, which detects an idempotency key that is reused for a different command.
+/// The `bytes_max` of an append is left out: it is a setting of the node that received the request, and may
+/// differ on a retry.
 pub(super) fn fingerprint(command: &mut Command) -> u64 {
     let limit = match command {
         Command::Append { bytes_max, .. } => std::mem::take(bytes_max),
@@ -147,6 +149,7 @@ pub(super) fn fingerprint(command: &mut Command) -> u64 {
     if let Command::Append { bytes_max, .. } = command {
         *bytes_max = limit;
     }
+
     let mut hash = StateHash::new();
     hash.number(bytes.len() as u64);
     hash.bytes(&bytes);
@@ -160,11 +163,17 @@ fn encode_outcome(outcome: &Applied) -> Box<[u8]> {
     bytes.into()
 }
 
-/// Decodes an outcome. Returns `None` if the bytes are invalid, or if the outcome is of a kind that is never stored.
+/// Decodes an outcome. Returns `None` if the bytes are invalid, or if the outcome is of a kind that is never
+/// stored.
 pub(super) fn decode_outcome(bytes: &[u8]) -> Option<Applied> {
     let mut decoder = rmp_serde::Deserializer::new(Cursor::new(bytes));
     decoder.set_max_depth(OUTCOME_DEPTH_MAX);
     let outcome = Applied::deserialize(&mut decoder).ok()?;
+
     let is_storable = !matches!(outcome, Applied::Repeated { .. } | Applied::KeyReused | Applied::Skipped);
-    (is_storable && decoder.position() == bytes.len() as u64).then_some(outcome)
+    let has_trailing_bytes = decoder.position() != bytes.len() as u64;
+    if !is_storable || has_trailing_bytes {
+        return None;
+    }
+    Some(outcome)
 }

@@ -11,7 +11,8 @@ use crate::util::time::LogicalTime;
 /// The size of an item in a snapshot, without its key, content type and value, in bytes.
 pub(super) const ITEM_HEADER_BYTES: usize = 24;
 
-// Bytes of memory besides the texts themselves: the allocator's share, and an entry in a tree whose nodes are half full.
+// Bytes of memory besides the texts themselves: the allocator's share, and an entry in a tree whose nodes are
+// half full.
 const KEY_OVERHEAD_BYTES: usize = 192;
 const CONTENT_TYPE_OVERHEAD_BYTES: usize = 32;
 const TTL_OVERHEAD_BYTES: usize = 64;
@@ -81,7 +82,9 @@ impl Derived {
     fn add(&mut self, key: &str, item: &Item) {
         self.bytes += item_bytes(key, item);
         self.memory_bytes += item.memory_bytes(key);
-        self.by_expiry.extend(item.expires_at.map(|end| (end, key.into())));
+        if let Some(end) = item.expires_at {
+            self.by_expiry.insert((end, key.into()));
+        }
     }
 
     fn remove(&mut self, key: &str, item: &Item) {
@@ -96,7 +99,10 @@ impl Derived {
 impl Items {
     /// Adds `items`, which must be sorted by key and come after all existing keys.
     pub(super) fn append(&mut self, items: Vec<(Box<str>, Item)>) {
-        items.iter().for_each(|(key, item)| self.derived.add(key, item));
+        for (key, item) in &items {
+            self.derived.add(key, item);
+        }
+
         if self.map.is_empty() {
             // Bulk loading is much faster than single inserts, and gives a smaller tree.
             self.map = BTreeMap::from_iter(items);
@@ -165,15 +171,19 @@ impl Items {
         Some(old)
     }
 
-    /// Removes the first `max` keys that start with `prefix`. The cost is proportional to the number of keys removed.
+    /// Removes the first `max` keys that start with `prefix`. The cost is proportional to the number of keys
+    /// removed.
     pub(super) fn remove_prefix(&mut self, prefix: &str, max: usize) -> Vec<(Box<str>, Item)> {
         let keys = self.iter_from(Bound::Included(prefix)).map(|(key, _)| key);
         let Some(last) = keys.take_while(|key| key.starts_with(prefix)).take(max).last() else {
             return Vec::new();
         };
+
         let range = Box::from(prefix)..=Box::from(last);
         let removed: Vec<_> = self.map.extract_if(range, |_, _| true).collect();
-        removed.iter().for_each(|(key, old)| self.derived.remove(key, old));
+        for (key, old) in &removed {
+            self.derived.remove(key, old);
+        }
         removed
     }
 
@@ -184,8 +194,10 @@ impl Items {
 
     /// The keys that have expired at `now`, with their revisions, earliest first.
     pub(super) fn expired(&self, now: LogicalTime) -> impl Iterator<Item = (String, Index)> {
-        let over = self.derived.by_expiry.iter().take_while(move |(end, _)| *end <= now);
-        let item = |key| self.map.get(key).expect("the expiry index holds only existing keys");
-        over.map(move |(_, key)| (key.to_string(), item(key).revision))
+        let expired = self.derived.by_expiry.iter().take_while(move |(end, _)| *end <= now);
+        expired.map(move |(_, key)| {
+            let item = self.map.get(key).expect("the expiry index holds only existing keys");
+            (key.to_string(), item.revision)
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! The outcomes of commands. They are the same on every node, and are stored for writes with an idempotency key.
+//! The outcomes of commands. They are the same on every node, and are stored for writes with an idempotency
+//! key.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ pub enum Applied {
     Written,
     /// [`Command::Add`](crate::kv::command::Command::Add) took effect: the key's value is this number.
     Counted(i64),
-    /// [`Command::DeletePrefix`](crate::kv::command::Command::DeletePrefix) took effect and deleted this many keys.
+    /// [`Command::DeletePrefix`](crate::kv::command::Command::DeletePrefix) took effect and deleted this many
+    /// keys.
     Deleted(u64),
     /// The transaction took effect.
     Transaction(TransactionResult),
@@ -40,8 +42,8 @@ pub enum Applied {
     },
     /// The idempotency key was used before for a different write; nothing changed.
     KeyReused,
-    /// The log already holds this write, or a later write from the same origin. The entry is not executed, now or
-    /// later.
+    /// The log already holds this write, or a later write from the same origin. The entry is not executed,
+    /// now or later.
     Skipped,
 }
 
@@ -50,11 +52,13 @@ impl Applied {
     #[must_use]
     pub fn read_bytes(&self) -> usize {
         let Applied::Transaction(TransactionResult { results, .. }) = self else { return 0 };
-        let found = results.iter().filter_map(|result| match result {
-            OperationResult::Got { found, .. } => found.as_ref(),
-            _ => None,
-        });
-        found.map(|(_, value)| value.len()).sum()
+        let mut bytes = 0;
+        for result in results {
+            if let OperationResult::Got { found: Some((_, value)), .. } = result {
+                bytes += value.len();
+            }
+        }
+        bytes
     }
 }
 
@@ -78,8 +82,8 @@ pub enum Refusal {
         /// The limit, in bytes.
         bytes_max: u64,
     },
-    /// The values that a transaction reads exceed `TRANSACTION_READ_BYTES_MAX`. With an idempotency key, the limit on
-    /// stored outcomes applies too.
+    /// The values that a transaction reads exceed `TRANSACTION_READ_BYTES_MAX`. With an idempotency key, the
+    /// limit on stored outcomes applies too.
     ResultTooLong,
     /// A token with this name exists, and has another hash.
     TokenNameInUse {
@@ -135,8 +139,8 @@ pub enum OperationResult {
     Got {
         /// The key.
         key: String,
-        /// The key's revision and value, or `None` if it does not exist. If the transaction wrote the key earlier, the
-        /// revision is the transaction's.
+        /// The key's revision and value, or `None` if it does not exist. If the transaction wrote the key
+        /// earlier, the revision is the transaction's.
         #[serde(with = "found")]
         found: Option<(Index, Arc<[u8]>)>,
     },

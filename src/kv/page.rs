@@ -24,8 +24,8 @@ pub struct Listed<'a> {
     pub value: Option<&'a [u8]>,
 }
 
-/// Keys in order, with their metadata. A page shares only the requested values with the store. Building it reads no
-/// value and needs no allocation per key.
+/// Keys in order, with their metadata. A page shares only the requested values with the store. Building it
+/// reads no value and needs no allocation per key.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Page {
     /// All keys, concatenated.
@@ -96,8 +96,8 @@ impl Page {
         self.names.len()
     }
 
-    /// The size that counts towards limits, in bytes: the keys, the requested values, and `LISTED_OVERHEAD_BYTES` per
-    /// key.
+    /// The size that counts towards limits, in bytes: the keys, the requested values, and
+    /// `LISTED_OVERHEAD_BYTES` per key.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -106,19 +106,26 @@ impl Page {
     /// The keys, in order.
     pub fn iter(&self) -> impl Iterator<Item = Listed<'_>> {
         let mut start = 0;
-        self.entries.iter().map(move |entry| Listed {
-            key: &self.names[std::mem::replace(&mut start, entry.end)..entry.end],
-            revision: entry.revision,
-            size: entry.size,
-            expires_at: entry.expires_at,
-            value: entry.value.as_deref(),
+        self.entries.iter().map(move |entry| {
+            let key = &self.names[start..entry.end];
+            start = entry.end;
+            Listed {
+                key,
+                revision: entry.revision,
+                size: entry.size,
+                expires_at: entry.expires_at,
+                value: entry.value.as_deref(),
+            }
         })
     }
 
     /// The last key, or `None` if the page is empty.
     #[must_use]
     pub fn last_key(&self) -> Option<&str> {
-        let start = self.entries.iter().rev().nth(1).map_or(0, |entry| entry.end);
-        (!self.is_empty()).then(|| &self.names[start..])
+        match self.entries.as_slice() {
+            [] => None,
+            [_] => Some(self.names.as_str()),
+            [.., previous, _] => Some(&self.names[previous.end..]),
+        }
     }
 }

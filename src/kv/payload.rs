@@ -5,12 +5,13 @@
 //!  | origin | incarnation | seq | time | version | key length | idempotency key | command (MessagePack)
 //! ```
 //!
-//! Numbers are little-endian. `time` is the logical time at which the leader proposed the write. While the write is
-//! being forwarded to the leader, the field may hold the client's deadline instead: see [`stamp_deadline`].
+//! Numbers are little-endian. `time` is the logical time at which the leader proposed the write. While the
+//! write is being forwarded to the leader, the field may hold the client's deadline instead: see
+//! [`stamp_deadline`].
 //!
-//! The leader's internal commands have `seq` 0 and no idempotency key, and are never treated as duplicates. `version`
-//! identifies the encoding of the command. A node must not guess at an unknown version, because all nodes have to apply
-//! an entry in the same way.
+//! The leader's internal commands have `seq` 0 and no idempotency key, and are never treated as duplicates.
+//! `version` identifies the encoding of the command. A node must not guess at an unknown version, because all
+//! nodes have to apply an entry in the same way.
 
 use thiserror::Error;
 
@@ -25,12 +26,14 @@ use crate::util::time::LogicalTime;
 /// The size of the fixed header, in bytes.
 const HEADER_BYTES: usize = 34;
 const TIME: std::ops::Range<usize> = 24..32;
-/// Marks the time field as a deadline. The mark is needed because a former leader that runs the first release forwards
-/// its writes with their old proposal time. That release accepts times up to [`COUNTER_MAX`], which includes this bit.
+/// Marks the time field as a deadline. The mark is needed because a former leader that runs the first release
+/// forwards its writes with their old proposal time. That release accepts times up to [`COUNTER_MAX`], which
+/// includes this bit.
 const IS_DEADLINE: u64 = 1 << 62;
 
-/// The highest version of a payload. A payload's version is the [`level`](Command::level) of its command. It covers the
-/// encoding, the validation rules, and the limits that affect outcomes. All nodes must agree on these: see `limits`.
+/// The highest version of a payload. A payload's version is the [`level`](Command::level) of its command. It
+/// covers the encoding, the validation rules, and the limits that affect outcomes. All nodes must agree on
+/// these: see `limits`.
 const VERSION: u8 = 2;
 
 /// Why a payload cannot be decoded.
@@ -39,7 +42,8 @@ pub enum PayloadError {
     /// Shorter than the header, or longer than any payload.
     #[error("a write cannot be {0} bytes long")]
     Length(usize),
-    /// The origin, incarnation, sequence number, time or version is invalid, or the idempotency key is not UTF-8.
+    /// The origin, incarnation, sequence number, time or version is invalid, or the idempotency key is not
+    /// UTF-8.
     #[error("the header or the idempotency key of the write is invalid")]
     Header,
     /// Written by a newer Keva.
@@ -71,8 +75,8 @@ impl Payload {
     /// Encodes the payload.
     ///
     /// # Panics
-    /// When the write fails [`Write::check`]. Callers must check it on arrival, because an entry that cannot be decoded
-    /// would stop the whole cluster.
+    /// When the write fails [`Write::check`]. Callers must check it on arrival, because an entry that cannot
+    /// be decoded would stop the whole cluster.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let Payload { id, time, write } = self;
@@ -80,6 +84,7 @@ impl Payload {
             panic!("a command must be checked before it is encoded: {error}");
         }
         assert!(has_valid_id(*id, write), "only client writes have a sequence number");
+
         let mut out = Vec::with_capacity(HEADER_BYTES + write.command.value_len() + 256);
         for number in [id.origin.0, id.incarnation.0, id.seq, time.0] {
             out.extend_from_slice(&number.to_le_bytes());
@@ -100,31 +105,38 @@ impl Payload {
     pub fn decode(payload: &[u8]) -> Result<Payload, PayloadError> {
         let length = || PayloadError::Length(payload.len());
         ensure((HEADER_BYTES..=PAYLOAD_BYTES_MAX).contains(&payload.len()), length())?;
+
         let (header, rest) = payload.split_at(HEADER_BYTES);
-        let (origin, incarnation) = (NodeId(u64_at(header, 0)), Incarnation(u64_at(header, 8)));
+        let origin = NodeId(u64_at(header, 0));
+        let incarnation = Incarnation(u64_at(header, 8));
         let id = WriteId { origin, incarnation, seq: u64_at(header, 16) };
         let time = LogicalTime(u64_at(header, TIME.start));
         // These values end up in snapshots, so `restore` must accept whatever passes here.
         let is_valid = (1..=COUNTER_MAX).contains(&incarnation.0) && time.0 <= COUNTER_MAX;
         ensure(origin.0 > 0 && is_valid, PayloadError::Header)?;
-        let (version, key_len) = (header[32], usize::from(header[33]));
+
+        let version = header[32];
+        let key_len = usize::from(header[33]);
         ensure((1..=VERSION).contains(&version), PayloadError::Version(version))?;
         let (key, body) = rest.split_at_checked(key_len).ok_or_else(length)?;
         let key = std::str::from_utf8(key).map_err(|_| PayloadError::Header)?;
+
         let command = unpack::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
         let command = command.ok_or(PayloadError::TrailingBytes)?;
         ensure(command.level() == u16::from(version), PayloadError::Header)?;
-        let write = Write { command, idempotency_key: (!key.is_empty()).then(|| key.to_owned()) };
+
+        let idempotency_key = if key.is_empty() { None } else { Some(key.to_owned()) };
+        let write = Write { command, idempotency_key };
         write.check().map_err(PayloadError::Rule)?;
         ensure(has_valid_id(id, &write), PayloadError::Header)?;
         Ok(Payload { id, time, write })
     }
 }
 
-/// A client's write has a sequence number. An internal command has neither a sequence number nor an idempotency key.
+/// A client's write has a sequence number. An internal command has neither a sequence number nor an
+/// idempotency key.
 fn has_valid_id(id: WriteId, write: &Write) -> bool {
-    let is_internal = write.command.is_internal();
-    (id.seq == 0) == is_internal && !(is_internal && write.idempotency_key.is_some())
+    if write.command.is_internal() { id.seq == 0 && write.idempotency_key.is_none() } else { id.seq != 0 }
 }
 
 /// Writes the proposal time into an encoded payload.
@@ -136,12 +148,17 @@ pub fn stamp(payload: &mut [u8], time: LogicalTime) {
     payload[TIME].copy_from_slice(&time.0.to_le_bytes());
 }
 
-/// Writes the client's deadline, if known, into an encoded payload. The leader replaces it with the proposal time.
+/// Writes the client's deadline, if known, into an encoded payload. The leader replaces it with the proposal
+/// time.
 ///
 /// # Panics
 /// When the bytes are not a payload.
 pub fn stamp_deadline(payload: &mut [u8], deadline: Option<LogicalTime>) {
-    stamp(payload, deadline.map_or(LogicalTime(0), |deadline| LogicalTime(deadline.0 | IS_DEADLINE)));
+    let time = match deadline {
+        Some(deadline) => LogicalTime(deadline.0 | IS_DEADLINE),
+        None => LogicalTime(0),
+    };
+    stamp(payload, time);
 }
 
 /// The deadline that [`stamp_deadline`] wrote.
@@ -151,7 +168,10 @@ pub fn stamp_deadline(payload: &mut [u8], deadline: Option<LogicalTime>) {
 #[must_use]
 pub fn deadline_of(payload: &[u8]) -> Option<LogicalTime> {
     let time = u64_at(payload, TIME.start);
-    (time & IS_DEADLINE != 0).then_some(LogicalTime(time ^ IS_DEADLINE))
+    if time & IS_DEADLINE == 0 {
+        return None;
+    }
+    Some(LogicalTime(time ^ IS_DEADLINE))
 }
 
 /// The [`level`](Command::level) of an encoded payload's command.
@@ -169,13 +189,15 @@ pub fn level_of(payload: &[u8]) -> u16 {
 /// When the bytes are not a payload.
 #[must_use]
 pub fn idempotency_key_of(payload: &[u8]) -> &[u8] {
-    &payload[HEADER_BYTES..][..usize::from(payload[HEADER_BYTES - 1])]
+    let key_len = usize::from(payload[HEADER_BYTES - 1]);
+    &payload[HEADER_BYTES..HEADER_BYTES + key_len]
 }
 
 /// Whether two encoded payloads are equal apart from their time.
 #[must_use]
-pub fn is_same_write(one: &[u8], other: &[u8]) -> bool {
-    one.get(..TIME.start) == other.get(..TIME.start) && one.get(TIME.end..) == other.get(TIME.end..)
+pub fn is_same_write(payload: &[u8], other: &[u8]) -> bool {
+    let has_same_id = payload.get(..TIME.start) == other.get(..TIME.start);
+    has_same_id && payload.get(TIME.end..) == other.get(TIME.end..)
 }
 
 #[cfg(test)]
@@ -202,8 +224,8 @@ mod tests {
         }
     }
 
-    /// With different limits, nodes would apply the same entry differently. Changing one requires a new version, and
-    /// nodes that support both versions.
+    /// With different limits, nodes would apply the same entry differently. Changing one requires a new
+    /// version, and nodes that support both versions.
     #[test]
     fn these_limits_are_part_of_the_format() {
         assert_eq!((VERSION, snapshot::VERSION), (2, 4));

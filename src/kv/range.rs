@@ -44,7 +44,8 @@ impl KeyRange {
         self.prefix.is_empty() && bounds.all(String::is_empty)
     }
 
-    /// The bound at which to start a scan. The scan ends at the first key for which [`KeyRange::contains`] is false.
+    /// The bound at which to start a scan. The scan ends at the first key for which [`KeyRange::contains`] is
+    /// false.
     #[must_use]
     pub fn first(&self) -> Bound<&str> {
         let start = self.start.as_deref().unwrap_or_default().max(self.prefix.as_str());

@@ -1,7 +1,7 @@
 //! Loads the state machine from a snapshot incrementally, as the bytes are read from disk.
 //!
-//! Everything is validated, so the result is always a valid state. Memory is allocated only for data that is present,
-//! never on the basis of a length field alone.
+//! Everything is validated, so the result is always a valid state. Memory is allocated only for data that is
+//! present, never on the basis of a length field alone.
 
 use std::sync::Arc;
 
@@ -110,19 +110,24 @@ impl Restore {
         self.at = 0;
     }
 
-    /// Parses at most `parts_max` records and items from the bytes received, and returns how many it parsed. Values
-    /// that are unchanged from the earlier state `before` are shared with it, so two similar states need little more
-    /// memory than one.
+    /// Parses at most `parts_max` records and items from the bytes received, and returns how many it parsed.
+    /// Values that are unchanged from the earlier state `before` are shared with it, so two similar states
+    /// need little more memory than one.
     ///
     /// # Errors
     /// When the snapshot is invalid. Never panics, whatever the input.
     pub fn advance(&mut self, before: &Store, parts_max: usize) -> Result<usize, RestoreError> {
         for parts in 0..parts_max {
-            let read = self.read;
-            let result = if self.is_complete { return Ok(parts) } else { self.read_next(before) };
+            if self.is_complete {
+                return Ok(parts);
+            }
+
+            let part_start = self.read;
+            let result = self.read_next(before);
             if result.is_err() && self.needs_more {
-                self.at -= usize::try_from(self.read - read).expect("the bytes are in memory");
-                self.read = read;
+                // The part is parsed again from its start when more bytes have arrived.
+                self.at -= usize::try_from(self.read - part_start).expect("the bytes are in memory");
+                self.read = part_start;
                 return Ok(parts);
             }
             result?;
@@ -130,8 +135,8 @@ impl Restore {
         Ok(parts_max)
     }
 
-    /// Inserts the items parsed so far into the state. Without this, [`Restore::finish`] inserts them all at once,
-    /// which is faster overall.
+    /// Inserts the items parsed so far into the state. Without this, [`Restore::finish`] inserts them all at
+    /// once, which is faster overall.
     pub fn build(&mut self) {
         self.store.items.append(std::mem::take(&mut self.items));
     }
@@ -155,40 +160,77 @@ impl Restore {
 
     /// Parses the next part: the header, a record, an item or the trailer.
     fn read_next(&mut self, before: &Store) -> Result<(), RestoreError> {
-        let Some((header, mut hash)) = self.header.clone() else {
-            let (version, header) = self.read_header()?;
-            self.store.sessions = self.read_sessions(&header)?;
-            if version == VERSION {
-                self.store.tokens = self.read_tokens(&header)?;
-            }
-            self.header = Some((header, header.hash(&self.store.sessions, &self.store.tokens)));
-            return Ok(());
-        };
+        let Some((header, mut hash)) = self.header.clone() else { return self.load_start() };
+
         let records = self.store.idempotency.records.len() as u64;
         let items = self.store.key_count() + self.items.len() as u64;
         if records < header.records {
-            let broken = |rule| RestoreError::Record(records + 1, rule);
-            let record = self.read_record(&header, broken)?;
-            hash_record(&mut hash, &record);
-            ensure(self.store.idempotency.push(record), broken("has a duplicate key"))?;
-            ensure(!self.store.idempotency.is_over_limit(), broken("exceeds the limit on stored outcomes"))?;
+            self.load_record(&header, records + 1, &mut hash)?;
         } else if items < header.items {
-            let broken = |rule| RestoreError::Item(items + 1, rule);
-            let (key, mut item) = self.read_item(&header, broken)?;
-            let last =
-                self.items.last().map(|(last, _)| last.as_ref()).or_else(|| self.store.items.last_key());
-            ensure(last.is_none_or(|last| *last < *key), broken("is out of order"))?;
-            hash_item(&mut hash, &key, &item);
-            if let Some(old) = before.get(&key).filter(|old| old.value == item.value) {
-                item.value = Arc::clone(&old.value);
-            }
-            self.items.push((key, item));
+            self.load_item(&header, items + 1, before, &mut hash)?;
         } else {
-            ensure(u64_at(self.take(TRAILER_BYTES)?, 0) == hash.get(), RestoreError::Hash)?;
+            let stored_hash = u64_at(self.take(TRAILER_BYTES)?, 0);
+            ensure(stored_hash == hash.get(), RestoreError::Hash)?;
             ensure(self.read == header.bytes, RestoreError::Header)?;
             self.is_complete = true;
         }
+
         self.header = Some((header, hash));
+        Ok(())
+    }
+
+    /// Loads the header, the sessions and the tokens.
+    fn load_start(&mut self) -> Result<(), RestoreError> {
+        let (version, header) = self.read_header()?;
+        self.store.sessions = self.read_sessions(&header)?;
+        if version == VERSION {
+            self.store.tokens = self.read_tokens(&header)?;
+        }
+
+        let hash = header.hash(&self.store.sessions, &self.store.tokens);
+        self.header = Some((header, hash));
+        Ok(())
+    }
+
+    /// Loads the next record. `number` is its position, from 1.
+    fn load_record(
+        &mut self,
+        header: &Header,
+        number: u64,
+        hash: &mut StateHash,
+    ) -> Result<(), RestoreError> {
+        let broken = |rule| RestoreError::Record(number, rule);
+        let record = self.read_record(header, broken)?;
+        hash_record(hash, &record);
+
+        let is_new = self.store.idempotency.push(record);
+        ensure(is_new, broken("has a duplicate key"))?;
+        ensure(!self.store.idempotency.is_over_limit(), broken("exceeds the limit on stored outcomes"))
+    }
+
+    /// Loads the next item. `number` is its position, from 1.
+    fn load_item(
+        &mut self,
+        header: &Header,
+        number: u64,
+        before: &Store,
+        hash: &mut StateHash,
+    ) -> Result<(), RestoreError> {
+        let broken = |rule| RestoreError::Item(number, rule);
+        let (key, mut item) = self.read_item(header, broken)?;
+        let last_key: Option<&str> = match self.items.last() {
+            Some((last_key, _)) => Some(last_key.as_ref()),
+            None => self.store.items.last_key(),
+        };
+        ensure(last_key.is_none_or(|last_key| *last_key < *key), broken("is out of order"))?;
+        hash_item(hash, &key, &item);
+
+        if let Some(old) = before.get(&key)
+            && old.value == item.value
+        {
+            item.value = Arc::clone(&old.value);
+        }
+        self.items.push((key, item));
         Ok(())
     }
 
@@ -214,11 +256,13 @@ impl Restore {
             logical_time: LogicalTime(u64_at(numbers, 32)),
             records: u64_at(numbers, 40),
         };
-        // Version 1 differs from version 3 only in its version number. Nodes neither send nor keep it, but `keva backup` reads it from
-        // old files.
+
+        // Version 1 differs from version 3 only in its version number. Nodes neither send nor keep it, but
+        // `keva backup` reads it from old files.
         ensure([1, VERSION_WITHOUT_TOKENS, VERSION].contains(&version), RestoreError::Version(version))?;
         let other_length = RestoreError::Length { expected: header.bytes, found: self.bytes };
         ensure(header.bytes == self.bytes, other_length)?;
+
         let at_least = (HEADER_BYTES + TRAILER_BYTES) as u128
             + u128::from(header.sessions) * SESSION_BYTES as u128
             + u128::from(header.records) * (RECORD_HEADER_BYTES + 2) as u128
@@ -230,8 +274,8 @@ impl Restore {
 
     fn read_tokens(&mut self, header: &Header) -> Result<Tokens, RestoreError> {
         let length = u64_at(self.take(TOKENS_HEADER_BYTES)?, 0);
-        let length =
-            usize::try_from(length).ok().filter(|_| length < header.bytes).ok_or(RestoreError::Tokens)?;
+        ensure(length < header.bytes, RestoreError::Tokens)?;
+        let length = usize::try_from(length).map_err(|_| RestoreError::Tokens)?;
         Tokens::decode(self.take(length)?, header.applied_index).ok_or(RestoreError::Tokens)
     }
 
@@ -240,7 +284,8 @@ impl Restore {
         let mut last = NodeId(0);
         for number in 1..=header.sessions {
             let numbers = self.take(SESSION_BYTES)?;
-            let (origin, incarnation) = (NodeId(u64_at(numbers, 0)), Incarnation(u64_at(numbers, 8)));
+            let origin = NodeId(u64_at(numbers, 0));
+            let incarnation = Incarnation(u64_at(numbers, 8));
             let id = WriteId { origin, incarnation, seq: u64_at(numbers, 16) };
             let is_valid = (1..=COUNTER_MAX).contains(&incarnation.0) && id.seq > 0;
             ensure(origin > last && is_valid, RestoreError::Session(number))?;
@@ -255,24 +300,30 @@ impl Restore {
         header: &Header,
         broken: impl Fn(&'static str) -> RestoreError,
     ) -> Result<Record, RestoreError> {
-        let last = self.store.idempotency.records.back().map(Arc::clone);
+        let last = self.store.idempotency.records.back();
+        let last_revision = last.map_or(Index(0), |last| last.revision);
+        let last_time = last.map_or(LogicalTime(0), |last| last.time);
+
         let numbers = self.take(RECORD_HEADER_BYTES)?;
-        let (revision, time) = (Index(u64_at(numbers, 0)), LogicalTime(u64_at(numbers, 8)));
+        let revision = Index(u64_at(numbers, 0));
+        let time = LogicalTime(u64_at(numbers, 8));
         let fingerprint = u64_at(numbers, 16);
-        let (key_len, outcome_len) = (usize::from(numbers[24]), u32_at(numbers, 25) as usize);
+        let key_len = usize::from(numbers[24]);
+        let outcome_len = u32_at(numbers, 25) as usize;
         let is_valid =
             (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key_len) && outcome_len <= IDEMPOTENT_OUTCOME_BYTES_MAX;
         ensure(is_valid, broken("has an invalid length"))?;
+
         let (key, outcome) = self.take(key_len + outcome_len)?.split_at(key_len);
         let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
-        let (last_revision, last_time) =
-            last.map_or_else(Default::default, |last| (last.revision, last.time));
+
         let is_valid = revision > last_revision && revision <= header.applied_index;
         ensure(is_valid, broken("has an invalid revision"))?;
         let is_too_old = header.logical_time - time > IDEMPOTENCY_MS_MIN;
         let is_valid = time >= last_time && time <= header.logical_time && !is_too_old;
         ensure(is_valid, broken("has an invalid time"))?;
         ensure(decode_outcome(outcome).is_some(), broken("has an invalid outcome"))?;
+
         Ok(Record {
             key: key.into(),
             fingerprint,
@@ -288,11 +339,14 @@ impl Restore {
         broken: impl Fn(&'static str) -> RestoreError,
     ) -> Result<(Box<str>, Item), RestoreError> {
         let numbers = self.take(ITEM_HEADER_BYTES)?;
-        let (revision, end) = (Index(u64_at(numbers, 0)), u64_at(numbers, 8));
-        let (key_len, type_len) = (usize::from(u16_at(numbers, 16)), u16_at(numbers, 18));
+        let revision = Index(u64_at(numbers, 0));
+        let end = u64_at(numbers, 8);
+        let key_len = usize::from(u16_at(numbers, 16));
+        let type_len = u16_at(numbers, 18);
         let value_len = u32_at(numbers, 20) as usize;
         let has_type = type_len != NO_TYPE;
         let type_len = if has_type { usize::from(type_len) } else { 0 };
+
         let is_valid = revision > Index(0) && revision <= header.applied_index;
         ensure(is_valid, broken("has an invalid revision"))?;
         // The TTL was set no later than the snapshot's time.
@@ -302,13 +356,15 @@ impl Restore {
             && type_len <= CONTENT_TYPE_BYTES_MAX
             && value_len <= VALUE_BYTES_MAX;
         ensure(is_valid, broken("has an invalid length"))?;
+
         let (key, rest) = self.take(key_len + type_len + value_len)?.split_at(key_len);
         let (content_type, value) = rest.split_at(type_len);
         let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
         let content_type =
             std::str::from_utf8(content_type).map_err(|_| broken("has a type that is not UTF-8"))?;
-        let content_type = has_type.then(|| Arc::from(content_type));
-        let expires_at = (end > 0).then_some(LogicalTime(end));
+
+        let content_type = if has_type { Some(Arc::from(content_type)) } else { None };
+        let expires_at = if end > 0 { Some(LogicalTime(end)) } else { None };
         Ok((key.into(), Item { value: value.into(), content_type, revision, expires_at }))
     }
 }

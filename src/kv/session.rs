@@ -1,10 +1,11 @@
-//! Deduplicates writes by tracking the newest write of each origin node. This makes it safe to send a write again.
+//! Deduplicates writes by tracking the newest write of each origin node. This makes it safe to send a write
+//! again.
 //!
-//! Each process numbers its clients' writes consecutively from a random start, and sends them to every leader in that
-//! order. The log may still hold a write twice (resent after a leader change) or out of order (the first attempt was
-//! lost, but a later write was not). The state machine executes a write only if it is newer than all earlier writes
-//! from the same node. So no write runs twice. A write that was overtaken never runs, and its origin can tell the
-//! client so with certainty.
+//! Each process numbers its clients' writes consecutively from a random start, and sends them to every leader
+//! in that order. The log may still hold a write twice (resent after a leader change) or out of order (the
+//! first attempt was lost, but a later write was not). The state machine executes a write only if it is newer
+//! than all earlier writes from the same node. So no write runs twice. A write that was overtaken never runs,
+//! and its origin can tell the client so with certainty.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +22,8 @@ pub struct WriteId {
     pub seq: u64,
 }
 
-/// The newest write of each origin, called its session (not related to leases or client connections). There is at most
-/// one for each node that was ever a member.
+/// The newest write of each origin, called its session (not related to leases or client connections). There
+/// is at most one for each node that was ever a member.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Sessions {
     newest: BTreeMap<NodeId, (Incarnation, u64)>,

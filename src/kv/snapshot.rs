@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  0        8         12         16              24      32      40             48        56
-//!  | magic  | version | sessions | applied index | items | bytes | logical time | records |               header
+//!  | magic  | version | sessions | applied index | items | bytes | logical time | records |   header
 //!  | origin | incarnation | seq |                                             one per session, by origin
 //!  | length | tokens |                                                        only in version 4
 //!  | revision | time | fingerprint | key len | outcome len | key | outcome |  one per record, by revision
@@ -10,16 +10,18 @@
 //!  | state hash |                                                             trailer
 //! ```
 //!
-//! - Numbers are little-endian and have 64 bits, with these exceptions: 32 bits for `version`, `sessions`, `outcome
-//!   len` and `value len`; 16 bits for an item's `key len` and `type len`; 8 bits for a record's `key len`.
+//! - Numbers are little-endian and have 64 bits, with these exceptions: 32 bits for `version`, `sessions`,
+//!   `outcome len` and `value len`; 16 bits for an item's `key len` and `type len`; 8 bits for a record's
+//!   `key len`.
 //! - `bytes` is the length of the whole snapshot.
-//! - `tokens` is a MessagePack list of `length` bytes. A state without tokens is written as version 3, which nodes of
-//!   level 1 can read.
+//! - `tokens` is a MessagePack list of `length` bytes. A state without tokens is written as version 3, which
+//!   nodes of level 1 can read.
 //! - A record belongs to a write with an idempotency key. Its outcome is MessagePack.
 //! - `end` is the item's expiry time, or 0 if it never expires.
 //! - An item without a content type has `type len` `0xffff`.
 //!
-//! The bytes depend only on the state, so snapshots that different nodes take at the same entry are identical.
+//! The bytes depend only on the state, so snapshots that different nodes take at the same entry are
+//! identical.
 
 use crate::kv::idempotency::Record;
 use crate::kv::items::Item;
@@ -64,7 +66,8 @@ pub(super) struct Header {
 impl Header {
     /// Encodes the header, the sessions and the tokens.
     pub(super) fn encode(&self, sessions: &Sessions, tokens: &Tokens) -> Vec<u8> {
-        let version = if tokens_length(tokens).is_some() { VERSION } else { VERSION_WITHOUT_TOKENS };
+        let tokens_len = tokens.encoded_len() as u64;
+        let version = if tokens_len > 0 { VERSION } else { VERSION_WITHOUT_TOKENS };
         let numbers = [
             u64::from_le_bytes(MAGIC),
             u64::from(version) | u64::from(self.sessions) << 32,
@@ -74,8 +77,15 @@ impl Header {
             self.logical_time.0,
             self.records,
         ];
-        let numbers = numbers.into_iter().chain(sessions.numbers()).chain(tokens_length(tokens));
-        numbers.flat_map(u64::to_le_bytes).chain(tokens.encode()).collect()
+
+        let mut out = Vec::new();
+        encode_numbers(numbers, &mut out);
+        encode_numbers(sessions.numbers(), &mut out);
+        if tokens_len > 0 {
+            out.extend_from_slice(&tokens_len.to_le_bytes());
+            out.extend_from_slice(&tokens.encode());
+        }
+        out
     }
 
     /// Starts the state hash with the header, the sessions and the tokens.
@@ -83,25 +93,32 @@ impl Header {
         let numbers =
             [self.applied_index.0, self.logical_time.0, self.sessions.into(), self.records, self.items];
         let mut hash = StateHash::new();
-        hash.numbers(numbers.into_iter().chain(sessions.numbers()).chain(tokens_length(tokens)));
-        hash.bytes(&tokens.encode());
+        hash.numbers(numbers);
+        hash.numbers(sessions.numbers());
+
+        let tokens_len = tokens.encoded_len() as u64;
+        if tokens_len > 0 {
+            hash.number(tokens_len);
+            hash.bytes(&tokens.encode());
+        }
         hash
     }
 }
 
-/// The field `length`. `None` if there are no tokens.
-fn tokens_length(tokens: &Tokens) -> Option<u64> {
-    Some(tokens.encoded_len() as u64).filter(|length| *length > 0)
-}
-
 /// The size of the header, the sessions, the tokens and the trailer, in bytes.
 pub(super) fn frame_bytes(sessions: &Sessions, tokens: &Tokens) -> u64 {
-    let tokens = tokens_length(tokens).map_or(0, |length| TOKENS_HEADER_BYTES as u64 + length);
-    (HEADER_BYTES + SESSION_BYTES * sessions.count() + TRAILER_BYTES) as u64 + tokens
+    let mut bytes = HEADER_BYTES + SESSION_BYTES * sessions.count() + TRAILER_BYTES;
+    let tokens_len = tokens.encoded_len();
+    if tokens_len > 0 {
+        bytes += TOKENS_HEADER_BYTES + tokens_len;
+    }
+    bytes as u64
 }
 
-fn encode_numbers(numbers: [u64; 3], out: &mut Vec<u8>) {
-    numbers.iter().for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
+fn encode_numbers(numbers: impl IntoIterator<Item = u64>, out: &mut Vec<u8>) {
+    for number in numbers {
+        out.extend_from_slice(&number.to_le_bytes());
+    }
 }
 
 pub(super) fn encode_record(record: &Record, out: &mut Vec<u8>) {
@@ -135,11 +152,15 @@ fn item_texts<'a>(key: &'a str, item: &'a Item) -> [&'a [u8]; 3] {
 
 pub(super) fn encode_item(key: &str, item: &Item, out: &mut Vec<u8>) {
     encode_numbers(item_numbers(key, item), out);
-    item_texts(key, item).iter().for_each(|text| out.extend_from_slice(text));
+    for text in item_texts(key, item) {
+        out.extend_from_slice(text);
+    }
 }
 
 /// Adds an item to the hash. Items must be added in key order.
 pub(super) fn hash_item(hash: &mut StateHash, key: &str, item: &Item) {
     hash.numbers(item_numbers(key, item));
-    item_texts(key, item).iter().for_each(|text| hash.bytes(text));
+    for text in item_texts(key, item) {
+        hash.bytes(text);
+    }
 }

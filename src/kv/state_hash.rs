@@ -1,5 +1,5 @@
-//! An incremental hash over a sequence of numbers and byte strings. It detects accidental differences, but does not
-//! resist an attacker.
+//! An incremental hash over a sequence of numbers and byte strings. It detects accidental differences, but
+//! does not resist an attacker.
 
 /// An odd number with well-distributed bits: the fractional part of the golden ratio in 64 bits.
 const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -8,8 +8,8 @@ const SECOND_FACTOR: u64 = 0xd6e8_feb8_6659_fd93;
 
 /// The hash of a sequence.
 ///
-/// Each step is a bijection in both the previous hash and the input number. So two sequences that differ in exactly one
-/// number never have the same hash.
+/// Each step is a bijection in both the previous hash and the input number. So two sequences that differ in
+/// exactly one number never have the same hash.
 #[derive(Clone, Debug)]
 pub(super) struct StateHash(u64);
 
@@ -20,18 +20,20 @@ impl StateHash {
 
     pub(super) fn number(&mut self, number: u64) {
         let mut hash = (self.0 ^ number).wrapping_mul(FACTOR);
-        // Multiplication propagates differences only to higher bits, so the next number could cancel a difference in
-        // the top bit. The shift spreads it to lower bits.
+        // Multiplication propagates differences only to higher bits, so the next number could cancel a
+        // difference in the top bit. The shift spreads it to lower bits.
         hash ^= hash >> 32;
         self.0 = hash.wrapping_mul(SECOND_FACTOR);
     }
 
     pub(super) fn numbers(&mut self, numbers: impl IntoIterator<Item = u64>) {
-        numbers.into_iter().for_each(|number| self.number(number));
+        for number in numbers {
+            self.number(number);
+        }
     }
 
-    /// Adds bytes, eight at a time. The length is not included: callers must add it as a number to separate consecutive
-    /// strings.
+    /// Adds bytes, eight at a time. The length is not included: callers must add it as a number to separate
+    /// consecutive strings.
     pub(super) fn bytes(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks::<8>();
         for word in words {
@@ -80,6 +82,7 @@ mod tests {
             other[bit / 8] ^= 1 << (bit % 8);
             hashes.push(of(&[&other]));
         }
+
         let count = hashes.len();
         hashes.sort_unstable();
         hashes.dedup();

@@ -21,12 +21,14 @@ use crate::limits::{PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
-/// Most bytes in one page of a listing: keys, values if requested, and [`LISTED_OVERHEAD_BYTES`](crate::limits::LISTED_OVERHEAD_BYTES) for each key. A page
-/// should take about as long as a disk sync. It always has at least one key, and 1,000 keys of 100 bytes fit.
+/// Most bytes in one page of a listing: keys, values if requested, and
+/// [`LISTED_OVERHEAD_BYTES`](crate::limits::LISTED_OVERHEAD_BYTES) for each key. A page should take about as
+/// long as a disk sync. It always has at least one key, and 1,000 keys of 100 bytes fit.
 pub const PAGE_BYTES_MAX: usize = 160 << 10;
 
-/// The state machine. Its state is determined only by the log up to [`Store::applied_index`]. The snapshot, backup and
-/// count in progress (`views`) and the changes of the last entry are not part of that state, and equality ignores them.
+/// The state machine. Its state is determined only by the log up to [`Store::applied_index`]. The snapshot,
+/// backup and count in progress (`views`) and the changes of the last entry are not part of that state, and
+/// equality ignores them.
 ///
 /// An entry may be applied in several steps. Between the steps, the keys are in an intermediate state: see
 /// [`Store::is_settled`].
@@ -57,8 +59,8 @@ impl PartialEq for Store {
 }
 
 impl Store {
-    /// Applies the command of the entry at `index`. Conditions are evaluated against the state after all earlier
-    /// entries, which is the same on every node.
+    /// Applies the command of the entry at `index`. Conditions are evaluated against the state after all
+    /// earlier entries, which is the same on every node.
     ///
     /// # Panics
     /// When `index` does not directly follow the applied index.
@@ -66,13 +68,14 @@ impl Store {
         self.apply_some(index, payload, usize::MAX).expect("without a limit, an entry is applied in one step")
     }
 
-    /// Like [`Store::apply`], but a prefix deletion deletes at most `removals_max` keys. Returns `None` if it is not
-    /// finished; repeat the call to continue.
+    /// Like [`Store::apply`], but a prefix deletion deletes at most `removals_max` keys. Returns `None` if it
+    /// is not finished; repeat the call to continue.
     ///
     /// # Panics
     /// When `index` does not directly follow the applied index.
     pub fn apply_some(&mut self, index: Index, payload: Payload, removals_max: usize) -> Option<Applied> {
         assert_eq!(index, self.applied_index.next(), "entries are applied in order, each once");
+
         let Payload { id, time, write } = payload;
         let is_new = !self.is_settled() || self.begin(id, time);
         let outcome = if is_new { self.execute(index, write, removals_max)? } else { Applied::Skipped };
@@ -91,8 +94,8 @@ impl Store {
         self.changes.clear();
         self.logical_time = self.logical_time.max(time);
         self.idempotency.evict(self.logical_time);
-        // The leader's own commands have no sequence number. Repeating one is harmless, because its effect depends only
-        // on the time.
+        // The leader's own commands have no sequence number. Repeating one is harmless, because its effect
+        // depends only on the time.
         id.seq == 0 || self.sessions.advance(id)
     }
 
@@ -107,8 +110,8 @@ impl Store {
         self.changes.bytes
     }
 
-    /// Takes the changes of the last entry, in key order. They are available once, until the next entry is applied.
-    /// Returns `None` if they were discarded because of their size.
+    /// Takes the changes of the last entry, in key order. They are available once, until the next entry is
+    /// applied. Returns `None` if they were discarded because of their size.
     pub fn take_changes(&mut self) -> Option<Drain<'_, Change>> {
         self.changes.take()
     }
@@ -142,22 +145,23 @@ impl Store {
         self.items.iter_from(range.first()).take_while(|(key, _)| range.contains(key))
     }
 
-    /// One page of a range: at most `limit` keys and `PAGE_BYTES_MAX` bytes, including metadata and any values. The
-    /// page has at least one key unless the range is empty.
+    /// One page of a range: at most `limit` keys and `PAGE_BYTES_MAX` bytes, including metadata and any
+    /// values. The page has at least one key unless the range is empty.
     #[must_use]
     pub fn page(&self, range: &KeyRange, limit: usize, with_values: bool) -> Page {
         Page::of(self.range(range), limit, PAGE_BYTES_MAX, with_values)
     }
 
-    /// A whole range with its values, unless it has more than `PAGE_KEYS_MAX` keys or `WHOLE_RANGE_BYTES_MAX` bytes.
+    /// A whole range with its values, unless it has more than `PAGE_KEYS_MAX` keys or `WHOLE_RANGE_BYTES_MAX`
+    /// bytes.
     #[must_use]
     pub fn whole(&self, range: &KeyRange) -> Page {
         Page::of(self.range(range), PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX, true)
     }
 
-    /// Continues to count the keys of a range, or restarts if `request` differs from the last call. Counts at most
-    /// `left` keys and subtracts them from `left`. Returns the count for the current state, or `None` if it is not
-    /// finished.
+    /// Continues to count the keys of a range, or restarts if `request` differs from the last call. Counts at
+    /// most `left` keys and subtracts them from `left`. Returns the count for the current state, or `None` if
+    /// it is not finished.
     pub fn advance_count(&mut self, request: u64, range: &KeyRange, left: &mut usize) -> Option<u64> {
         let count = match &mut self.views.count {
             Some(count) if count.request == request => count,
@@ -180,7 +184,8 @@ impl Store {
         self.skip_to(index);
     }
 
-    /// Advances the applied index to `index` without applying any entries. `keva recover` uses this to skip revisions.
+    /// Advances the applied index to `index` without applying any entries. `keva recover` uses this to skip
+    /// revisions.
     ///
     /// # Panics
     /// When `index` is not above the applied index, or an entry is partly applied.
@@ -217,7 +222,8 @@ impl Store {
         self.items.bytes() - ITEM_HEADER_BYTES as u64 * self.key_count()
     }
 
-    /// The approximate memory of all keys and values, in bytes. It is computed, and so is the same on all nodes.
+    /// The approximate memory of all keys and values, in bytes. It is computed, and so is the same on all
+    /// nodes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.items.memory_bytes()
@@ -235,13 +241,17 @@ impl Store {
         &self.tokens
     }
 
-    /// A hash of the whole state. It is equal on nodes that have applied the same entries. It reads every item, so it
-    /// is meant for tests and simulators.
+    /// A hash of the whole state. It is equal on nodes that have applied the same entries. It reads every
+    /// item, so it is meant for tests and simulators.
     #[must_use]
     pub fn state_hash(&self) -> u64 {
         let mut hash = self.header().hash(&self.sessions, &self.tokens);
-        self.idempotency.records.iter().for_each(|record| hash_record(&mut hash, record));
-        self.items.iter_from(Bound::Unbounded).for_each(|(key, item)| hash_item(&mut hash, key, item));
+        for record in &self.idempotency.records {
+            hash_record(&mut hash, record);
+        }
+        for (key, item) in self.items.iter_from(Bound::Unbounded) {
+            hash_item(&mut hash, key, item);
+        }
         hash.get()
     }
 
@@ -262,22 +272,23 @@ impl Store {
         }
     }
 
-    /// Starts a snapshot of the current state, and returns its size in bytes. Later entries do not affect it. Starting
-    /// is cheap; each item that changes before it is written costs a copy of its key.
+    /// Starts a snapshot of the current state, and returns its size in bytes. Later entries do not affect it.
+    /// Starting is cheap; each item that changes before it is written costs a copy of its key.
     ///
     /// # Panics
     /// When a snapshot is already in progress, or an entry is partly applied.
     pub fn begin_snapshot(&mut self) -> u64 {
         assert!(self.is_settled(), "a snapshot needs a settled state");
         assert!(self.views.capture.is_none(), "one snapshot at a time");
+
         let header = self.header();
-        self.views.capture =
-            Some(Capture::new(&header, &self.sessions, &self.tokens, self.idempotency.records.clone()));
+        let records = self.idempotency.records.clone();
+        self.views.capture = Some(Capture::new(&header, &self.sessions, &self.tokens, records));
         header.bytes
     }
 
-    /// Appends about `budget` bytes of the snapshot to `out`, and at most one item or record more. Returns whether the
-    /// snapshot is complete.
+    /// Appends about `budget` bytes of the snapshot to `out`, and at most one item or record more. Returns
+    /// whether the snapshot is complete.
     ///
     /// # Panics
     /// When no snapshot is in progress.
@@ -311,13 +322,14 @@ impl Store {
         self.views.backup = Some(FrozenView::new(self.applied_index));
     }
 
-    /// Passes the next keys of the backup to `visit`, in order, until `budget` bytes are used. `visit` returns the cost
-    /// of each key. Returns whether the backup is complete.
+    /// Passes the next keys of the backup to `visit`, in order, until `budget` bytes are used. `visit`
+    /// returns the cost of each key. Returns whether the backup is complete.
     ///
-    /// Returns `None` if the backup was cancelled, because too much has changed since it started or a snapshot from the
-    /// leader has replaced the state.
+    /// Returns `None` if the backup was cancelled, because too much has changed since it started or a
+    /// snapshot from the leader has replaced the state.
     pub fn advance_backup(&mut self, budget: usize, visit: impl FnMut(&str, &Item) -> usize) -> Option<bool> {
-        Some(self.views.backup.as_mut()?.scan(&self.items, budget, visit))
+        let backup = self.views.backup.as_mut()?;
+        Some(backup.scan(&self.items, budget, visit))
     }
 
     /// Ends the backup in progress, if there is one.
@@ -336,10 +348,13 @@ impl Store {
 
     /// Frees at most `keys_max` keys of replaced states and ended backups.
     pub fn free_discarded(&mut self, keys_max: usize) {
-        self.views.discarded.pop_if(|saved| {
-            (0..keys_max).for_each(|_| drop(saved.pop_first()));
-            saved.is_empty()
-        });
+        let Some(items) = self.views.discarded.last_mut() else { return };
+        for _ in 0..keys_max {
+            items.pop_first();
+        }
+        if items.is_empty() {
+            self.views.discarded.pop();
+        }
     }
 
     /// The number of keys that [`Store::free_discarded`] has yet to free.

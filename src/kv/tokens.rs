@@ -46,11 +46,12 @@ pub enum TokenChange {
     },
 }
 
-/// A token with the index of the entry that added its name, which tells it from an earlier token that had this name and
-/// was removed.
+/// A token with the index of the entry that added its name, which tells it from an earlier token that had
+/// this name and was removed.
 pub type AddedToken = (Index, StoredToken);
 
-/// All stored tokens. A clone is cheap, and later changes do not affect it. Clones share the tokens that did not change.
+/// All stored tokens. A clone is cheap, and later changes do not affect it. Clones share the tokens that did
+/// not change.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Tokens(Arc<Table>);
 
@@ -63,9 +64,11 @@ struct Table {
 
 impl Table {
     fn insert(&mut self, added: AddedToken) {
-        self.remove(&added.1.name);
+        let (_, token) = &added;
+        let name = token.name.clone();
+        self.remove(&name);
         self.bytes += pack(&added).len();
-        self.by_name.insert(added.1.name.clone(), Arc::new(added));
+        self.by_name.insert(name, Arc::new(added));
     }
 
     fn remove(&mut self, name: &str) {
@@ -107,7 +110,8 @@ impl Tokens {
     /// The token with this name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&StoredToken> {
-        self.0.by_name.get(name).map(|added| &added.1)
+        let (_, token) = self.0.by_name.get(name)?.as_ref();
+        Some(token)
     }
 
     /// The tokens that `other` lacks, or has in another form.
@@ -129,16 +133,19 @@ impl Tokens {
     /// # Errors
     /// With the reason why it cannot.
     pub fn check(&self, change: &TokenChange) -> Result<(), Refusal> {
-        let (token, replace) = match change {
-            TokenChange::Put { token, replace } => (token, *replace),
-            TokenChange::Remove { name } => {
-                return self.get(name).map(drop).ok_or_else(|| Refusal::NoSuchToken { name: name.clone() });
-            }
-        };
+        match change {
+            TokenChange::Put { token, replace } => self.check_put(token, *replace),
+            TokenChange::Remove { name } if self.get(name).is_some() => Ok(()),
+            TokenChange::Remove { name } => Err(Refusal::NoSuchToken { name: name.clone() }),
+        }
+    }
+
+    fn check_put(&self, token: &StoredToken, replace: bool) -> Result<(), Refusal> {
         let mut others = self.iter().map(|(_, other)| other).filter(|other| other.name != token.name);
         if let Some(other) = others.find(|other| other.sha256 == token.sha256) {
             return Err(Refusal::TokenHashInUse { name: other.name.clone() });
         }
+
         match self.get(&token.name) {
             Some(old) if old.sha256 != token.sha256 && !replace => {
                 Err(Refusal::TokenNameInUse { name: token.name.clone() })
@@ -151,12 +158,14 @@ impl Tokens {
     }
 
     fn count_without_root(&self) -> usize {
-        self.0.by_name.len() - usize::from(self.get(ROOT).is_some())
+        let count = self.0.by_name.len();
+        if self.get(ROOT).is_some() { count - 1 } else { count }
     }
 
     /// Applies the change of the entry at `index`.
     pub(super) fn apply(&mut self, index: Index, change: TokenChange) -> Result<(), Refusal> {
         self.check(&change)?;
+
         let table = Arc::make_mut(&mut self.0);
         match change {
             TokenChange::Put { token, .. } => {
@@ -178,7 +187,8 @@ impl Tokens {
 
     /// The length of [`Tokens::encode`].
     pub(super) fn encoded_len(&self) -> usize {
-        // MessagePack has the length of a short list in its first byte, and otherwise in the two bytes after it.
+        // MessagePack has the length of a short list in its first byte, and otherwise in the two bytes after
+        // it.
         match self.0.by_name.len() {
             0 => 0,
             1..16 => 1 + self.0.bytes,
@@ -186,20 +196,22 @@ impl Tokens {
         }
     }
 
-    /// Decodes the tokens of a snapshot up to `applied`. `None` unless applying entries can result in these bytes.
+    /// Decodes the tokens of a snapshot up to `applied`. `None` unless applying entries can result in these
+    /// bytes.
     pub(super) fn decode(bytes: &[u8], applied: Index) -> Option<Tokens> {
         let list: Vec<AddedToken> = unpack(bytes).ok()??;
         let mut hashes = BTreeSet::new();
-        let is_valid = list.iter().all(|(added, token)| {
-            (Index(1)..=applied).contains(added) && token.is_valid() && hashes.insert(token.sha256)
-        });
         let mut table = Table::default();
-        for added in list {
-            table.insert(added);
+        for (added, token) in list {
+            let is_new_hash = hashes.insert(token.sha256);
+            if !is_new_hash || !token.is_valid() || !(Index(1)..=applied).contains(&added) {
+                return None;
+            }
+            table.insert((added, token));
         }
 
         let tokens = Tokens(Arc::new(table));
-        if !is_valid || tokens.count_without_root() > TOKENS_MAX || tokens.encode() != bytes {
+        if tokens.count_without_root() > TOKENS_MAX || tokens.encode() != bytes {
             return None;
         }
         Some(tokens)

@@ -1,5 +1,5 @@
-//! Executes transactions. The operations write to an overlay, which is applied to the state only if all of them
-//! succeed.
+//! Executes transactions. The operations write to an overlay, which is applied to the state only if all of
+//! them succeed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use crate::limits::{
     IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX,
 };
 
-/// An upper bound on the encoded size of a result without its key and value, and of an outcome without its results.
+/// An upper bound on the encoded size of a result without its key and value, and of an outcome without its
+/// results.
 const RESULT_OVERHEAD_BYTES: usize = 40;
 
 // Only values that were read can make an outcome too long to store. Keys alone never do.
@@ -40,8 +41,14 @@ pub(super) struct Overlay<'a> {
 
 impl<'a> Overlay<'a> {
     pub(super) fn new(items: &'a Items, writer: Writer, is_stored: bool) -> Overlay<'a> {
-        let (read_bytes, result_bytes) = (0, RESULT_OVERHEAD_BYTES);
-        Overlay { items, writer, writes: Writes::new(), is_stored, read_bytes, result_bytes }
+        Overlay {
+            items,
+            writer,
+            writes: Writes::new(),
+            is_stored,
+            read_bytes: 0,
+            result_bytes: RESULT_OVERHEAD_BYTES,
+        }
     }
 
     /// Executes the transaction. Returns its outcome and the writes to apply.
@@ -52,13 +59,17 @@ impl<'a> Overlay<'a> {
             (None, _) => transaction.then,
             (Some(_), Some(otherwise)) => otherwise,
             (Some(position), None) => {
-                let current = self.items.get(&transaction.conditions[position].0).map(|item| item.revision);
+                let (key, _) = &transaction.conditions[position];
+                let current = self.items.get(key).map(|item| item.revision);
                 let position = u32::try_from(position).expect("the number of conditions is limited");
                 return Ok((Applied::RequirementFailed { position, current }, self.writes));
             }
         };
-        let results = operations.into_iter().map(|operation| self.step(operation));
-        let results = results.collect::<Result<_, _>>()?;
+
+        let mut results = Vec::with_capacity(operations.len());
+        for operation in operations {
+            results.push(self.step(operation)?);
+        }
         let result = TransactionResult { succeeded: failed.is_none(), results };
         Ok((Applied::Transaction(result), self.writes))
     }
@@ -69,15 +80,18 @@ impl<'a> Overlay<'a> {
             Some(write) => write.as_ref(),
             None => self.items.get(operation.key()),
         };
-        let read = current.filter(|_| matches!(operation, Operation::Get { .. }));
-        let read_bytes = read.map_or(0, |item| item.value.len());
+
+        let read_bytes = match (&operation, current) {
+            (Operation::Get { .. }, Some(item)) => item.value.len(),
+            _ => 0,
+        };
         self.read_bytes += read_bytes;
         self.result_bytes += RESULT_OVERHEAD_BYTES + operation.key().len() + read_bytes;
-        if self.read_bytes > TRANSACTION_READ_BYTES_MAX
-            || self.is_stored && self.result_bytes > IDEMPOTENT_OUTCOME_BYTES_MAX
-        {
+        let is_too_long_to_store = self.is_stored && self.result_bytes > IDEMPOTENT_OUTCOME_BYTES_MAX;
+        if self.read_bytes > TRANSACTION_READ_BYTES_MAX || is_too_long_to_store {
             return Err(Refusal::ResultTooLong);
         }
+
         Ok(match operation {
             Operation::Put { key, value, content_type, ttl_ms } => {
                 let item = self.writer.item(value, content_type.map(Arc::from), ttl_ms);
@@ -95,7 +109,7 @@ impl<'a> Overlay<'a> {
                 OperationResult::Deleted { key, existed }
             }
             Operation::Get { key } => {
-                let found = read.map(|item| (item.revision, Arc::clone(&item.value)));
+                let found = current.map(|item| (item.revision, Arc::clone(&item.value)));
                 OperationResult::Got { key, found }
             }
         })

@@ -7,8 +7,8 @@ use crate::kv::count::Count;
 use crate::kv::frozen_view::FrozenView;
 use crate::kv::items::Item;
 
-/// Most bytes of keys and values that are kept for a backup because they changed before its client received them. Above
-/// this, the backup is aborted: the client is too slow for the write rate.
+/// Most bytes of keys and values that are kept for a backup because they changed before its client received
+/// them. Above this, the backup is aborted: the client is too slow for the write rate.
 pub const BACKUP_ASIDE_BYTES_MAX: u64 = 64 << 20;
 
 /// The incremental readers in progress, at most one of each kind.
@@ -17,17 +17,19 @@ pub(super) struct Views {
     pub(super) capture: Option<Capture>,
     pub(super) backup: Option<FrozenView>,
     pub(super) count: Option<Count>,
-    /// The items of ended backups and replaced states. They are freed in steps, because freeing millions of keys at
-    /// once would take too long.
+    /// The items of ended backups and replaced states. They are freed in steps, because freeing millions of
+    /// keys at once would take too long.
     pub(super) discarded: Vec<BTreeMap<Box<str>, Item>>,
 }
 
 impl Views {
-    /// Tells the readers that an entry wrote or deleted `key`. `old` is the previous item, which they may still need.
+    /// Tells the readers that an entry wrote or deleted `key`. `old` is the previous item, which they may
+    /// still need.
     pub(super) fn on_change(&mut self, key: &str, old: Option<&Item>, exists: bool) {
         if let Some(count) = &mut self.count {
             count.on_change(key, old.is_some(), exists);
         }
+
         let Some(old) = old else { return };
         if let Some(capture) = &mut self.capture {
             capture.view.save_old(key, old);
@@ -43,6 +45,8 @@ impl Views {
 
     /// Ends the backup, and queues its saved items to be freed.
     pub(super) fn end_backup(&mut self) {
-        self.discarded.extend(self.backup.take().map(|backup| backup.saved));
+        if let Some(backup) = self.backup.take() {
+            self.discarded.push(backup.saved);
+        }
     }
 }

@@ -21,8 +21,8 @@ impl Writer {
         Item { value: value.into(), content_type, revision: self.revision, expires_at }
     }
 
-    /// Adds `by` to the key's number, and returns the sum and the new item. A missing key counts as 0. Whitespace
-    /// around the number is ignored, because `echo 5` in a shell ends with a newline.
+    /// Adds `by` to the key's number, and returns the sum and the new item. A missing key counts as 0.
+    /// Whitespace around the number is ignored, because `echo 5` in a shell ends with a newline.
     pub(super) fn add(
         self,
         key: &str,
@@ -33,13 +33,18 @@ impl Writer {
         let number = match current {
             None => 0,
             Some(item) => {
-                let text = std::str::from_utf8(item.value.trim_ascii()).ok();
-                let number = text.and_then(|text| text.parse::<i64>().ok());
-                number.ok_or_else(|| Refusal::NotANumber { key: key.to_owned() })?
+                parse_number(&item.value).ok_or_else(|| Refusal::NotANumber { key: key.to_owned() })?
             }
         };
         let sum = number.checked_add(by).ok_or_else(|| Refusal::Overflow { key: key.to_owned() })?;
+
         let content_type = current.and_then(|item| item.content_type.clone());
-        Ok((sum, self.item(sum.to_string().into_bytes(), content_type, ttl_ms)))
+        let item = self.item(sum.to_string().into_bytes(), content_type, ttl_ms);
+        Ok((sum, item))
     }
+}
+
+fn parse_number(value: &[u8]) -> Option<i64> {
+    let text = std::str::from_utf8(value.trim_ascii()).ok()?;
+    text.parse().ok()
 }
