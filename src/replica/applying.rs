@@ -1,37 +1,56 @@
-//! Applies committed entries and installed snapshots to the state machine, and answers the writes that wait for them.
+//! Applies committed entries and installed snapshots to the state machine, and answers the writes that wait
+//! for them.
 
 use crate::kv::command::Command;
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
 use crate::kv::store::Store;
 use crate::limits::APPLY_BYTES_PER_TURN_MAX;
-use crate::raft::entry::EntryKind;
+use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::storage::{NodeStorage, SnapshotMeta, StorageError};
 use crate::replica::io::Outcome;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
-/// Each entry counts as at least this many bytes of that budget. Applying a small entry takes about as long as copying
-/// them.
+/// Each entry counts as at least this many bytes of [`APPLY_BYTES_PER_TURN_MAX`]. Applying a small entry
+/// takes about as long as copying them.
 pub const APPLY_BYTES_PER_ENTRY_MIN: usize = 4 << 10;
 
+/// The payload of a committed command. An error stops the node.
+fn decode_committed(entry: Entry<'_>) -> Result<Payload, StorageError> {
+    Payload::decode(entry.payload()).map_err(|error| {
+        StorageError::Refused(format!(
+            "entry {} is committed, but this version of Keva cannot apply it: {error}. Skipping it would \
+             make this node's data differ from that of the other nodes. Upgrade this node to the version \
+             that the other nodes run, and start it again on the same working directory",
+            entry.id()
+        ))
+    })
+}
+
 impl<S: NodeStorage> Replica<S> {
-    /// Applies committed entries in order until the turn's budget is used up. The others follow in later turns.
+    /// Applies committed entries in order until the turn's budget is used up. The others follow in later
+    /// turns.
     pub(super) fn apply_committed(&mut self, now: Millis) -> Result<(), StorageError> {
         let mut bytes = 0;
         while self.restoring.is_none()
             && self.store.applied_index() < self.raft.commit_index()
             && bytes < APPLY_BYTES_PER_TURN_MAX
         {
-            let Some(applied) = self.apply_next(now)? else { break };
-            bytes += applied.max(APPLY_BYTES_PER_ENTRY_MIN);
+            let Some(work) = self.apply_next(now)? else { break };
+            bytes += work.max(APPLY_BYTES_PER_ENTRY_MIN);
         }
+
         let applied = self.store.applied_index();
-        while self.leadership.idempotency_keys.pop_front_if(|(index, _)| *index <= applied).is_some() {}
+        let proposed_keys = &mut self.leadership.idempotency_keys;
+        while proposed_keys.front().is_some_and(|(index, _)| *index <= applied) {
+            proposed_keys.pop_front();
+        }
         Ok(())
     }
 
-    /// Applies one entry, and returns the bytes written and read for it. `None`: the entry needs another turn.
+    /// Applies one entry, and returns the bytes written and read for it. `None`: the entry needs another
+    /// turn.
     fn apply_next(&mut self, now: Millis) -> Result<Option<usize>, StorageError> {
         let index = self.store.applied_index().next();
         let entry = self.raft.storage().entry(index)?;
@@ -41,19 +60,14 @@ impl<S: NodeStorage> Replica<S> {
             self.snapshots.on_applied(bytes);
             return Ok(Some(bytes));
         }
-        let payload = Payload::decode(entry.payload()).map_err(|error| {
-            StorageError::Refused(format!(
-                "entry {} is committed, but this version of Keva cannot apply it: {error}. Skipping it would make this \
-                 node's data differ from that of the other nodes. Upgrade this node to the version that the other nodes \
-                 run, and start it again on the same working directory",
-                entry.id()
-            ))
-        })?;
+
+        let payload = decode_committed(entry)?;
         let id = payload.id;
         let is_token_change = matches!(payload.write.command, Command::Token(_));
         let Some(applied) = self.store.apply_some(index, payload, self.keys_per_turn) else {
             return Ok(None);
         };
+
         self.snapshots.on_applied(bytes);
         let work = bytes.max(self.store.changes_bytes()) + applied.read_bytes();
         let (revision, outcome) = match applied {
@@ -61,6 +75,7 @@ impl<S: NodeStorage> Replica<S> {
             Applied::Repeated { revision, first } => (revision, Some(Outcome::Applied(*first))),
             applied => (index, Some(Outcome::Applied(applied))),
         };
+
         self.clock.on_applied(entry.term(), self.store.logical_time(), now);
         match self.store.take_changes() {
             Some(changes) => self.history.push(changes),
@@ -69,15 +84,17 @@ impl<S: NodeStorage> Replica<S> {
         if let Some(seq) = self.writes.own_seq(id) {
             self.writes.on_applied(seq, entry.payload(), outcome, revision, &mut self.replies);
         }
-        // After a restart without a majority, this node serves stale reads and its status by the tokens that it has applied.
+
+        // After a restart without a majority, this node serves stale reads and its status by the tokens that
+        // it has applied.
         if is_token_change {
             self.raft.keep_committed(index)?;
         }
         Ok(Some(work))
     }
 
-    /// Continues to load an installed snapshot of the leader. Until it is loaded, the old state stays in use and no
-    /// entry is applied.
+    /// Continues to load an installed snapshot of the leader. Until it is loaded, the old state stays in use
+    /// and no entry is applied.
     pub(super) fn advance_restore(&mut self, now: Millis) -> Result<(), StorageError> {
         let Some(restoring) = &mut self.restoring else { return Ok(()) };
         let is_read = restoring.advance(self.raft.storage(), &self.store, self.keys_per_turn)?;
@@ -90,16 +107,19 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// Switches to the loaded state. Waiting reads stay valid, because a later state satisfies them too. A snapshot
-    /// that this node was writing is dropped.
+    /// Switches to the loaded state. Waiting reads stay valid, because a later state satisfies them too. A
+    /// snapshot that this node was writing is dropped.
     fn on_restored(&mut self, now: Millis, snapshot: SnapshotMeta, store: Store) {
-        let (before, after) = (self.store.applied_index(), store.applied_index());
+        let before = self.store.applied_index();
+        let after = store.applied_index();
         assert!(before < after, "an installed snapshot must move the state forward: {before} to {after}");
+
         self.store.replace(store);
         self.clock.on_installed(snapshot.last.term, self.store.logical_time(), now);
         self.history.clear(after);
         self.snapshots.on_restored();
         log::info!("loaded the leader's snapshot up to entry {}", snapshot.last);
+
         if let Some(newest) = self.store.sessions().newest(self.raft.id()) {
             self.writes.on_restored(newest, after, &mut self.replies);
         }

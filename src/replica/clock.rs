@@ -1,39 +1,43 @@
 //! A node's logical clock: the cluster-wide time by which keys expire.
 //!
-//! Leaders produce logical time. A leader writes it into every entry that it proposes, and sends it in its heartbeats.
-//! A key written at time `t` with the TTL `d` is removed by a later entry whose time is at least `t + d`. So no key
-//! expires early if logical time never advances faster than real time between an entry and any later one. A node's
-//! clock is a point on the timeline of some leader, and advances from there with the node's local clock.
+//! Leaders produce logical time. A leader writes it into every entry that it proposes, and sends it in its
+//! heartbeats. A key written at time `t` with the TTL `d` is removed by a later entry whose time is at least
+//! `t + d`. So no key expires early if logical time never advances faster than real time between an entry and
+//! any later one. A node's clock is a point on the timeline of some leader, and advances from there with the
+//! node's local clock.
 //!
 //! # Why no key expires early
 //!
-//! Call the amount by which a clock is ahead of real time its *offset*. It changes only when the clock is set. The
-//! offset of a term is that of its leader when it starts leading. If the offsets of the terms in the log never rise,
-//! the times of two entries differ by at most the real time between them.
+//! Call the amount by which a clock is ahead of real time its *offset*. It changes only when the clock is
+//! set. The offset of a term is that of its leader when it starts leading. If the offsets of the terms in the
+//! log never rise, the times of two entries differ by at most the real time between them.
 //!
-//! - A clock belongs to a term, and its offset is never above that term's: it was set by a heartbeat or an entry of
-//!   that term's leader, and both take real time to arrive.
-//! - Local clocks drift, so heartbeats can also set the clock back. The gain of a fast clock therefore does not add up
-//!   over a long term. No clock runs twice as fast as another, so a heartbeat is ignored if it would set the clock
-//!   back by more than half of the time since it was last set. It was delayed, for example while all hosts were suspended.
-//! - A later term *replaces* an earlier one, even if that sets the clock back. The new leader may have known less, so
-//!   its timeline may lag. A node that kept the old timeline would be ahead of it and, as the next leader, would expire
-//!   keys early.
-//! - A leader starts leading when it has applied the first entry of its term. By then it has applied every entry of
-//!   earlier leaders that will ever be committed, so its clock belongs to the newest of their terms or a later one.
-//!   Until then its heartbeats carry no time, and it proposes nothing.
-//! - The first entry of a term has no time and does not set the clock. The time in a snapshot belongs to no known term,
-//!   because the leader of its last entry may not have started leading yet. So a snapshot sets the clock as a restart
-//!   does: to a time that has certainly passed, whichever term follows.
-//! - A time received from another node counts from this node's next reading of its local clock, not from the last one:
-//!   the process may have been paused in between. One millisecond is subtracted, because both clocks round down.
+//! - A clock belongs to a term, and its offset is never above that term's: it was set by a heartbeat or an
+//!   entry of that term's leader, and both take real time to arrive.
+//! - Local clocks drift, so heartbeats can also set the clock back. The gain of a fast clock therefore does
+//!   not add up over a long term. No clock runs twice as fast as another, so a heartbeat is ignored if it
+//!   would set the clock back by more than half of the time since it was last set. It was delayed, for
+//!   example while all hosts were suspended.
+//! - A later term *replaces* an earlier one, even if that sets the clock back. The new leader may have known
+//!   less, so its timeline may lag. A node that kept the old timeline would be ahead of it and, as the next
+//!   leader, would expire keys early.
+//! - A leader starts leading when it has applied the first entry of its term. By then it has applied every
+//!   entry of earlier leaders that will ever be committed, so its clock belongs to the newest of their terms
+//!   or a later one. Until then its heartbeats carry no time, and it proposes nothing.
+//! - The first entry of a term has no time and does not set the clock. The time in a snapshot belongs to no
+//!   known term, because the leader of its last entry may not have started leading yet. So a snapshot sets
+//!   the clock as a restart does: to a time that has certainly passed, whichever term follows.
+//! - A time received from another node counts from this node's next reading of its local clock, not from the
+//!   last one: the process may have been paused in between. One millisecond is subtracted, because both
+//!   clocks round down.
 //!
 //! # How late a key can expire
 //!
-//! Every clock lags the leader's by the delay of a message, and keeps running when the leader is gone. So a change of
-//! leader delays expiry by the time that the last message spent in transit, or waiting for a paused process. A
-//! restarted node knows only the time in its log and in the leader's next heartbeat. When all nodes stop, logical time
-//! stops, and the time since the newest entry is lost. See [`TIME_CHECKPOINT_MS`](crate::limits::TIME_CHECKPOINT_MS).
+//! Every clock lags the leader's by the delay of a message, and keeps running when the leader is gone. So a
+//! change of leader delays expiry by the time that the last message spent in transit, or waiting for a paused
+//! process. A restarted node knows only the time in its log and in the leader's next heartbeat. When all
+//! nodes stop, logical time stops, and the time since the newest entry is lost. See
+//! [`TIME_CHECKPOINT_MS`](crate::limits::TIME_CHECKPOINT_MS).
 
 use crate::raft::types::Term;
 use crate::util::time::{LogicalTime, Millis};
@@ -71,7 +75,7 @@ impl Clock {
 
     /// The current time of the leader of `term`, if that leader has sent its time.
     pub(crate) fn read_if_heard(&self, term: Term, now: Millis) -> Option<LogicalTime> {
-        (self.heard_in == term).then(|| self.read(now))
+        if self.heard_in == term { Some(self.read(now)) } else { None }
     }
 
     /// The local time at which the logical time is `time`. May be in the past.
@@ -88,14 +92,19 @@ impl Clock {
     pub(crate) fn set(&mut self, now: Millis) {
         let Some((term, time)) = self.heard.take() else { return };
         self.heard_in = term;
+
         let is_late = term == self.term && 2 * (self.read(now) - time) > now - self.at;
-        self.adopt(term, time, now, term >= self.term && !is_late);
+        let replaces = term >= self.term && !is_late;
+        self.adopt(term, time, now, replaces);
     }
 
-    /// An entry of `term` was applied and moved the state to `time`. `now` must have been read after the entry arrived.
+    /// An entry of `term` was applied and moved the state to `time`. `now` must have been read after the
+    /// entry arrived.
     pub(crate) fn on_applied(&mut self, term: Term, time: LogicalTime, now: Millis) {
-        // Within a term, an entry never sets the clock back: it is applied later than a heartbeat is received.
-        self.adopt(term, time, now, term > self.term);
+        // Within a term, an entry never sets the clock back: it is applied later than a heartbeat is
+        // received.
+        let replaces = term > self.term;
+        self.adopt(term, time, now, replaces);
     }
 
     /// A snapshot with this time was installed. Its last entry is of `last_term`.
@@ -109,7 +118,8 @@ impl Clock {
     /// This node leads `term` and has applied its first entry. `time` is the time of the state machine.
     ///
     /// # Panics
-    /// When the clock already belongs to this term or a later one: a term has one leader, which starts leading once.
+    /// When the clock already belongs to this term or a later one: a term has one leader, which starts
+    /// leading once.
     pub(crate) fn start_leading(&mut self, term: Term, time: LogicalTime, now: Millis) {
         assert!(self.term < term, "no clock follows term {term} before its leader starts leading");
         let base = self.read(now).max(time).max(LogicalTime(1));
@@ -120,7 +130,9 @@ impl Clock {
     fn adopt(&mut self, term: Term, time: LogicalTime, now: Millis, replaces: bool) {
         let time = LogicalTime(time.0.saturating_sub(1));
         if replaces || (term >= self.term && time > self.read(now)) {
-            (self.term, self.base, self.at) = (term, time, now);
+            self.term = term;
+            self.base = time;
+            self.at = now;
         }
     }
 }
@@ -152,8 +164,8 @@ mod tests {
         assert_eq!(clock.when(LogicalTime(u64::MAX)), Millis(u64::MAX - 650));
     }
 
-    /// A heartbeat of the current or a later leader sets the clock forward or back. One of an earlier leader, or a
-    /// delayed one, is ignored.
+    /// A heartbeat of the current or a later leader sets the clock forward or back. One of an earlier leader,
+    /// or a delayed one, is ignored.
     #[test]
     fn heartbeats_set_it() {
         for (term, time, read_at_100) in [
@@ -171,13 +183,15 @@ mod tests {
             clock.set(Millis(100));
             assert_eq!(read(&clock, 100), read_at_100, "{term} {time}");
             assert_eq!(clock.term(), Term(term.max(5)));
+
             let before = read(&clock, 200);
             clock.set(Millis(200));
             assert_eq!(read(&clock, 200), before, "each counts once");
         }
     }
 
-    /// The process may be paused between the message and the clock reading. That makes the clock late, never early.
+    /// The process may be paused between the message and the clock reading. That makes the clock late, never
+    /// early.
     #[test]
     fn a_heartbeat_counts_from_the_next_clock_reading() {
         let mut clock = at(5, 0, 0);

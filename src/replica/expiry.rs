@@ -1,8 +1,8 @@
 //! The leader's own entries: they remove expired keys, and record the time periodically.
 //!
-//! No client waits for these entries. The leader proposes them once and never retries them: the next leader finds the
-//! expired keys itself. An entry names the revisions that it removes. So an entry of a deposed leader that still gets
-//! committed removes no key that was written again since.
+//! No client waits for these entries. The leader proposes them once and never retries them: the next leader
+//! finds the expired keys itself. An entry names the revisions that it removes. So an entry of a deposed
+//! leader that still gets committed removes no key that was written again since.
 
 use crate::kv::command::Command;
 use crate::kv::payload::Payload;
@@ -14,10 +14,11 @@ use crate::replica::proposals::Proposal;
 use crate::replica::replica::Replica;
 use crate::util::time::{LogicalTime, Millis};
 
-/// Most expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out client writes.
+/// Most expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out client
+/// writes.
 pub const EXPIRIES_IN_FLIGHT_MAX: usize = 16;
-/// While keys have a TTL, the leader logs the time at least this often, in milliseconds. After all nodes were stopped,
-/// keys expire later by the downtime, plus at most this much.
+/// While keys have a TTL, the leader logs the time at least this often, in milliseconds. After all nodes were
+/// stopped, keys expire later by the downtime, plus at most this much.
 pub const TIME_CHECKPOINT_MS: u64 = 60_000;
 /// Milliseconds until a leader retries an internal entry for which it had no space.
 pub const UPKEEP_PAUSE_MS: u64 = 100;
@@ -26,14 +27,16 @@ pub const UPKEEP_PAUSE_MS: u64 = 100;
 const ROUNDING_MS: u64 = 1;
 
 impl<S: NodeStorage> Replica<S> {
-    /// The logical time on this node, for computing the remaining TTL of a key. On the leader it is the time that goes
-    /// into the log; on other nodes it is a little less. It may go back a little, because each heartbeat sets it.
+    /// The logical time on this node, for computing the remaining TTL of a key. On the leader it is the time
+    /// that goes into the log; on other nodes it is a little less. It may go back a little, because each
+    /// heartbeat sets it.
     #[must_use]
     pub fn logical_now(&self, now: Millis) -> LogicalTime {
         self.clock.read(now).max(self.store.logical_time())
     }
 
-    /// Whether this node is the leader and has applied the first entry of its term. Only then may it log and send the time.
+    /// Whether this node is the leader and has applied the first entry of its term. Only then may it log and
+    /// send the time.
     pub(super) fn is_leading(&self) -> bool {
         self.raft.is_leader() && self.clock.term() == self.raft.term()
     }
@@ -49,35 +52,39 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Fills in the fields of heartbeats and their responses that Raft does not know: time, member health, memory limit.
+    /// Fills in the fields of heartbeats and their responses that Raft does not know: time, member health,
+    /// memory limit.
     pub(super) fn complete_heartbeats(&self, now: Millis, messages: &mut [Envelope]) {
         for envelope in messages {
             if let Message::HeartbeatResponse { state_max, .. } = &mut envelope.message {
                 *state_max = self.memory.map(|memory| memory.data_bytes_max);
             }
-            let Message::Heartbeat { time, troubles, .. } = &mut envelope.message else { continue };
-            *troubles = self.troubles(now);
-            if self.is_leading() {
-                *time = self.clock.read(now);
+            if let Message::Heartbeat { time, troubles, .. } = &mut envelope.message {
+                *troubles = self.troubles(now);
+                if self.is_leading() {
+                    *time = self.clock.read(now);
+                }
             }
         }
     }
 
-    /// Proposes the expiries or the time entry that are due. Called after the turn's client writes, so that a TTL
-    /// renewal that has arrived comes first.
+    /// Proposes the expiries or the time entry that are due. Called after the turn's client writes, so that a
+    /// TTL renewal that has arrived comes first.
     pub(super) fn propose_leader_commands(&mut self, now: Millis) -> Result<(), StorageError> {
         if self.leader_commands_deadline() > now {
             return Ok(());
         }
+
         let time = self.clock.read(now);
         if self.expiry_deadline() > now {
             self.propose_command(now, time, Command::Tick)?;
             return Ok(());
         }
-        let over = LogicalTime(time.0.saturating_sub(ROUNDING_MS));
+
+        let expired_by = LogicalTime(time.0.saturating_sub(ROUNDING_MS));
         // Several entries at once: even on a slow disk, keys must be removed as fast as they expire.
-        let keys = self.store.expired(over, EXPIRIES_MAX * EXPIRIES_IN_FLIGHT_MAX);
-        for keys in keys.chunks(EXPIRIES_MAX) {
+        let expired = self.store.expired(expired_by, EXPIRIES_MAX * EXPIRIES_IN_FLIGHT_MAX);
+        for keys in expired.chunks(EXPIRIES_MAX) {
             let command = Command::Expire { keys: keys.to_vec() };
             let Some(index) = self.propose_command(now, time, command)? else { break };
             self.leadership.expiring = Some(index);
@@ -96,6 +103,7 @@ impl<S: NodeStorage> Replica<S> {
         if let Proposal::Appended(index) = self.propose(&mut payload, time)? {
             return Ok(Some(index));
         }
+
         self.leadership.retry_at = now.after(UPKEEP_PAUSE_MS);
         Ok(None)
     }
@@ -117,9 +125,12 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// When the time must next be written to the log, so that a cluster knows the age of its keys after a full stop.
+    /// When the time must next be written to the log, so that a cluster knows the age of its keys after a
+    /// full stop.
     fn checkpoint_deadline(&self) -> Millis {
-        let due = self.leadership.logged_time.after(TIME_CHECKPOINT_MS);
-        self.store.next_expiry().map_or(Millis::NEVER, |_| self.clock.when(due))
+        if self.store.next_expiry().is_none() {
+            return Millis::NEVER;
+        }
+        self.clock.when(self.leadership.logged_time.after(TIME_CHECKPOINT_MS))
     }
 }

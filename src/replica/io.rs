@@ -25,8 +25,8 @@ pub struct Ticket(pub u64);
 /// A client's request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// Change the data. A command of a new format level must follow a [`Request::Barrier`], because this node may
-    /// refuse it by what it knows.
+    /// Change the data. A command of a new format level must follow a [`Request::Barrier`], because this node
+    /// may refuse it by what it knows.
     Write(Write),
     /// Read one key.
     Read {
@@ -113,7 +113,8 @@ pub struct Reply {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
     /// The write was applied or rejected, permanently and with the same result on every node. Never
-    /// [`Applied::Skipped`] or [`Applied::Repeated`]: a retry gets the revision and outcome of the first attempt.
+    /// [`Applied::Skipped`] or [`Applied::Repeated`]: a retry gets the revision and outcome of the first
+    /// attempt.
     Applied(Applied),
     /// The key's value, `None` when it is absent.
     Value(Option<Item>),
@@ -146,8 +147,8 @@ pub enum NotApplied {
     Overloaded,
     /// No leader was found, reached or confirmed by the request's deadline.
     NoLeader,
-    /// The deadline passed before anything was done. Or a later write of the same node was ordered first, so this one
-    /// can never take effect.
+    /// The deadline passed before anything was done. Or a later write of the same node was ordered first, so
+    /// this one can never take effect.
     TooLate,
     /// This node is about to stop.
     Stopping,

@@ -1,5 +1,5 @@
-//! State that only a leader needs: forwarded writes that are not in the log yet, the size of the uncommitted log, and
-//! the leader's own entries. It is reset whenever the term or the leader changes.
+//! State that only a leader needs: forwarded writes that are not in the log yet, the size of the uncommitted
+//! log, and the leader's own entries. It is reset whenever the term or the leader changes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,8 +10,8 @@ use crate::raft::in_flight::InFlight;
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::{LogicalTime, Millis};
 
-/// Most payload bytes that a leader has proposed but not committed. Above this, proposals wait, so that a leader without a
-/// quorum does not fill its log. One proposal is always allowed.
+/// Most payload bytes that a leader has proposed but not committed. Above this, proposals wait, so that a
+/// leader without a quorum does not fill its log. One proposal is always allowed.
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
 /// The state of one leadership.
@@ -23,27 +23,29 @@ pub(crate) struct Leadership {
     held: VecDeque<Vec<u8>>,
     /// The total size of `held`. At most [`FORWARDS_HELD_BYTES_MAX`].
     held_bytes: usize,
-    /// The newest write of each node that found no disk space. It is refused unless another leader with space can take
-    /// over.
+    /// The newest write of each node that found no disk space. It is refused unless another leader with space
+    /// can take over.
     pub(super) refused: BTreeMap<NodeId, WriteId>,
     /// The largest state that each peer has memory for, in bytes, from its last heartbeat response.
     pub(super) state_bytes_max: BTreeMap<NodeId, u64>,
-    /// The bytes of memory that were left when a write was refused close to the limit. Smaller writes are refused too,
-    /// until there is more room than that.
+    /// The bytes of memory that were left when a write was refused close to the limit. Smaller writes are
+    /// refused too, until there is more room than that.
     pub(super) refused_at_room: Option<u64>,
     /// Entries proposed in this leadership and not yet committed, with their payload bytes.
     pub(super) uncommitted: InFlight,
-    /// The index and idempotency key of each proposed entry that has one and is not applied yet, oldest first.
+    /// The index and idempotency key of each proposed entry that has one and is not applied yet, oldest
+    /// first.
     pub(super) idempotency_keys: VecDeque<(Index, Box<[u8]>)>,
     /// The newest time in the log.
     pub(super) logged_time: LogicalTime,
-    /// The index of the last proposed expiry entry. Further expiries wait until it is applied, because until then the
-    /// state still shows the keys that it removes.
+    /// The index of the last proposed expiry entry. Further expiries wait until it is applied, because until
+    /// then the state still shows the keys that it removes.
     pub(super) expiring: Option<Index>,
-    /// The leader proposes no entries of its own before this time. Set when the disk is full or too much is uncommitted.
+    /// The leader proposes no entries of its own before this time. Set when the disk is full or too much is
+    /// uncommitted.
     pub(super) retry_at: Millis,
-    /// The requested transfers of leadership, without duplicates. After a turn, only those remain that agree with the
-    /// transfer in progress.
+    /// The requested transfers of leadership, without duplicates. After a turn, only those remain that agree
+    /// with the transfer in progress.
     pub(super) transfers: Vec<TransferRequest>,
 }
 
@@ -61,16 +63,19 @@ pub(super) struct TransferRequest {
 impl Leadership {
     /// Accepts a forwarded write, unless it is a known duplicate or the queue is full.
     ///
-    /// Nodes resend their writes when a link breaks, so most duplicates arrive within one leadership. A write is
-    /// dropped if it is not newer than the last accepted one of its origin. That is safe in each case:
+    /// Nodes resend their writes when a link breaks, so most duplicates arrive within one leadership. A write
+    /// is dropped if it is not newer than the last accepted one of its origin. That is safe in each case:
     ///
-    /// - The newer write goes into this leader's log first. The state machine would skip an older write after it, and
-    ///   the origin learns that when it applies the newer one.
-    /// - The disk is too full for the newer write. Then neither gets into this leader's log: see [`Leadership::refused`].
-    /// - This leadership ends before the newer write is in the log. Then the origin offers both to the next leader.
+    /// - The newer write goes into this leader's log first. The state machine would skip an older write after
+    ///   it, and the origin learns that when it applies the newer one.
+    /// - The disk is too full for the newer write. Then neither gets into this leader's log: see
+    ///   [`Leadership::refused`].
+    /// - This leadership ends before the newer write is in the log. Then the origin offers both to the next
+    ///   leader.
     ///
-    /// A write that does not fit in the queue is dropped without a record. Either it is sent again, or a later write of
-    /// its origin is accepted. When the origin applies that one, it knows that the dropped one will never take effect.
+    /// A write that does not fit in the queue is dropped without a record. Either it is sent again, or a
+    /// later write of its origin is accepted. When the origin applies that one, it knows that the dropped one
+    /// will never take effect.
     pub(crate) fn accept(&mut self, id: WriteId, payload: Vec<u8>) {
         let bytes = self.held_bytes + payload.len();
         if bytes > FORWARDS_HELD_BYTES_MAX || !self.accepted.advance(id) {
@@ -100,7 +105,9 @@ impl Leadership {
 
     /// Records that the disk has no space for this write.
     pub(crate) fn refuse(&mut self, payload: &[u8]) {
-        self.refused.extend(Payload::decode(payload).ok().map(|Payload { id, .. }| (id.origin, id)));
+        if let Ok(Payload { id, .. }) = Payload::decode(payload) {
+            self.refused.insert(id.origin, id);
+        }
     }
 
     /// Whether another payload of this size may be proposed. Always true when everything is committed.
@@ -145,6 +152,7 @@ mod tests {
             leadership.accept(id(origin, seq), vec![(10 * origin + seq) as u8]);
         }
         assert_eq!(take_all(&mut leadership), [21, 22, 31, 25]);
+
         leadership.accept(id(2, 5), vec![25]);
         leadership.accept(id(2, 6), vec![26]);
         assert_eq!(take_all(&mut leadership), [26]);
@@ -162,6 +170,7 @@ mod tests {
         leadership.accept(id(3, 2), vec![4; 1]);
         assert_eq!(leadership.in_flight(), (2 * half, 0));
         assert_eq!(take_all(&mut leadership), [1, 3]);
+
         leadership.accept(id(2, 2), vec![2; half + 1]);
         leadership.accept(id(3, 2), vec![4; 1]);
         assert_eq!(take_all(&mut leadership), [2, 4]);
@@ -172,10 +181,12 @@ mod tests {
     fn uncommitted_bytes_are_bounded() {
         let mut leadership = Leadership::default();
         assert!(leadership.has_capacity(2 * UNCOMMITTED_BYTES_MAX), "a single payload always fits");
+
         leadership.on_proposed(Index(5), UNCOMMITTED_BYTES_MAX - 10, LogicalTime(1));
         assert!(leadership.has_capacity(10) && !leadership.has_capacity(11));
         leadership.on_proposed(Index(6), 10, LogicalTime(1));
         assert!(leadership.has_capacity(0) && !leadership.has_capacity(1), "an empty one costs nothing");
+
         leadership.uncommitted.free_to(Index(4));
         assert!(!leadership.has_capacity(1));
         leadership.uncommitted.free_to(Index(5));

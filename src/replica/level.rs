@@ -1,8 +1,8 @@
 //! Keeps a command of a new format level out of the log until all members can apply it.
 //!
-//! The node that receives such a write checks the members, so that it sends nothing to a leader that cannot read it. The
-//! leader checks them again, and raises the cluster's level directly before the command. It does so only for a write
-//! that will take effect, because no node can be downgraded afterwards.
+//! The node that receives such a write checks the members, so that it sends nothing to a leader that cannot
+//! read it. The leader checks them again, and raises the cluster's level directly before the command. It does
+//! so only for a write that will take effect, because no node can be downgraded afterwards.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,8 @@ use crate::replica::replica::Replica;
 use crate::replica::writes::level_placeholder;
 use crate::util::time::{LogicalTime, Millis};
 
-/// What greetings have said about levels. The configuration may lag: a leader of level 1 writes no supported levels.
+/// What greetings have said about levels. The configuration may lag: a leader of level 1 writes no supported
+/// levels.
 #[derive(Debug)]
 pub(super) struct Levels {
     /// The level that this process supports.
@@ -41,7 +42,10 @@ impl Levels {
             self.supported.clear();
         }
         self.supported.insert(id, (process_id, level_max));
-        self.reported = self.reported.max(other.membership.map_or(0, |membership| membership.level));
+
+        if let Some(membership) = other.membership {
+            self.reported = self.reported.max(membership.level);
+        }
     }
 }
 
@@ -54,21 +58,28 @@ impl<S: NodeStorage> Replica<S> {
 
     /// The level that a member's latest known process supports.
     fn supported_level(&self, member: &Member) -> u16 {
-        let known = self.raft.last_met(member.id).unwrap_or(member);
-        match self.levels.supported.get(&member.id) {
-            _ if member.id == self.raft.id() => self.levels.own,
-            Some((process_id, level)) if *process_id == known.process_id => *level,
-            _ if known.is_met() => known.level_max,
-            _ => LEVEL_FIRST,
+        if member.id == self.raft.id() {
+            return self.levels.own;
         }
+
+        let known = self.raft.last_met(member.id).unwrap_or(member);
+        if let Some((process_id, level)) = self.levels.supported.get(&member.id)
+            && *process_id == known.process_id
+        {
+            return *level;
+        }
+        if known.is_met() { known.level_max } else { LEVEL_FIRST }
     }
 
-    /// The outcome of a write that needs a higher level than the cluster has, if the level must not be raised for it.
+    /// The outcome of a write that needs a higher level than the cluster has, if the level must not be raised
+    /// for it.
     pub(super) fn level_refusal(&self, write: &Write) -> Option<Outcome> {
-        let (level, configuration) = (write.command.level(), self.raft.configuration());
+        let level = write.command.level();
+        let configuration = self.raft.configuration();
         if level <= configuration.level {
             return None;
         }
+
         let old = configuration.members().iter().filter(|member| self.supported_level(member) < level);
         let mut names: Vec<String> = old.map(|member| member.name.clone()).collect();
         names.sort_unstable();
@@ -76,18 +87,20 @@ impl<S: NodeStorage> Replica<S> {
         if !names.is_empty() {
             return Some(Outcome::NodesTooOld(names));
         }
-        if write
-            .idempotency_key
-            .as_ref()
-            .is_some_and(|key| self.store.remembers(key) || self.is_proposed(key))
+
+        if let Some(key) = &write.idempotency_key
+            && (self.store.remembers(key) || self.is_proposed(key))
         {
             return Some(Outcome::Applied(Applied::KeyReused));
         }
+
         let Command::Token(change) = &write.command else { return None };
-        self.store.tokens().check(change).err().map(|refusal| Outcome::Applied(Applied::Refused(refusal)))
+        let refusal = self.store.tokens().check(change).err()?;
+        Some(Outcome::Applied(Applied::Refused(refusal)))
     }
 
-    /// On the leader: raises the level and appends the write, or appends a placeholder that refuses the write.
+    /// On the leader: raises the level and appends the write, or appends a placeholder that refuses the
+    /// write.
     pub(super) fn propose_at_new_level(
         &mut self,
         now: Millis,
@@ -98,20 +111,30 @@ impl<S: NodeStorage> Replica<S> {
         let old_nodes = match self.level_refusal(&write) {
             Some(Outcome::NodesTooOld(names)) => names,
             None if self.store.sessions().is_newer(id) => {
-                if !self.leadership.has_capacity(payload.len()) {
-                    return Ok(Proposal::NotNow);
-                }
-                if !self.raft.raise_level(now, write.command.level(), payload.len())? {
-                    return Ok(Proposal::DiskFull);
-                }
-                log::info!(
-                    "the cluster now uses format {}: older nodes cannot take part",
-                    write.command.level()
-                );
-                return self.propose(payload, time);
+                return self.raise_level_and_propose(now, write.command.level(), payload, time);
             }
             _ => Vec::new(),
         };
-        self.propose(&mut Payload { id, time, write: level_placeholder(old_nodes).into() }.encode(), time)
+
+        let write = level_placeholder(old_nodes).into();
+        self.propose(&mut Payload { id, time, write }.encode(), time)
+    }
+
+    fn raise_level_and_propose(
+        &mut self,
+        now: Millis,
+        level: u16,
+        payload: &mut [u8],
+        time: LogicalTime,
+    ) -> Result<Proposal, StorageError> {
+        if !self.leadership.has_capacity(payload.len()) {
+            return Ok(Proposal::NotNow);
+        }
+        if !self.raft.raise_level(now, level, payload.len())? {
+            return Ok(Proposal::DiskFull);
+        }
+
+        log::info!("the cluster now uses format {level}: older nodes cannot take part");
+        self.propose(payload, time)
     }
 }

@@ -1,9 +1,9 @@
 //! Refuses writes before a live voter runs out of memory.
 //!
-//! The rule: **a write is refused by what the keys need, never by what a process happens to use.** The memory of keys and
-//! values is computed, so it is the same on all nodes, and deleting keys always frees it. Each node derives from its memory
-//! limit how much the keys may have, and reports that in its heartbeat responses. The rest of its limit is a reserve for
-//! requests, the history and stored outcomes.
+//! The rule: **a write is refused by what the keys need, never by what a process happens to use.** The memory
+//! of keys and values is computed, so it is the same on all nodes, and deleting keys always frees it. Each
+//! node derives from its memory limit how much the keys may have, and reports that in its heartbeat
+//! responses. The rest of its limit is a reserve for requests, the history and stored outcomes.
 
 use crate::kv::command::Command;
 use crate::kv::items::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
@@ -28,7 +28,8 @@ pub(super) enum Fit {
     Undecided,
 }
 
-/// The most memory that this many entries with this many payload bytes can add. A key with a TTL is held twice.
+/// The most memory that this many entries with this many payload bytes can add. A key with a TTL is held
+/// twice.
 fn growth_max(entries: u64, bytes: u64) -> u64 {
     let overhead = entries * TRANSACTION_OPERATIONS_MAX as u64 * ITEM_MEMORY_OVERHEAD_BYTES_MAX;
     (2 * bytes + overhead).min(bytes * MEMORY_BYTES_PER_PAYLOAD_BYTE)
@@ -49,10 +50,10 @@ impl<S: NodeStorage> Replica<S> {
     /// On the leader: for each live voter, by how many bytes the keys may still grow.
     fn rooms(&self, now: Millis) -> impl Iterator<Item = (NodeId, u64)> {
         let own = self.memory.map(|memory| (self.raft.id(), memory.data_bytes_max));
-        let reported = self.leadership.state_bytes_max.iter().map(|(id, most)| (*id, *most));
+        let reported = self.leadership.state_bytes_max.iter().map(|(id, limit)| (*id, *limit));
         let live = reported.filter(move |(id, _)| !self.raft.is_silent(now, *id));
         let voters = live.chain(own).filter(|(id, _)| self.raft.configuration().is_voter(*id));
-        voters.map(|(id, most)| (id, most.saturating_sub(self.store.memory_bytes())))
+        voters.map(|(id, limit)| (id, limit.saturating_sub(self.store.memory_bytes())))
     }
 
     fn room(&self, now: Millis) -> u64 {
@@ -70,17 +71,21 @@ impl<S: NodeStorage> Replica<S> {
         self.rooms(now).filter(|(_, room)| *room < ROOM_BYTES_MIN).map(|(id, _)| id)
     }
 
-    /// On the leader: whether a payload of this size needs [`Replica::find_memory`]. This check does not decode it.
+    /// On the leader: whether a payload of this size needs [`Replica::find_memory`]. This check does not
+    /// decode it.
     pub(super) fn is_near_memory_limit(&mut self, now: Millis, bytes: usize) -> bool {
         let room = self.room(now);
-        self.leadership.refused_at_room.take_if(|refused_at| room > *refused_at);
+        if self.leadership.refused_at_room.is_some_and(|refused_at| room > refused_at) {
+            self.leadership.refused_at_room = None;
+        }
         self.leadership.refused_at_room.is_some()
             || room < self.pending_growth_max() + growth_max(1, bytes as u64)
     }
 
     /// On the leader: whether a command that grows the data fits.
     ///
-    /// Only the result counts, not the order of the writes, so the backup of a full cluster fits into a new one.
+    /// Only the result counts, not the order of the writes, so the backup of a full cluster fits into a new
+    /// one.
     pub(super) fn find_memory(&mut self, now: Millis, command: &Command) -> Fit {
         let room = self.room(now);
         let growth = memory_growth(&self.store, command);
@@ -90,6 +95,7 @@ impl<S: NodeStorage> Replica<S> {
             }
             return Fit::No;
         }
+
         if growth + self.pending_growth_max() > room { Fit::Undecided } else { Fit::Yes }
     }
 }

@@ -1,15 +1,15 @@
 //! One node without its sockets, files and clock: Raft, the state machine and the waiting requests.
 //!
-//! - **Writes** take the same path on every node. A write gets a sequence number, is proposed here or forwarded to the
-//!   leader, and is answered when this node applies its entry. So the client's next read on this node sees it. Until
-//!   then the write is offered again to every new leader, and the state machine applies it once. A client therefore
-//!   sees a failover as a pause, not as an error.
-//! - **Reads** are answered from this node's own state, once it has applied everything that was committed when the read
-//!   arrived. The leader supplies that index, once for all reads of a turn.
-//! - **Snapshots** keep the log short. Every node takes its own, in slices between other work. A node that needs
-//!   entries which the leader's log no longer has installs the leader's snapshot.
-//! - **Expiry** is the leader's job. Every node follows the leader's clock, so the next leader continues where the last
-//!   one stopped.
+//! - **Writes** take the same path on every node. A write gets a sequence number, is proposed here or
+//!   forwarded to the leader, and is answered when this node applies its entry. So the client's next read on
+//!   this node sees it. Until then the write is offered again to every new leader, and the state machine
+//!   applies it once. A client therefore sees a failover as a pause, not as an error.
+//! - **Reads** are answered from this node's own state, once it has applied everything that was committed
+//!   when the read arrived. The leader supplies that index, once for all reads of a turn.
+//! - **Snapshots** keep the log short. Every node takes its own, in slices between other work. A node that
+//!   needs entries which the leader's log no longer has installs the leader's snapshot.
+//! - **Expiry** is the leader's job. Every node follows the leader's clock, so the next leader continues
+//!   where the last one stopped.
 //! - **Joining, removing and transferring leadership** are in `cluster/`. A new node starts in [`bootstrap`].
 //!
 //! Limits: the whole state is in memory, and every snapshot contains all of it.
@@ -33,6 +33,7 @@ pub(crate) mod restore;
 mod retries;
 pub(crate) mod snapshots;
 mod status;
+mod submission;
 mod writes;
 
 pub use cluster::{bootstrap, join_list};

@@ -1,4 +1,5 @@
-//! Whether a write needs more space. With a full disk or memory, only writes that do not grow the data are accepted.
+//! Whether a write needs more space. With a full disk or memory, only writes that do not grow the data are
+//! accepted.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,8 @@ pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
         Command::Append { key, value, content_type, ttl_ms, .. } => {
             let current = store.get(key);
             let value_len = current.map_or(0, |item| item.value.len()) + value.len();
-            let content_type = content_type.as_deref().or_else(|| current?.content_type.as_deref());
+            let current_type = current.and_then(|item| item.content_type.as_deref());
+            let content_type = content_type.as_deref().or(current_type);
             item_growth(store, key, value_len, content_type, *ttl_ms)
         }
         Command::Add { key, ttl_ms, .. } => item_growth(store, key, NUMBER_BYTES, None, *ttl_ms),
@@ -60,14 +62,17 @@ pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
 }
 
 fn branch_growth(store: &Store, operations: &[Operation]) -> u64 {
-    let growth = |operation: &Operation| match operation {
+    operations.iter().map(|operation| operation_growth(store, operation)).sum()
+}
+
+fn operation_growth(store: &Store, operation: &Operation) -> u64 {
+    match operation {
         Operation::Put { key, value, content_type, ttl_ms } => {
             item_growth(store, key, value.len(), content_type.as_deref(), *ttl_ms)
         }
         Operation::Add { key, ttl_ms, .. } => item_growth(store, key, NUMBER_BYTES, None, *ttl_ms),
         Operation::Delete { .. } | Operation::Get { .. } => 0,
-    };
-    operations.iter().map(growth).sum()
+    }
 }
 
 fn item_growth(
@@ -105,6 +110,7 @@ fn branch_grows(store: &Store, operations: &[Operation]) -> bool {
         };
         after.insert(key, bytes);
     }
+
     let before: usize = after.keys().map(|key| present_bytes(store, key)).sum();
     after.values().sum::<usize>() > before
 }
@@ -143,8 +149,14 @@ mod tests {
     }
 
     fn append(key: &str, value: &str) -> Command {
-        let (key, value, condition) = (key.into(), value.into(), Condition::default());
-        Command::Append { key, value, content_type: None, condition, ttl_ms: None, bytes_max: 100 }
+        Command::Append {
+            key: key.into(),
+            value: value.into(),
+            content_type: None,
+            condition: Condition::default(),
+            ttl_ms: None,
+            bytes_max: 100,
+        }
     }
 
     fn transaction(then: Vec<Operation>, otherwise: Option<Vec<Operation>>) -> Command {
@@ -160,6 +172,7 @@ mod tests {
             let write = of(put(key, value)).into();
             store.apply(Index(seq), Payload { id, time: LogicalTime(seq), write });
         }
+
         let get = Operation::Get { key: "five".into() };
         for command in [
             of(put("new", "")),
@@ -175,6 +188,7 @@ mod tests {
         ] {
             assert!(command_grows(&store, &command), "{command:?}");
         }
+
         for command in [
             of(put("five", "54321")),
             of(add("n")),

@@ -23,12 +23,13 @@ pub(super) enum Proposal {
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// Accepts writes that another node has forwarded. A follower drops them, because forwarding them again could
-    /// create a loop. Their origin offers them again to the next leader that it learns of.
+    /// Accepts writes that another node has forwarded. A follower drops them, because forwarding them again
+    /// could create a loop. Their origin offers them again to the next leader that it learns of.
     pub(super) fn on_forward(&mut self, now: Millis, from: NodeId, payloads: Vec<Vec<u8>>) {
         if !self.raft.is_leader() || !self.raft.has_peer(from) || self.is_cluster_given_up() {
             return;
         }
+
         self.raft.handle_forwarded_request(now, from);
         for payload in payloads {
             // Checked here because an entry that cannot be decoded would stop every node that applies it.
@@ -48,34 +49,41 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Proposes waiting writes, alternating between forwarded and own ones, up to the limit for uncommitted bytes.
+    /// Proposes waiting writes, alternating between forwarded and own ones, up to the limit for uncommitted
+    /// bytes.
     ///
-    /// A new leader first waits until all entries of earlier terms are committed and applied. So the uncommitted log
-    /// stays bounded over any number of elections, and the leader's time is not earlier than any time in the log.
+    /// A new leader first waits until all entries of earlier terms are committed and applied. So the
+    /// uncommitted log stays bounded over any number of elections, and the leader's time is not earlier than
+    /// any time in the log.
     pub(super) fn propose_waiting(&mut self, now: Millis) -> Result<(), StorageError> {
         let time = self.clock.read(now);
         while self.is_leading() && !self.raft.is_transferring() {
             self.propose_placeholders(now, time)?;
-            let forwarded = self.propose_forwarded(now, time)?;
+
+            let handled_forwarded = self.propose_forwarded(now, time)?;
             // A write that waits for the log to be applied must not be overtaken without end.
-            if !forwarded && self.leadership.has_held() {
+            if !handled_forwarded && self.leadership.has_held() {
                 break;
             }
-            let own = self.propose_own(now, time)?;
-            if !own && (!forwarded || self.writes.next_to_offer(now).is_some()) {
+
+            let handled_own = self.propose_own(now, time)?;
+            if !handled_own && (!handled_forwarded || self.writes.next_to_offer(now).is_some()) {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Handles the next forwarded write. Returns whether one left the queue: it was appended, refused or dropped.
+    /// Handles the next forwarded write. Returns whether one left the queue: it was appended, refused or
+    /// dropped.
     fn propose_forwarded(&mut self, now: Millis, time: LogicalTime) -> Result<bool, StorageError> {
         let Some(mut payload) = self.leadership.take_held() else { return Ok(false) };
         if deadline_of(&payload).is_some_and(|deadline| time - deadline > STANDSTILL_MS) {
-            // The network or a node stalled. The client has given up, and other clients may have written newer values.
+            // The network or a node stalled. The client has given up, and other clients may have written
+            // newer values.
             return Ok(true);
         }
+
         match self.propose_write(now, &mut payload, time)? {
             Proposal::Appended(_) => {}
             // `refuse` only records the ID. `propose_placeholders` appends the entry that tells the origin.
@@ -94,6 +102,7 @@ impl<S: NodeStorage> Replica<S> {
         let mut payload = std::mem::take(self.writes.payload_mut(seq));
         let proposal = self.propose_write(now, &mut payload, time)?;
         *self.writes.payload_mut(seq) = payload;
+
         match proposal {
             Proposal::Appended(_) => self.writes.mark_offered(seq),
             Proposal::DiskFull if self.writes.may_be_in_log(seq) => {
@@ -106,11 +115,11 @@ impl<S: NodeStorage> Replica<S> {
         Ok(true)
     }
 
-    /// Appends a client's write. If the write grows the data and a voter has no memory for it, appends a placeholder
-    /// instead: an empty transaction with the ID of the write.
+    /// Appends a client's write. If the write grows the data and a voter has no memory for it, appends a
+    /// placeholder instead: an empty transaction with the ID of the write.
     ///
-    /// Once the placeholder is applied, the write can never take effect, even if it is in an earlier leader's log. The
-    /// origin of the write then reports the refusal to its client.
+    /// Once the placeholder is applied, the write can never take effect, even if it is in an earlier leader's
+    /// log. The origin of the write then reports the refusal to its client.
     fn propose_write(
         &mut self,
         now: Millis,
@@ -120,6 +129,7 @@ impl<S: NodeStorage> Replica<S> {
         if level_of(payload) > self.raft.configuration().level {
             return self.propose_at_new_level(now, payload, time);
         }
+
         if self.is_near_memory_limit(now, payload.len())
             && let Ok(Payload { id, write, .. }) = Payload::decode(payload)
             && self.grows(&write)
@@ -133,14 +143,16 @@ impl<S: NodeStorage> Replica<S> {
                 }
             }
         }
+
         self.propose(payload, time)
     }
 
-    /// Appends one placeholder per origin, for its newest write that did not fit on the disk. Does nothing while another
-    /// voter with space can take over as leader.
+    /// Appends one placeholder per origin, for its newest write that did not fit on the disk. Does nothing
+    /// while another voter with space can take over as leader.
     ///
-    /// Such a write may be in an earlier leader's log, so it cannot simply be refused. Once the placeholder is applied,
-    /// neither that write nor an earlier waiting one of its origin can take effect, and the origin reports the refusal.
+    /// Such a write may be in an earlier leader's log, so it cannot simply be refused. Once the placeholder
+    /// is applied, neither that write nor an earlier waiting one of its origin can take effect, and the
+    /// origin reports the refusal.
     fn propose_placeholders(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
         if !self.leadership.refused.is_empty() && !self.raft.may_transfer_for_space(now) {
             for id in std::mem::take(&mut self.leadership.refused).into_values() {
@@ -157,8 +169,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// On the leader: stamps a payload with the time and appends it. A full disk accepts only payloads that do not grow
-    /// the data.
+    /// On the leader: stamps a payload with the time and appends it. A full disk accepts only payloads that
+    /// do not grow the data.
     pub(super) fn propose(
         &mut self,
         payload: &mut [u8],
@@ -167,6 +179,7 @@ impl<S: NodeStorage> Replica<S> {
         if !self.leadership.has_capacity(payload.len()) {
             return Ok(Proposal::NotNow);
         }
+
         stamp(payload, time);
         let mut result = self.raft.propose(payload, Purpose::Growth);
         if matches!(result, Err(ProposeError::DiskFull))
@@ -174,11 +187,14 @@ impl<S: NodeStorage> Replica<S> {
         {
             result = self.raft.propose(payload, Purpose::Essential);
         }
+
         match result {
             Ok(EntryId { index, .. }) => {
                 self.leadership.on_proposed(index, payload.len(), time);
-                let key = Some(idempotency_key_of(payload)).filter(|key| !key.is_empty());
-                self.leadership.idempotency_keys.extend(key.map(|key| (index, key.into())));
+                let key = idempotency_key_of(payload);
+                if !key.is_empty() {
+                    self.leadership.idempotency_keys.push_back((index, key.into()));
+                }
                 Ok(Proposal::Appended(index))
             }
             Err(ProposeError::NotLeader | ProposeError::Transferring) => Ok(Proposal::NotNow),
@@ -189,9 +205,10 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Forwards the waiting writes to the leader.
     ///
-    /// This node learns the outcome of a write only by storing and applying its entry. So a write that does not fit on
-    /// this node's disk is refused, or keeps waiting if it may already be in some log. The space is checked only for the
-    /// first write of each `Forward` message: if that write fits, the others in the message are sent without a check.
+    /// This node learns the outcome of a write only by storing and applying its entry. So a write that does
+    /// not fit on this node's disk is refused, or keeps waiting if it may already be in some log. The space
+    /// is checked only for the first write of each `Forward` message: if that write fits, the others in the
+    /// message are sent without a check.
     pub(super) fn forward_waiting(&mut self, now: Millis, leader: NodeId) -> Result<(), StorageError> {
         loop {
             while (self.raft.falls_behind() || self.raft.storage().is_full())
@@ -200,6 +217,7 @@ impl<S: NodeStorage> Replica<S> {
             {
                 self.refuse_offer(seq, NotApplied::Behind);
             }
+
             let time = self.clock.read_if_heard(self.raft.term(), now);
             let payloads = self.writes.take_forward(now, time);
             if payloads.is_empty() {
@@ -209,10 +227,12 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Whether the write grows the data while this node's disk is full, or that of a leader without a successor. This
-    /// node's disk matters because the node learns the outcome only by storing and applying the entry.
+    /// Whether the write grows the data while this node's disk is full, or that of a leader without a
+    /// successor. This node's disk matters because the node learns the outcome only by storing and applying
+    /// the entry.
     pub(super) fn has_no_space_for(&self, now: Millis, write: &Write) -> bool {
-        let is_full = self.raft.storage().is_full() || self.raft.leader_is_full() && !self.has_successor(now);
+        let is_full =
+            self.raft.storage().is_full() || (self.raft.leader_is_full() && !self.has_successor(now));
         is_full && self.grows(write)
     }
 
@@ -223,11 +243,13 @@ impl<S: NodeStorage> Replica<S> {
         others.any(|id| troubles.iter().all(|trouble| trouble.id != id))
     }
 
-    /// See [`grows`]. A retry with the same idempotency key does not count as growth if this node has applied the first
-    /// attempt, or has proposed it as the current leader. If such a retry were refused, the client would wrongly
-    /// conclude that nothing was written. A follower does not recognize the retry until it has applied the first attempt.
+    /// See [`grows`]. A retry with the same idempotency key does not count as growth if this node has applied
+    /// the first attempt, or has proposed it as the current leader. If such a retry were refused, the client
+    /// would wrongly conclude that nothing was written. A follower does not recognize the retry until it has
+    /// applied the first attempt.
     fn grows(&self, write: &Write) -> bool {
-        !write.idempotency_key.as_ref().is_some_and(|key| self.is_proposed(key)) && grows(&self.store, write)
+        let is_retry = write.idempotency_key.as_ref().is_some_and(|key| self.is_proposed(key));
+        !is_retry && grows(&self.store, write)
     }
 
     /// Whether this leader has proposed a write with this idempotency key that is not applied yet.

@@ -1,11 +1,13 @@
-//! Answers the reads that are ready. Each turn has a budget, and a long count spans several turns, so no turn is long.
+//! Answers the reads that are ready. Each turn has a budget, and a long count spans several turns, so no turn
+//! is long.
 
 use crate::raft::storage::NodeStorage;
 use crate::replica::io::{Listing, Outcome, Request};
 use crate::replica::reads::Read;
 use crate::replica::replica::Replica;
 
-/// Bytes of keys and values in the read replies of one turn. The reply that reaches this limit is the last of its turn.
+/// Bytes of keys and values in the read replies of one turn. The reply that reaches this limit is the last of
+/// its turn.
 pub const READ_BYTES_PER_TURN_MAX: usize = 2 << 20;
 
 /// Bytes that each reply counts for in addition to its content.
@@ -18,6 +20,7 @@ impl<S: NodeStorage> Replica<S> {
         if !self.store.is_settled() {
             return;
         }
+
         let mut bytes = 0;
         while bytes < READ_BYTES_PER_TURN_MAX {
             let Some(read) = self.reads.take_ready(self.store.applied_index()) else { break };
@@ -57,6 +60,7 @@ impl<S: NodeStorage> Replica<S> {
             }
             Request::Write(_) => unreachable!("writes are not queued as reads"),
         };
+
         self.answer(read.ticket, outcome);
         bytes + ANSWER_OVERHEAD_BYTES
     }

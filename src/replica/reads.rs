@@ -1,4 +1,5 @@
-//! The waiting reads of this node's clients. Linearizable ones use `ReadIndex` (Raft dissertation, section 6.4).
+//! The waiting reads of this node's clients. Linearizable ones use `ReadIndex` (Raft dissertation, section
+//! 6.4).
 //!
 //! ```text
 //!  new ──ask──> asked under a context ──confirm(index)──> waits for applied >= index ──> answered
@@ -6,9 +7,9 @@
 //!   └──── ask again ─────┘   leader, term or link changed, or no answer came
 //! ```
 //!
-//! All reads that arrived since the last query share the next one. Reads are numbered in the order of arrival, so a
-//! query covers a range of numbers. A context is never used twice: the response to an old query says nothing about
-//! reads that arrived after it was sent.
+//! All reads that arrived since the last query share the next one. Reads are numbered in the order of
+//! arrival, so a query covers a range of numbers. A context is never used twice: the response to an old query
+//! says nothing about reads that arrived after it was sent.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -22,8 +23,8 @@ use crate::util::time::Millis;
 /// Most unanswered client reads on one node, to bound memory. Above this, clients get 503.
 pub const READS_IN_FLIGHT_MAX: usize = 16 << 10;
 
-/// The value before the first context of a process. It is random, because a response to a query of an earlier process
-/// may still be in transit and must not match.
+/// The value before the first context of a process. It is random, because a response to a query of an earlier
+/// process may still be in transit and must not match.
 pub(crate) fn before_first_context(seed: u64) -> ReadContext {
     ReadContext(Rng::new(seed).next_u64() >> 1)
 }
@@ -73,7 +74,8 @@ pub(crate) struct Read {
 }
 
 impl Reads {
-    /// `retry_after` is in milliseconds. It only matters when a response is lost without a link breaking visibly.
+    /// `retry_after` is in milliseconds. It only matters when a response is lost without a link breaking
+    /// visibly.
     pub(crate) fn new(before_first: ReadContext, retry_after: u64) -> Reads {
         Reads { last_context: before_first, retry_after, ..Reads::default() }
     }
@@ -94,24 +96,30 @@ impl Reads {
         if self.waiting.len() >= waiting_max {
             return Err(NotApplied::Overloaded);
         }
+
         self.last_number += 1;
         let number = self.last_number;
-        let confirmed = request.is_stale().then_some(Index(0));
-        self.by_index.extend(confirmed.map(|index| (index, number)));
+        let mut confirmed = None;
+        if request.is_stale() {
+            // Any applied state will do.
+            confirmed = Some(Index(0));
+            self.by_index.insert((Index(0), number));
+        }
         self.by_ticket.insert(ticket, number);
         self.by_deadline.insert((deadline, number));
         self.waiting.insert(number, Read { ticket, request, deadline, confirmed });
         Ok(())
     }
 
-    /// Sends one query for all reads that have none, unless too many queries are open. `ask` returns whether it could
-    /// send the query.
+    /// Sends one query for all reads that have none, unless too many queries are open. `ask` returns whether
+    /// it could send the query.
     pub(crate) fn maybe_ask(&mut self, now: Millis, ask: impl FnOnce(ReadContext) -> bool) {
         if self.asked.len() >= READ_CONTEXTS_ASKED_MAX {
             // A query whose reads have all ended needs no response.
             let waiting = &self.waiting;
             self.asked.retain(|query| waiting.range(query.first..=query.last).next().is_some());
         }
+
         let mut rest = self.waiting.range(self.asked_number + 1..);
         let Some((&first, _)) = rest.find(|(_, read)| read.confirmed.is_none()) else {
             self.asked_number = self.last_number;
@@ -120,6 +128,7 @@ impl Reads {
         if self.asked.len() >= READ_CONTEXTS_ASKED_MAX {
             return;
         }
+
         let context = ReadContext(self.last_context.0 + 1);
         self.last_context = context;
         if ask(context) {
@@ -134,8 +143,8 @@ impl Reads {
         self.asked_number = 0;
     }
 
-    /// Asks again when the oldest query has waited too long. Its response may have been lost on the leader's outgoing
-    /// link, whose failure this node cannot see.
+    /// Asks again when the oldest query has waited too long. Its response may have been lost on the leader's
+    /// outgoing link, whose failure this node cannot see.
     pub(crate) fn maybe_ask_again(&mut self, now: Millis) {
         if self.retry_deadline() <= now {
             self.ask_again();
@@ -148,18 +157,20 @@ impl Reads {
             return;
         };
         let query = self.asked.remove(position).expect("just found");
+
         for (number, read) in self.waiting.range_mut(query.first..=query.last) {
             if read.confirmed.is_none() {
                 // A transfer only needs the leader confirmed; it does not read the state.
-                let index = if let Request::TransferLeader { .. } = read.request { Index(0) } else { index };
+                let is_transfer = matches!(read.request, Request::TransferLeader { .. });
+                let index = if is_transfer { Index(0) } else { index };
                 read.confirmed = Some(index);
                 self.by_index.insert((index, *number));
             }
         }
     }
 
-    /// Takes a read that can be answered from the state at `applied`. Count requests are not returned but queued for
-    /// [`Reads::counting`].
+    /// Takes a read that can be answered from the state at `applied`. Count requests are not returned but
+    /// queued for [`Reads::counting`].
     pub(crate) fn take_ready(&mut self, applied: Index) -> Option<Read> {
         loop {
             let (index, number) = *self.by_index.first()?;
@@ -202,8 +213,8 @@ impl Reads {
         while let Some(&(index, number)) = self.by_index.last()
             && index > committed
         {
-            let (ticket, outcome) = (self.remove(number).ticket, Outcome::NotApplied(NotApplied::Behind));
-            replies.push(Reply { ticket, revision, outcome });
+            let ticket = self.remove(number).ticket;
+            replies.push(Reply { ticket, revision, outcome: Outcome::NotApplied(NotApplied::Behind) });
         }
     }
 
@@ -222,11 +233,11 @@ impl Reads {
         }
     }
 
-    /// Drops the read of a client that has gone. Returns whether the ticket belonged to a read.
-    pub(crate) fn cancel(&mut self, ticket: Ticket) -> bool {
-        let Some(&number) = self.by_ticket.get(&ticket) else { return false };
-        self.remove(number);
-        true
+    /// Drops the read of a client that has gone, if the ticket belongs to a read.
+    pub(crate) fn cancel(&mut self, ticket: Ticket) {
+        if let Some(&number) = self.by_ticket.get(&ticket) {
+            self.remove(number);
+        }
     }
 
     fn remove(&mut self, number: u64) -> Read {
@@ -243,8 +254,10 @@ impl Reads {
     }
 
     fn retry_deadline(&self) -> Millis {
-        let oldest = self.asked.front().filter(|_| !self.waiting.is_empty());
-        oldest.map_or(Millis::NEVER, |query| query.asked_at.after(self.retry_after))
+        match self.asked.front() {
+            Some(oldest) if !self.waiting.is_empty() => oldest.asked_at.after(self.retry_after),
+            _ => Millis::NEVER,
+        }
     }
 
     pub(crate) fn next_deadline(&self) -> Millis {

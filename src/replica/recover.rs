@@ -1,9 +1,11 @@
-//! Makes a new cluster from one node's data, after more than half of the old cluster is permanently lost (`keva recover`).
+//! Makes a new cluster from one node's data, after more than half of the old cluster is permanently lost
+//! (`keva recover`).
 //!
-//! Every entry in the node's log is applied, whether or not it is known to be committed: any of them may have been
-//! acknowledged. The resulting state becomes a snapshot. Its last index is in no log, and far above every revision that
-//! the lost nodes can have issued. The storage installs it like a leader's snapshot: renaming the file invalidates the
-//! log. So a crash leaves either the old cluster's directory or the new one's, never a mixture.
+//! Every entry in the node's log is applied, whether or not it is known to be committed: any of them may have
+//! been acknowledged. The resulting state becomes a snapshot. Its last index is in no log, and far above
+//! every revision that the lost nodes can have issued. The storage installs it like a leader's snapshot:
+//! renaming the file invalidates the log. So a crash leaves either the old cluster's directory or the new
+//! one's, never a mixture.
 //!
 //! `keva restore --working-directory` makes a new cluster from a backup in the same way.
 
@@ -80,13 +82,17 @@ pub fn recover(
     let Some(own) = old.get(own) else {
         return Err(refused("this node does not belong to a cluster yet, so it has nothing to recover"));
     };
+
     let member = Member { votes: true, ..own.clone() };
     let mut configuration = old.with_members(vec![member]);
-    (configuration.cluster, configuration.before) = (cluster, Some(old.cluster));
+    configuration.cluster = cluster;
+    configuration.before = Some(old.cluster);
+
     let mut state = read_state(storage)?;
     state.skip_to(leap_from(storage.last_index()));
     let tokens = token_names(&state);
-    Ok(Recovered { revision: found(storage, &configuration, state)?, tokens })
+    let revision = found(storage, &configuration, state)?;
+    Ok(Recovered { revision, tokens })
 }
 
 /// A revision above all that a cluster can have issued, given one of its latest revisions.
@@ -134,6 +140,7 @@ pub fn found(
             }
         }
     }
+
     storage.set_sole_voter(true)?;
     storage.set_removed(false)?;
     Ok(last.index)
@@ -161,6 +168,7 @@ pub fn read_state(storage: &impl Storage) -> Result<Store, StorageError> {
             state.apply_empty(Index(index));
             continue;
         }
+
         let payload = Payload::decode(entry.payload()).map_err(|error| {
             refused(&format!("entry {} cannot be applied: {error}; use a newer Keva", entry.id()))
         })?;

@@ -1,7 +1,8 @@
 //! The replica: Raft, the state machine and the waiting requests of one node, combined. It is deterministic.
 //!
 //! In each turn, the server calls `handle_*`, `submit` and `cancel` any number of times, then
-//! [`Replica::handle_deadline`], [`Replica::drain_immediate`], [`Replica::sync`], and `drain_immediate` again.
+//! [`Replica::handle_deadline`], [`Replica::drain_immediate`], [`Replica::sync`], and `drain_immediate`
+//! again.
 
 use crate::kv::history::History;
 use crate::kv::store::Store;
@@ -13,7 +14,7 @@ use crate::replica::clock::Clock;
 use crate::replica::cluster::bootstrap::{Bootstrap, BootstrapConfig, check_cluster};
 use crate::replica::cluster::membership::MembershipState;
 use crate::replica::cluster::requests::ClusterRequests;
-use crate::replica::io::{Item, MemoryUse, NotApplied, Outcome, Reply, Request, Ticket, TurnOutput};
+use crate::replica::io::{Item, MemoryUse, Outcome, Reply, Ticket, TurnOutput};
 use crate::replica::leadership::Leadership;
 use crate::replica::level::Levels;
 use crate::replica::reads::{Reads, before_first_context};
@@ -22,8 +23,8 @@ use crate::replica::snapshots::Snapshots;
 use crate::replica::writes::Writes;
 use crate::util::time::{LogicalTime, Millis};
 
-/// A process's write sequence numbers start at a random value with this many bits, so that they are not reused after a disk
-/// is rolled back.
+/// A process's write sequence numbers start at a random value with this many bits, so that they are not
+/// reused after a disk is rolled back.
 pub const WRITE_SEQ_START_BITS: u32 = 40;
 
 /// The settings of a replica.
@@ -35,11 +36,13 @@ pub struct ReplicaConfig {
     pub bootstrap: BootstrapConfig,
     /// See [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
     pub digest: u64,
-    /// A snapshot is normally due when the log has this many bytes or a third of the data's size, whichever is larger.
+    /// A snapshot is normally due when the log has this many bytes or a third of the data's size, whichever
+    /// is larger.
     pub snapshot_log_bytes: u64,
     /// Bytes of past changes that are kept for watches.
     pub history_bytes: usize,
-    /// How many keys one turn processes for a prefix delete, for count requests, and when it loads the leader's snapshot.
+    /// How many keys one turn processes for a prefix delete, for count requests, and when it loads the
+    /// leader's snapshot.
     pub keys_per_turn: usize,
 }
 
@@ -51,7 +54,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) raft: Raft<S>,
     /// The state machine. Its applied index never decreases, and never exceeds Raft's commit index.
     pub(super) store: Store,
-    /// The leader's snapshot while it is being loaded. No entry is applied until this snapshot has replaced `store`.
+    /// The leader's snapshot while it is being loaded. No entry is applied until this snapshot has replaced
+    /// `store`.
     pub(super) restoring: Option<Restoring>,
     /// The latest changes to `store`, without gaps, for watches.
     pub(super) history: History,
@@ -66,9 +70,11 @@ pub struct Replica<S: NodeStorage> {
 
     /// Client writes that wait for their entry to be applied.
     pub(super) writes: Writes,
-    /// All other client requests. Each waits here until its read index is known and applied. A stale read needs no index.
+    /// All other client requests. Each waits here until its read index is known and applied. A stale read
+    /// needs no index.
     pub(super) reads: Reads,
-    /// Transfers and removals that have left `reads`, and wait until the leader or the configuration has changed.
+    /// Transfers and removals that have left `reads`, and wait until the leader or the configuration has
+    /// changed.
     pub(super) cluster_requests: ClusterRequests,
     /// Replies that the next [`Replica::sync`] returns.
     pub(super) replies: Vec<Reply>,
@@ -92,40 +98,45 @@ pub struct Replica<S: NodeStorage> {
     /// The cluster has removed this node. Never reset: the node stops once `replies` is empty.
     pub(super) is_removed: bool,
     /// A clean shutdown has begun. Never reset.
-    stopping: bool,
-    /// The last term in which this node, while stopping, began to transfer its leadership. It tries once per term.
+    pub(super) stopping: bool,
+    /// The last term in which this node, while stopping, began to transfer its leadership. It tries once per
+    /// term.
     transferred_in: Option<Term>,
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// Starts from what the storage holds. The newest snapshot is loaded now; entries known to be committed are applied
-    /// in the first turns.
+    /// Starts from what the storage holds. The newest snapshot is loaded now; entries known to be committed
+    /// are applied in the first turns.
     ///
     /// # Errors
-    /// When the storage fails, this version of Keva cannot read the snapshot, or the stored cluster does not match the
-    /// settings.
+    /// When the storage fails, this version of Keva cannot read the snapshot, or the stored cluster does not
+    /// match the settings.
     ///
     /// # Panics
     /// When the incarnation of this node is 0.
     pub fn new(config: ReplicaConfig, storage: S, now: Millis) -> Result<Replica<S>, StorageError> {
         assert!(config.bootstrap.own.is_met(), "incarnations start at 1");
+
         let mut store = restore(&storage)?;
         store.set_changes_max(config.history_bytes);
+
         let Config { id, seed, election_timeout_ms, .. } = config.raft;
         let before_first = before_first_context(seed);
         let mut raft = Raft::new(config.raft, storage, now)?;
-        // The settings describe a cluster of one: no other node is listed, and this node may found a cluster (a digest
-        // of 0 means that it only joins).
+
+        // The settings describe a cluster of one: no other node is listed, and this node may found a cluster
+        // (a digest of 0 means that it only joins).
         let is_alone = config.digest != 0 && config.bootstrap.others.is_empty();
         check_cluster(raft.configuration(), &config.bootstrap, is_alone)?;
         raft.learn(now, config.bootstrap.own.clone())?;
+
         let incarnation = config.bootstrap.own.process_id.incarnation;
         let mut replica = Replica {
-            // Sequence numbers start at a random value: after a disk was replaced by an older copy, an incarnation may
-            // be used twice, but a write ID must not.
+            // Sequence numbers start at a random value: after a disk was replaced by an older copy, an
+            // incarnation may be used twice, but a write ID must not.
             writes: Writes::new(id, incarnation, seed >> (u64::BITS - WRITE_SEQ_START_BITS)),
-            // A `ReadIndex` request is repeated after one election timeout without a response. After that much
-            // silence, this node would give up on the leader anyway.
+            // A `ReadIndex` request is repeated after one election timeout without a response. After that
+            // much silence, this node would give up on the leader anyway.
             reads: Reads::new(before_first, election_timeout_ms),
             leadership: Leadership::default(),
             cluster_requests: ClusterRequests::default(),
@@ -148,6 +159,7 @@ impl<S: NodeStorage> Replica<S> {
             restoring: None,
             raft,
         };
+
         // The first handshake must already name the cluster.
         replica.record_membership()?;
         Ok(replica)
@@ -156,14 +168,14 @@ impl<S: NodeStorage> Replica<S> {
     /// Handles a message from a peer. The link's handshake has verified the sender.
     ///
     /// # Errors
-    /// When the storage fails, the message shows that this node was rolled back or replaced, or the leader contradicts a
-    /// committed entry.
+    /// When the storage fails, the message shows that this node was rolled back or replaced, or the leader
+    /// contradicts a committed entry.
     pub fn handle_envelope(&mut self, now: Millis, envelope: Envelope) -> Result<(), StorageError> {
-        let (from, term) = (envelope.from, envelope.term);
+        let Envelope { from, term, .. } = envelope;
         match envelope.message {
             Message::Forward { payloads } => self.on_forward(now, from, payloads),
-            // The peer names an earlier process of this node. If the current process cannot be its successor, this
-            // node's disk was replaced by an older copy.
+            // The peer names an earlier process of this node. If the current process cannot be its successor,
+            // this node's disk was replaced by an older copy.
             Message::StartKnown { process_id } => {
                 self.check_process_id(process_id)?;
                 self.on_trusted(from)?;
@@ -192,14 +204,18 @@ impl<S: NodeStorage> Replica<S> {
             }
             _ => None,
         };
+
         self.raft.step(now, envelope)?;
         self.compare_configuration(from)?;
         self.check_leader_change();
+
         let is_from_leader = to == self.raft.id() && self.term_and_leader == (term, Some(from));
-        if is_from_leader {
-            self.leader_heard_at = Some(now);
+        if !is_from_leader {
+            return Ok(());
         }
-        if is_from_leader && let Some((time, troubles)) = heartbeat {
+
+        self.leader_heard_at = Some(now);
+        if let Some((time, troubles)) = heartbeat {
             self.leader_troubles = troubles;
             if time > LogicalTime::default() {
                 self.clock.hear(term, time);
@@ -216,7 +232,8 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.handle_separation(now, peer)
     }
 
-    /// Whether this node knows that a recovered cluster has replaced this one. Clients may be using the other cluster now.
+    /// Whether this node knows that a recovered cluster has replaced this one. Clients may be using the other
+    /// cluster now.
     pub(super) fn is_cluster_given_up(&self) -> bool {
         self.raft.separated().next().is_some()
     }
@@ -235,65 +252,8 @@ impl<S: NodeStorage> Replica<S> {
         self.check_leader_change();
     }
 
-    /// Accepts a client's request. Each ticket gets exactly one reply, unless it is cancelled. The reply comes in a
-    /// [`TurnOutput`]: possibly in this turn, and at the latest in the first turn at or after `deadline`.
-    ///
-    /// # Panics
-    /// When a write breaks a rule of [`Command::check`](crate::kv::command::Command::check), or the ticket is waiting
-    /// already.
-    pub fn submit(&mut self, now: Millis, ticket: Ticket, request: Request, deadline: Millis) {
-        let waits = self.writes.has_ticket(ticket) || self.reads.has_ticket(ticket);
-        let waits = waits || self.cluster_requests.tickets().any(|other| other == ticket);
-        assert!(!waits, "{ticket:?} is waiting already; each request needs its own ticket");
-        if let Some(reason) = self.refusal(now, &request, deadline) {
-            return match &request {
-                Request::Write(write) => self.refuse_write(ticket, write, reason),
-                _ => self.answer(ticket, Outcome::NotApplied(reason)),
-            };
-        }
-        if let Request::Write(write) = &request
-            && let Some(outcome) = self.level_refusal(write)
-        {
-            return self.answer(ticket, outcome);
-        }
-        let taken = match request {
-            Request::Write(write) => self.writes.add(ticket, write, deadline),
-            request => self.reads.add(ticket, request, deadline),
-        };
-        if let Err(reason) = taken {
-            self.answer(ticket, Outcome::NotApplied(reason));
-        }
-    }
-
-    /// Why this node refuses the request immediately, if it does.
-    fn refusal(&self, now: Millis, request: &Request, deadline: Millis) -> Option<NotApplied> {
-        let is_transfer = matches!(request, Request::TransferLeader { .. });
-        let is_about_members = is_transfer || matches!(request, Request::Remove { .. });
-        match request {
-            _ if self.stopping && is_transfer => Some(NotApplied::Stopping),
-            // A timeout is reported as `NoLeader`. `is_stale`: a read that asks for local data, and so needs no leader.
-            _ if deadline <= now && !request.is_stale() => Some(NotApplied::NoLeader),
-            _ if !self.raft.is_member() => Some(NotApplied::NotReady),
-            _ if !request.is_stale() && !is_about_members && self.is_cluster_given_up() => {
-                Some(NotApplied::GivenUp)
-            }
-            // A node that is behind cannot tell what a write would add, or whether it repeats an earlier one.
-            Request::Write(_) if self.raft.falls_behind() => Some(NotApplied::Behind),
-            Request::Write(write) if self.has_no_space_for(now, write) => Some(NotApplied::DiskFull),
-            _ => None,
-        }
-    }
-
-    /// Drops the request of a client that has gone; no reply follows. A write continues only if it may already be in
-    /// some log. Unknown tickets are ignored, because their reply may just have been sent.
-    pub fn cancel(&mut self, ticket: Ticket) {
-        self.replies.retain(|reply| reply.ticket != ticket);
-        let _ = self.writes.cancel(ticket) || self.reads.cancel(ticket);
-        // A transfer or removal continues if the leader was already asked for it.
-        self.cluster_requests.cancel(ticket);
-    }
-
-    /// Runs the timers that are due. Called after the turn's input, so that a message that has arrived prevents a timeout.
+    /// Runs the timers that are due. Called after the turn's input, so that a message that has arrived
+    /// prevents a timeout.
     ///
     /// # Errors
     /// When the storage fails. `StorageError::Removed` when the cluster has removed this node.
@@ -305,6 +265,7 @@ impl<S: NodeStorage> Replica<S> {
             }
             return Err(StorageError::Removed);
         }
+
         self.on_bootstrap_deadline(now)?;
         self.raft.handle_deadline(now)?;
         self.check_leader_change();
@@ -312,29 +273,34 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// The time at which the next turn must run, even if no input arrives. 0 (immediately) if work is left over.
+    /// The time at which the next turn must run, even if no input arrives. 0 (immediately) if work is left
+    /// over.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
-        let left_over = self.restoring.is_some()
+        let has_work_left = self.restoring.is_some()
             || self.raft.commit_index() > self.store.applied_index()
             || self.reads.has_ready(self.store.applied_index())
             || self.store.has_discarded()
             || !self.replies.is_empty()
             || self.is_removed;
-        if left_over {
+        if has_work_left {
             return Millis(0);
         }
-        let waiting = self.writes.next_deadline().min(self.reads.next_deadline());
-        let waiting = waiting.min(self.cluster_requests.next_deadline()).min(self.bootstrap_deadline());
-        self.raft.next_deadline().min(waiting).min(self.leader_commands_deadline())
+        self.raft
+            .next_deadline()
+            .min(self.writes.next_deadline())
+            .min(self.reads.next_deadline())
+            .min(self.cluster_requests.next_deadline())
+            .min(self.bootstrap_deadline())
+            .min(self.leader_commands_deadline())
     }
 
-    /// Proposes or forwards the waiting writes, requests a read index for the waiting reads, and appends to `out` the
-    /// messages that need no sync. Called twice per turn: the call after the sync announces a new commit index and
-    /// starts the work that the sync has enabled.
+    /// Proposes or forwards the waiting writes, requests a read index for the waiting reads, and appends to
+    /// `out` the messages that need no sync. Called twice per turn: the call after the sync announces a new
+    /// commit index and starts the work that the sync has enabled.
     ///
-    /// `now` must have been read after the turn's input. It becomes the time of the entries proposed here, and a TTL
-    /// must not start before the client has sent its request. The same holds for [`Replica::sync`].
+    /// `now` must have been read after the turn's input. It becomes the time of the entries proposed here,
+    /// and a TTL must not start before the client has sent its request. The same holds for [`Replica::sync`].
     ///
     /// # Errors
     /// When the storage fails.
@@ -342,6 +308,7 @@ impl<S: NodeStorage> Replica<S> {
         self.clock.set(now);
         let raft = &mut self.raft;
         self.reads.maybe_ask(now, |context| raft.read_index(context));
+
         match self.raft.leader() {
             Some(leader) if leader == self.raft.id() => {
                 self.propose_waiting(now)?;
@@ -351,14 +318,15 @@ impl<S: NodeStorage> Replica<S> {
             None => {}
         }
         self.advance_transfers(now);
+
         let first = out.len();
         self.raft.drain_immediate(now, out)?;
         self.complete_heartbeats(now, &mut out[first..]);
         Ok(())
     }
 
-    /// Starts a sync unless one is running, and does not wait for it. Applies the committed entries. Returns the
-    /// replies that are ready, and the messages that finished syncs have released.
+    /// Starts a sync unless one is running, and does not wait for it. Applies the committed entries. Returns
+    /// the replies that are ready, and the messages that finished syncs have released.
     ///
     /// # Errors
     /// When the storage fails, or when this version of Keva cannot read a committed entry.
@@ -368,43 +336,52 @@ impl<S: NodeStorage> Replica<S> {
             self.restoring = Some(Restoring::new(snapshot));
         }
         self.advance_restore(now)?;
+
         for (context, index) in synced.reads {
             self.reads.confirm(context, index);
         }
         self.check_leader_change();
         self.maybe_transfer(now);
+
         self.leadership.uncommitted.free_to(self.raft.commit_index());
         self.apply_committed(now)?;
         self.record_membership()?;
         self.maybe_start_leading(now);
+
         self.answer_ready_reads();
         self.give_up_when_behind();
         self.store.free_discarded(self.keys_per_turn);
         self.end_transfers(now);
         self.advance_removals(now);
-        // Deadlines come last, so that a result that is ready after a long turn is returned instead of a timeout.
+
+        // Deadlines come last, so that a result that is ready after a long turn is returned instead of a
+        // timeout.
         let revision = self.store.applied_index();
         self.writes.expire(now, revision, &mut self.replies);
         self.reads.expire(now, revision, &mut self.replies);
         self.doubt_refusals()?;
+
         Ok(TurnOutput { messages: synced.messages, replies: std::mem::take(&mut self.replies) })
     }
 
-    /// Begins a clean shutdown: transfers leadership, and lets the waiting requests finish. Requests that are submitted
-    /// later are still accepted, except transfers.
+    /// Begins a clean shutdown: transfers leadership, and lets the waiting requests finish. Requests that are
+    /// submitted later are still accepted, except transfers.
     pub fn start_shutdown(&mut self, now: Millis) {
         self.stopping = true;
         self.maybe_transfer(now);
     }
 
-    /// Whether the shutdown is complete: no client waits, and the transfer of leadership has succeeded or failed.
+    /// Whether the shutdown is complete: no client waits, and the transfer of leadership has succeeded or
+    /// failed.
     #[must_use]
     pub fn is_shut_down(&self) -> bool {
-        let waits = self.writes.has_clients() || self.reads.in_flight() > 0 || !self.replies.is_empty();
-        let waits = waits || self.cluster_requests.tickets().next().is_some();
+        let has_clients = self.writes.has_clients()
+            || self.reads.in_flight() > 0
+            || !self.replies.is_empty()
+            || self.cluster_requests.tickets().next().is_some();
         let keeps_leadership = self.raft.is_leader()
             && (self.transferred_in != Some(self.raft.term()) || self.raft.is_transferring());
-        self.stopping && !waits && !keeps_leadership
+        self.stopping && !has_clients && !keeps_leadership
     }
 
     /// The last step of a clean shutdown: makes the commit index durable.
@@ -421,8 +398,9 @@ impl<S: NodeStorage> Replica<S> {
         &self.store
     }
 
-    /// Begins a backup of the current state, which the client reads piece by piece while later entries are applied. Drops
-    /// any earlier backup. Call it right after a read was answered: no entry is partly applied then.
+    /// Begins a backup of the current state, which the client reads piece by piece while later entries are
+    /// applied. Drops any earlier backup. Call it right after a read was answered: no entry is partly applied
+    /// then.
     ///
     /// # Panics
     /// When an entry is partly applied.
@@ -458,13 +436,14 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.into_storage()
     }
 
-    /// Must be called after anything that may change the term or the leader. Writes and `ReadIndex` requests sent to
-    /// an earlier leader may be lost, and [`Leadership`] is valid for one leadership only.
+    /// Must be called after anything that may change the term or the leader. Writes and `ReadIndex` requests
+    /// sent to an earlier leader may be lost, and [`Leadership`] is valid for one leadership only.
     pub(super) fn check_leader_change(&mut self) {
         let term_and_leader = (self.raft.term(), self.raft.leader());
         if term_and_leader == self.term_and_leader {
             return;
         }
+
         self.term_and_leader = term_and_leader;
         self.leader_troubles.clear();
         self.writes.offer_again();
@@ -472,8 +451,9 @@ impl<S: NodeStorage> Replica<S> {
         self.leadership = Leadership::default();
     }
 
-    /// Lets a stopping leader transfer leadership, once per term, even if it was elected after the stop began. It first
-    /// waits for a commit in its term, because only then does it know which nodes can take over.
+    /// Lets a stopping leader transfer leadership, once per term, even if it was elected after the stop
+    /// began. It first waits for a commit in its term, because only then does it know which nodes can take
+    /// over.
     fn maybe_transfer(&mut self, now: Millis) {
         let term = self.raft.term();
         if self.stopping && self.raft.has_committed_in_term() && self.transferred_in != Some(term) {
@@ -482,8 +462,9 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// While the disk has no space for the leader's entries, ends the requests that could only time out. Reads fail if
-    /// their read index is above the commit index. Writes that may be in some log end with an unknown outcome.
+    /// While the disk has no space for the leader's entries, ends the requests that could only time out.
+    /// Reads fail if their read index is above the commit index. Writes that may be in some log end with an
+    /// unknown outcome.
     fn give_up_when_behind(&mut self) {
         if self.raft.falls_behind() {
             let revision = self.store.applied_index();

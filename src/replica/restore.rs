@@ -47,6 +47,7 @@ impl Restoring {
             if parts == 0 || self.offset == end {
                 return Ok(parts > 0 && end == self.snapshot.bytes);
             }
+
             let len = (end - self.offset).min(SNAPSHOT_CHUNK_BYTES as u64);
             let chunk =
                 storage.read_snapshot(self.offset, usize::try_from(len).expect("it fits in memory"))?;
@@ -57,6 +58,7 @@ impl Restoring {
                 rest = &chunk[members.bytes().len()..];
                 self.state = Restore::new(self.snapshot.bytes - members.bytes().len() as u64);
             }
+
             self.state.push(rest);
             self.offset += len;
             report(self.snapshot, self.offset - len, self.offset);
@@ -89,12 +91,12 @@ fn report(snapshot: SnapshotMeta, from: u64, to: u64) {
 fn refusal(snapshot: SnapshotMeta, error: RestoreError) -> StorageError {
     let what_to_do = match error {
         RestoreError::Version(_) => {
-            "Upgrade this node to the version that the other nodes run, and start it again on the same working \
-             directory"
+            "Upgrade this node to the version that the other nodes run, and start it again on the same \
+             working directory"
         }
         _ => {
-            "The file is undamaged, so the program that wrote it has a bug; please report it. If the cluster has other \
-             nodes, start this one on an empty working directory: it gets the data from them"
+            "The file is undamaged, so the program that wrote it has a bug; please report it. If the cluster \
+             has other nodes, start this one on an empty working directory: it gets the data from them"
         }
     };
     StorageError::Refused(format!(

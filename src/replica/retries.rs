@@ -1,8 +1,9 @@
 //! Keeps a node from telling a client "not applied" about a write whose earlier attempt may take effect.
 //!
-//! The client gives all attempts one idempotency key. Before the refusal of such a write leaves the replica, the key is
-//! looked up in the state, in the unapplied log, and among the writes that this node has sent to a leader. If it is
-//! there, the outcome is unknown. An attempt that has only reached other nodes leaves no sign here.
+//! The client gives all attempts one idempotency key. Before the refusal of such a write leaves the replica,
+//! the key is looked up in the state, in the unapplied log, and among the writes that this node has sent to a
+//! leader. If it is there, the outcome is unknown. An attempt that has only reached other nodes leaves no
+//! sign here.
 
 use std::collections::BTreeSet;
 
@@ -32,6 +33,7 @@ impl<S: NodeStorage> Replica<S> {
         if refused.is_empty() {
             return Ok(());
         }
+
         let mut replies = std::mem::take(&mut self.replies);
         let unsettled = self.unsettled_keys()?;
         for reply in &mut replies {
@@ -48,6 +50,7 @@ impl<S: NodeStorage> Replica<S> {
     /// The idempotency keys of the writes that may still take effect.
     fn unsettled_keys(&self) -> Result<BTreeSet<&[u8]>, StorageError> {
         let mut keys: BTreeSet<&[u8]> = self.writes.offered_keys().collect();
+
         let storage = self.raft.storage();
         // While a snapshot is loaded, the log begins after the applied index.
         let settled = self.store.applied_index().max(storage.log_start().index);

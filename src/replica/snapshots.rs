@@ -6,9 +6,9 @@
 //!   └── replaced by the leader's snapshot ─────┴── damaged ──> retried later
 //! ```
 //!
-//! A snapshot is due when the log after the newest one has grown to a fraction of the data, or when the newest one is
-//! much larger than the current data. So disk use is a bounded multiple of the data, and the work is a bounded multiple
-//! of the bytes written. The decision depends only on sizes, never on a clock.
+//! A snapshot is due when the log after the newest one has grown to a fraction of the data, or when the
+//! newest one is much larger than the current data. So disk use is a bounded multiple of the data, and the
+//! work is a bounded multiple of the bytes written. The decision depends only on sizes, never on a clock.
 
 use crate::kv::store::Store;
 use crate::limits::{
@@ -61,13 +61,15 @@ struct PendingSnapshot {
     applied_bytes: u64,
     /// The size of the log when the previous slice was written, in bytes.
     log_bytes: u64,
-    /// Bytes that the store has serialized. The first `stored` of them are in the storage: one item may span many slices.
+    /// Bytes that the store has serialized. The first `stored` of them are in the storage: one item may span
+    /// many slices.
     buffer: Vec<u8>,
     stored: usize,
 }
 
 impl SnapshotFailure {
-    /// `damaged` is the number of snapshots written in vain. The backoff doubles with it, because each one wears the disk.
+    /// `damaged` is the number of snapshots written in vain. The backoff doubles with it, because each one
+    /// wears the disk.
     fn new(log_bytes: u64, damaged: u32) -> SnapshotFailure {
         let doublings = damaged.saturating_sub(1).min(SNAPSHOT_DAMAGE_DOUBLINGS_MAX);
         SnapshotFailure { log_bytes, rounds: 0, backoff: 1 << doublings }
@@ -94,6 +96,7 @@ impl PendingSnapshot {
             // This may produce no bytes: skipping items also uses up the budget.
             store.write_snapshot(&mut self.buffer, budget);
         }
+
         let rest = &self.buffer[self.stored..];
         let part = &rest[..rest.len().min(budget.max(SNAPSHOT_SLICE_BYTES))];
         storage.append_snapshot(part)?;
@@ -121,18 +124,19 @@ impl Snapshots {
 
     /// Whether the backoff after a failed attempt still holds.
     fn must_wait(&self, log_bytes: u64) -> bool {
-        self.failure.is_some_and(|failure| !failure.has_log_grown(log_bytes))
+        let Some(failure) = self.failure else { return false };
+        failure.rounds < failure.backoff && !failure.has_log_grown(log_bytes)
     }
 
-    /// How large the log may get, in bytes, while a peer receives the newest snapshot and the entries after it. `bytes`
-    /// is the size of the data. A newer snapshot would make the peer start again, so the limit is as high as the bound
-    /// on disk use allows.
+    /// How large the log may get, in bytes, while a peer receives the newest snapshot and the entries after
+    /// it. `bytes` is the size of the data. A newer snapshot would make the peer start again, so the limit is
+    /// as high as the bound on disk use allows.
     ///
-    /// That bound is three times the data. It also covers two snapshot files, each up to a sixteenth larger than its
-    /// content, and the log's growth by a quarter of the data while the next snapshot is written.
+    /// That bound is three times the data. It also covers two snapshot files, each up to a sixteenth larger
+    /// than its content, and the log's growth by a quarter of the data while the next snapshot is written.
     ///
-    /// Let the peer receive V bytes per second while the log grows by W bytes per second. It catches up in time if V >
-    /// W * (1 + data / limit):
+    /// Let the peer receive V bytes per second while the log grows by W bytes per second. It catches up in
+    /// time if V > W * (1 + data / limit):
     ///
     /// | situation | V / W must exceed |
     /// |---|---|
@@ -141,7 +145,8 @@ impl Snapshots {
     /// | much data | 2.6 |
     /// | much data, and nodes so busy that a snapshot takes as long as it may | 4.4 |
     ///
-    /// A slower peer is sent one snapshot after another until the write rate drops. It costs only the longer log.
+    /// A slower peer is sent one snapshot after another until the write rate drops. It costs only the longer
+    /// log.
     fn log_bytes_max(&self, bytes: u64) -> u64 {
         let least = self.log_bytes_min.saturating_add(self.log_bytes_min / 2);
         least.max(bytes / 8 * SNAPSHOT_DELAY_EIGHTHS)
@@ -149,21 +154,22 @@ impl Snapshots {
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// Continues the snapshot in progress, or begins one if it is due. Writes about `budget` bytes once the disk has
-    /// finished the previous slice. Call it in every turn.
+    /// Continues the snapshot in progress, or begins one if it is due. Writes about `budget` bytes once the
+    /// disk has finished the previous slice. Call it in every turn.
     ///
     /// # Errors
     /// When the storage fails.
     pub fn prepare(&mut self, budget: usize) -> Result<(), StorageError> {
         self.forget_lost_snapshot();
         self.raft.storage_mut().prepare()?;
+
         if self.snapshots.pending.is_none() {
-            let log_bytes = self.raft.storage().log_bytes();
-            let has_waited = self.snapshots.failure.is_some_and(|failure| failure.rounds >= failure.backoff);
-            if !has_waited && self.snapshots.must_wait(log_bytes) || !self.is_snapshot_due()? {
+            let must_wait = self.snapshots.must_wait(self.raft.storage().log_bytes());
+            if must_wait || !self.is_snapshot_due()? {
                 return Ok(());
             }
         }
+
         if !self.raft.storage_mut().is_writing_snapshot()? {
             if self.snapshots.pending.is_some() {
                 self.advance_snapshot(budget)?;
@@ -189,6 +195,7 @@ impl<S: NodeStorage> Replica<S> {
         if let Some(failure) = &mut self.snapshots.failure {
             failure.rounds += 1;
         }
+
         let has_all = match self.member_status() {
             MemberStatus::Voter => true,
             // It has caught up once it sees itself in a committed configuration.
@@ -200,65 +207,103 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Drops the snapshot in progress if the leader's snapshot has replaced its draft.
     fn forget_lost_snapshot(&mut self) {
-        let (draft, is_receiving) = (self.raft.storage().snapshot_draft(), self.raft.is_receiving_snapshot());
-        let is_lost = |pending: &mut PendingSnapshot| is_receiving || draft != Some(pending.draft);
-        if self.snapshots.pending.take_if(is_lost).is_some() {
+        let Some(pending) = &self.snapshots.pending else { return };
+        if self.raft.is_receiving_snapshot() || self.raft.storage().snapshot_draft() != Some(pending.draft) {
+            self.snapshots.pending = None;
             self.store.abandon_snapshot();
         }
     }
 
     fn is_snapshot_due(&mut self) -> Result<bool, StorageError> {
-        let (snapshots, store, storage) = (&self.snapshots, &self.store, self.raft.storage());
-        let newest = storage.snapshot().unwrap_or_default();
+        let store = &self.store;
+        let newest = self.raft.storage().snapshot().unwrap_or_default();
         let has_new_entries = store.applied_index() > newest.last.index;
         // A snapshot covers durable entries of the log only.
         let is_durable = store.applied_index() <= self.raft.synced_index();
         if self.raft.is_receiving_snapshot() || !store.is_settled() || !has_new_entries || !is_durable {
             return Ok(false);
         }
+
         // A failed snapshot stays due until it succeeds. If it found no space, growth is refused until then.
-        if snapshots.failure.is_some() {
+        if self.snapshots.failure.is_some() {
             return Ok(true);
         }
-        let (bytes, log_bytes) = (store.snapshot_bytes(), storage.log_bytes());
-        let share = snapshots.log_bytes_min.max(bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE);
-        let wanted_at = if self.raft.is_sending_snapshot() { snapshots.log_bytes_max(bytes) } else { share };
-        // Much of the log may be uncommitted. A snapshot that covers almost nothing is useless, unless that little is
-        // spread over many files because the log was truncated repeatedly.
-        let frees_files =
-            || log_bytes - storage.log_bytes_after(store.applied_index()) >= share.saturating_mul(2);
-        let is_long = log_bytes >= wanted_at && (snapshots.applied_bytes >= share / 4 || frees_files());
-        let is_oversized = newest.bytes > (bytes + bytes / 2).saturating_add(snapshots.log_bytes_min);
-        // An oversized snapshot is replaced even while it is being sent: the peer starts again with a much smaller one.
-        if is_long || is_oversized {
+
+        // An oversized snapshot is replaced even while it is being sent: the peer starts again with a much
+        // smaller one.
+        let data_bytes = store.snapshot_bytes();
+        let oversized_above = (data_bytes + data_bytes / 2).saturating_add(self.snapshots.log_bytes_min);
+        if self.is_log_long(data_bytes) || newest.bytes > oversized_above {
             return Ok(true);
         }
-        // On a full disk, deletes must free space before their own entries use up what is left, which may be little.
-        let (usual, least) =
-            (snapshots.log_bytes_min / 2, snapshots.log_bytes_min.min(SNAPSHOT_LOG_BYTES_MIN) / 2);
-        Ok(storage.is_full()
-            && (log_bytes >= usual
-                || log_bytes >= least && !self.raft.storage_mut().reserve(0, Purpose::Essential)?))
+
+        self.is_snapshot_due_for_space()
+    }
+
+    /// Whether the log is long in relation to the data, and a snapshot would shorten it.
+    fn is_log_long(&self, data_bytes: u64) -> bool {
+        let storage = self.raft.storage();
+        let log_bytes = storage.log_bytes();
+        let share = self.snapshots.log_bytes_min.max(data_bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE);
+        let wanted_at =
+            if self.raft.is_sending_snapshot() { self.snapshots.log_bytes_max(data_bytes) } else { share };
+        if log_bytes < wanted_at {
+            return false;
+        }
+
+        // Much of the log may be uncommitted. A snapshot that covers almost nothing is useless, unless that
+        // little is spread over many files because the log was truncated repeatedly.
+        if self.snapshots.applied_bytes >= share / 4 {
+            return true;
+        }
+        let freed_bytes = log_bytes - storage.log_bytes_after(self.store.applied_index());
+        freed_bytes >= share.saturating_mul(2)
+    }
+
+    /// On a full disk, deletes must free space before their own entries use up what is left, which may be
+    /// little.
+    fn is_snapshot_due_for_space(&mut self) -> Result<bool, StorageError> {
+        if !self.raft.storage().is_full() {
+            return Ok(false);
+        }
+
+        let log_bytes = self.raft.storage().log_bytes();
+        if log_bytes >= self.snapshots.log_bytes_min / 2 {
+            return Ok(true);
+        }
+        if log_bytes < self.snapshots.log_bytes_min.min(SNAPSHOT_LOG_BYTES_MIN) / 2 {
+            return Ok(false);
+        }
+
+        let has_reserve = self.raft.storage_mut().reserve(0, Purpose::Essential)?;
+        Ok(!has_reserve)
     }
 
     fn begin_snapshot(&mut self) -> Result<(), StorageError> {
-        let (index, storage) = (self.store.applied_index(), self.raft.storage_mut());
+        let index = self.store.applied_index();
+        let storage = self.raft.storage_mut();
         let term = storage.term(index).expect("the last applied entry is in the log, or directly before it");
         // A snapshot begins with the configuration.
-        let members = configuration_entry(storage, index)?.map_or_else(Vec::new, |it| it.bytes().to_vec());
+        let members = match configuration_entry(storage, index)? {
+            Some(entry) => entry.bytes().to_vec(),
+            None => Vec::new(),
+        };
         let last = EntryId::new(term, index);
         let bytes = members.len() as u64 + self.store.snapshot_bytes();
+
         let has_space = storage.begin_snapshot(last, bytes)?;
         let log_bytes = storage.log_bytes();
         if !has_space {
             if self.snapshots.failure.is_none() {
                 log::warn!(
-                    "there is no space for a snapshot of {bytes} bytes, so writes that add data are refused: free disk space"
+                    "there is no space for a snapshot of {bytes} bytes, so writes that add data are refused: \
+                     free disk space"
                 );
             }
             self.snapshots.failure = Some(SnapshotFailure::new(log_bytes, 0));
             return Ok(());
         }
+
         self.store.begin_snapshot();
         log::debug!("taking a snapshot up to entry {last}, {bytes} bytes");
         self.snapshots.failure = None;
@@ -273,17 +318,21 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     fn advance_snapshot(&mut self, budget: usize) -> Result<(), StorageError> {
-        let (snapshots, storage) = (&mut self.snapshots, self.raft.storage_mut());
+        let snapshots = &mut self.snapshots;
+        let storage = self.raft.storage_mut();
         let pending = snapshots.pending.as_mut().expect("a snapshot is in progress");
+
         if pending.stored < pending.buffer.len() || self.store.snapshot_index().is_some() {
             // The slice grows with the log, so that the log cannot outrun the snapshot that will shorten it.
             let log_bytes = storage.log_bytes();
-            let grown = log_bytes.saturating_sub(std::mem::replace(&mut pending.log_bytes, log_bytes));
+            let grown = log_bytes.saturating_sub(pending.log_bytes);
+            pending.log_bytes = log_bytes;
             let owed =
                 usize::try_from(grown).unwrap_or(usize::MAX).saturating_mul(SNAPSHOT_BYTES_PER_LOG_BYTE);
             let budget = budget.max(owed.min(SNAPSHOT_PART_BYTES_MAX));
             return pending.write_slice(&mut self.store, storage, budget);
         }
+
         match storage.finish_snapshot(None)? {
             SnapshotProgress::More => return Ok(()),
             SnapshotProgress::Done(meta) => {
@@ -298,8 +347,8 @@ impl<S: NodeStorage> Replica<S> {
             }
             SnapshotProgress::Damaged => {
                 log::error!(
-                    "the snapshot up to entry {} was written, but reading it back returned other data. The previous \
-                     snapshot and the log are kept, and the node will try again. Check the disk",
+                    "the snapshot up to entry {} was written, but reading it back returned other data. The \
+                     previous snapshot and the log are kept, and the node will try again. Check the disk",
                     pending.draft.last
                 );
                 snapshots.damaged = snapshots.damaged.saturating_add(1);

@@ -8,15 +8,14 @@ use crate::replica::io::{InFlight, MemberStatus, PeerStatus, ReplicaStatus};
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
+fn peer_status(id: NodeId, progress: &Progress) -> PeerStatus {
+    PeerStatus { id, match_index: progress.match_index(), last_contact: Some(progress.last_contact) }
+}
+
 impl<S: NodeStorage> Replica<S> {
     /// What this node knows of the cluster and itself.
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {
-        let peer = |(id, progress): (NodeId, &Progress)| PeerStatus {
-            id,
-            match_index: progress.match_index(),
-            last_contact: Some(progress.last_contact),
-        };
         let storage = self.raft.storage();
         ReplicaStatus {
             id: self.raft.id(),
@@ -34,7 +33,7 @@ impl<S: NodeStorage> Replica<S> {
             configuration_index: self.raft.configuration_index(),
             is_full: storage.is_full(),
             falls_behind: self.raft.falls_behind(),
-            join_error: self.bootstrap.lasting_error().filter(|_| !self.has_joined()),
+            join_error: if self.has_joined() { None } else { self.bootstrap.lasting_error() },
             separated: self.raft.separated().map(|member| member.id).collect(),
             founding_obstacle: if self.has_joined() { None } else { self.bootstrap.obstacle() },
             awaits: if self.raft.is_member() { Vec::new() } else { self.bootstrap.missing().to_vec() },
@@ -43,7 +42,7 @@ impl<S: NodeStorage> Replica<S> {
             data_bytes: self.store.data_bytes(),
             data_memory_bytes: self.store.memory_bytes(),
             memory: self.memory,
-            peers: self.raft.peers().map(peer).collect(),
+            peers: self.raft.peers().map(|(id, progress)| peer_status(id, progress)).collect(),
         }
     }
 
@@ -53,10 +52,15 @@ impl<S: NodeStorage> Replica<S> {
         if !self.raft.is_leader() {
             return self.leader_troubles.clone();
         }
+
         let mut troubles = self.raft.troubles(now);
         for id in self.out_of_memory(now) {
-            let known = troubles.extract_if(.., |trouble| trouble.id == id).next();
-            troubles.push(Trouble { is_out_of_memory: true, ..known.unwrap_or(Trouble::none(id)) });
+            let mut trouble = match troubles.iter().position(|trouble| trouble.id == id) {
+                Some(position) => troubles.remove(position),
+                None => Trouble::none(id),
+            };
+            trouble.is_out_of_memory = true;
+            troubles.push(trouble);
         }
         troubles
     }
@@ -67,15 +71,14 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.majority_heard_at(now).or(self.leader_heard_at)
     }
 
-    /// Whether this node knows of committed entries that it has not applied, or the leader reports that it lags.
+    /// Whether this node knows of committed entries that it has not applied, or the leader reports that it
+    /// lags.
     #[must_use]
     pub fn is_catching_up(&self) -> bool {
+        let is_own_lag = |trouble: &Trouble| trouble.id == self.raft.id() && trouble.lag.is_some();
         self.store.applied_index() < self.raft.commit_index()
             || self.raft.falls_behind()
-            || self
-                .leader_troubles
-                .iter()
-                .any(|trouble| trouble.id == self.raft.id() && trouble.lag.is_some())
+            || self.leader_troubles.iter().any(is_own_lag)
     }
 
     /// This node's part in its cluster.

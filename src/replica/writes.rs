@@ -1,9 +1,10 @@
 //! The writes of this node's clients that wait for their entry to be applied.
 //!
-//! Every write gets the next sequence number of this process and keeps it. Waiting writes are *offered* in that order:
-//! a leader proposes them, and any other node forwards them. All of them are offered again whenever the leader may have
-//! lost them. The state machine ensures that none is applied twice, and none after a later write of the same node. So
-//! once write 7 is applied, no waiting write below 7 can ever take effect.
+//! Every write gets the next sequence number of this process and keeps it. Waiting writes are *offered* in
+//! that order: a leader proposes them, and any other node forwards them. All of them are offered again
+//! whenever the leader may have lost them. The state machine ensures that none is applied twice, and none
+//! after a later write of the same node. So once write 7 is applied, no waiting write below 7 can ever take
+//! effect.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -38,7 +39,8 @@ pub(crate) struct Writes {
     by_ticket: BTreeMap<Ticket, u64>,
     /// The payload bytes of `waiting`. At most [`WRITES_IN_FLIGHT_BYTES_MAX`].
     bytes: usize,
-    /// The idempotency keys of the latest writes that ended with an unknown outcome. At most [`UNKNOWN_KEYS_MAX`].
+    /// The idempotency keys of the latest writes that ended with an unknown outcome. At most
+    /// [`UNKNOWN_KEYS_MAX`].
     unknown_keys: VecDeque<Box<[u8]>>,
     /// The idempotency keys of the writes that were refused in this turn: see `retries.rs`.
     pub(super) refused_keys: BTreeMap<Ticket, Box<[u8]>>,
@@ -56,16 +58,16 @@ struct PendingWrite {
     may_be_in_log: bool,
 }
 
-/// The command that a leader appends under the ID of a write that it refuses: an empty transaction. Nodes of every
-/// version can apply it. The transaction's else branch (the field `otherwise`) tells the origin the reason: an empty
-/// branch means out of memory, and no branch means a full disk.
+/// The command that a leader appends under the ID of a write that it refuses: an empty transaction. Nodes of
+/// every version can apply it. The transaction's else branch (the field `otherwise`) tells the origin the
+/// reason: an empty branch means out of memory, and no branch means a full disk.
 pub(crate) fn placeholder(reason: NotApplied) -> Command {
-    let otherwise = (reason == NotApplied::OutOfMemory).then(Vec::new);
+    let otherwise = if reason == NotApplied::OutOfMemory { Some(Vec::new()) } else { None };
     Command::Transaction(Transaction { otherwise, ..Transaction::default() })
 }
 
-/// The placeholder for a write whose format level the cluster cannot use. Its conditions name the members that are too
-/// old, if that is the reason.
+/// The placeholder for a write whose format level the cluster cannot use. Its conditions name the members
+/// that are too old, if that is the reason.
 pub(crate) fn level_placeholder(old_nodes: Vec<String>) -> Command {
     let conditions = old_nodes.into_iter().map(|name| (name, Requirement::Absent)).collect();
     let otherwise = Some(vec![Operation::Get { key: "level".into() }]);
@@ -76,7 +78,25 @@ pub(crate) fn level_placeholder(old_nodes: Vec<String>) -> Command {
 fn old_nodes_in(command: &Command) -> Option<Vec<String>> {
     let Command::Transaction(Transaction { conditions, .. }) = command else { return None };
     let names: Vec<String> = conditions.iter().map(|(name, _)| name.clone()).collect();
-    (!names.is_empty() && *command == level_placeholder(names.clone())).then_some(names)
+    if !names.is_empty() && *command == level_placeholder(names.clone()) { Some(names) } else { None }
+}
+
+/// The outcome of a waiting write that can never take effect, because the entry with `payload` was applied.
+/// If that entry is a placeholder, it gives the reason. `has_same_id`: the entry has the ID of the write.
+fn overtaken_outcome(payload: &[u8], has_same_id: bool) -> Outcome {
+    let Ok(Payload { write, .. }) = Payload::decode(payload) else {
+        return Outcome::NotApplied(NotApplied::TooLate);
+    };
+    if has_same_id && let Some(names) = old_nodes_in(&write.command) {
+        return Outcome::NodesTooOld(names);
+    }
+
+    for reason in [NotApplied::DiskFull, NotApplied::OutOfMemory] {
+        if write.command == placeholder(reason) {
+            return Outcome::NotApplied(reason);
+        }
+    }
+    Outcome::NotApplied(NotApplied::TooLate)
 }
 
 impl Writes {
@@ -98,8 +118,8 @@ impl Writes {
 
     /// Queues a write, or refuses it when too much is waiting. A write always fits into an empty queue.
     ///
-    /// If two writes have the same idempotency key, both go into the log. The second gets the outcome of the first when
-    /// it is applied.
+    /// If two writes have the same idempotency key, both go into the log. The second gets the outcome of the
+    /// first when it is applied.
     pub(crate) fn add(&mut self, ticket: Ticket, write: Write, deadline: Millis) -> Result<(), NotApplied> {
         // Check before encoding, because refusing must be cheap.
         let bytes_at_least = self.bytes + write.command.value_len();
@@ -107,6 +127,7 @@ impl Writes {
             self.note_refusal(Some(ticket), write.idempotency_key.unwrap_or_default().as_bytes());
             return Err(NotApplied::Overloaded);
         }
+
         let seq = self.last_seq + 1;
         let id = WriteId { origin: self.origin, incarnation: self.incarnation, seq };
         let payload = Payload { id, time: LogicalTime::default(), write }.encode();
@@ -114,6 +135,7 @@ impl Writes {
             self.note_refusal(Some(ticket), idempotency_key_of(&payload));
             return Err(NotApplied::Overloaded);
         }
+
         self.by_ticket.insert(ticket, seq);
         self.last_seq = seq;
         self.bytes += payload.len();
@@ -125,7 +147,8 @@ impl Writes {
 
     /// The sequence number of a write, if it came from a client of this process.
     pub(crate) fn own_seq(&self, id: WriteId) -> Option<u64> {
-        (id.origin == self.origin && id.incarnation == self.incarnation && id.seq > 0).then_some(id.seq)
+        let is_own = id.origin == self.origin && id.incarnation == self.incarnation;
+        if is_own && id.seq > 0 { Some(id.seq) } else { None }
     }
 
     /// The ID for the leader's own commands, which no client waits for.
@@ -133,13 +156,14 @@ impl Writes {
         WriteId { origin: self.origin, incarnation: self.incarnation, seq: 0 }
     }
 
-    /// Marks all waiting writes to be offered again. Any of them may be lost when the leader or the link to it changes.
+    /// Marks all waiting writes to be offered again. Any of them may be lost when the leader or the link to
+    /// it changes.
     pub(crate) fn offer_again(&mut self) {
         self.offered_seq = 0;
     }
 
-    /// The next write to offer. A write past its deadline is skipped: it ends in this turn, and must not be sent after
-    /// its client was told that it had no effect.
+    /// The next write to offer. A write past its deadline is skipped: it ends in this turn, and must not be
+    /// sent after its client was told that it had no effect.
     pub(crate) fn next_to_offer(&self, now: Millis) -> Option<u64> {
         let mut rest = self.waiting.range(self.offered_seq + 1..);
         rest.find(|(_, write)| write.deadline > now).map(|(seq, _)| *seq)
@@ -150,13 +174,14 @@ impl Writes {
         &mut self.waiting.get_mut(&seq).expect("only waiting writes are offered").payload
     }
 
-    /// Skips the next write because this node's disk has no space for it. If no other node has seen the write, it ends
-    /// here and its ticket is returned. Otherwise it may be in some log, and keeps waiting.
+    /// Skips the next write because this node's disk has no space for it. If no other node has seen the
+    /// write, it ends here and its ticket is returned. Otherwise it may be in some log, and keeps waiting.
     pub(crate) fn refuse_offer(&mut self, seq: u64) -> Option<Ticket> {
         self.offered_seq = seq;
         if self.waiting[&seq].may_be_in_log {
             return None;
         }
+
         let write = self.remove(seq);
         self.note_refusal(write.ticket, idempotency_key_of(&write.payload));
         write.ticket
@@ -189,16 +214,18 @@ impl Writes {
         self.waiting.get_mut(&seq).expect("only waiting writes are offered").may_be_in_log = true;
     }
 
-    /// The payloads for the next `Forward` message: at most [`FORWARD_BYTES_MAX`] bytes, but at least one payload if
-    /// any is waiting. `time` is the logical time, if known. Each payload carries its client's deadline, because the
-    /// message may be delayed.
+    /// The payloads for the next `Forward` message: at most [`FORWARD_BYTES_MAX`] bytes, but at least one
+    /// payload if any is waiting. `time` is the logical time, if known. Each payload carries its client's
+    /// deadline, because the message may be delayed.
     pub(crate) fn take_forward(&mut self, now: Millis, time: Option<LogicalTime>) -> Vec<Vec<u8>> {
-        let (mut payloads, mut bytes) = (Vec::new(), 0);
+        let mut payloads = Vec::new();
+        let mut bytes = 0;
         while let Some(seq) = self.next_to_offer(now) {
             let PendingWrite { payload, deadline, .. } = &self.waiting[&seq];
             if !payloads.is_empty() && bytes + payload.len() > FORWARD_BYTES_MAX {
                 break;
             }
+
             bytes += payload.len();
             let mut payload = payload.clone();
             stamp_deadline(&mut payload, time.map(|time| time.after(*deadline - now)));
@@ -208,11 +235,12 @@ impl Writes {
         payloads
     }
 
-    /// Answers the write whose entry was applied, and fails every earlier waiting write: those can never take effect.
-    /// `outcome` is `None` when the state machine skipped the entry.
+    /// Answers the write whose entry was applied, and fails every earlier waiting write: those can never take
+    /// effect. `outcome` is `None` when the state machine skipped the entry.
     ///
-    /// A node whose disk was lost or rolled back may reuse incarnations and sequence numbers. The log can then hold
-    /// another write with the ID of a waiting one. The payloads tell them apart, and the waiting write fails.
+    /// A node whose disk was lost or rolled back may reuse incarnations and sequence numbers. The log can
+    /// then hold another write with the ID of a waiting one. The payloads tell them apart, and the waiting
+    /// write fails.
     pub(crate) fn on_applied(
         &mut self,
         seq: u64,
@@ -221,42 +249,41 @@ impl Writes {
         revision: Index,
         replies: &mut Vec<Reply>,
     ) {
-        // The outcome for a write that can never take effect. If the applied entry is a `placeholder`, that gives the
-        // reason.
-        let overtaken = |has_same_id: bool| {
-            let command = Payload::decode(payload).map(|payload| payload.write.command);
-            if has_same_id && let Some(names) = command.as_ref().ok().and_then(old_nodes_in) {
-                return Outcome::NodesTooOld(names);
-            }
-            let mut reasons = [NotApplied::DiskFull, NotApplied::OutOfMemory].into_iter();
-            let reason = reasons.find(|reason| command == Ok(placeholder(*reason)));
-            Outcome::NotApplied(reason.unwrap_or(NotApplied::TooLate))
-        };
         while let Some((&oldest, write)) = self.waiting.range(..=seq).next() {
-            let is_applied = oldest == seq && is_same_write(&write.payload, payload);
+            let has_same_id = oldest == seq;
+            let is_applied = has_same_id && is_same_write(&write.payload, payload);
             // The outcome may hold megabytes, so it is moved, not cloned.
-            let outcome = outcome.take_if(|_| is_applied).unwrap_or_else(|| overtaken(oldest == seq));
+            let outcome = if is_applied && let Some(outcome) = outcome.take() {
+                outcome
+            } else {
+                overtaken_outcome(payload, has_same_id)
+            };
+
             let write = self.remove(oldest);
             if matches!(outcome, Outcome::NotApplied(_)) {
                 self.note_refusal(write.ticket, idempotency_key_of(&write.payload));
             }
-            replies.extend(write.ticket.map(|ticket| Reply { ticket, revision, outcome }));
+            if let Some(ticket) = write.ticket {
+                replies.push(Reply { ticket, revision, outcome });
+            }
         }
     }
 
-    /// A snapshot replaced the state, and `newest` is this node's newest write in it. The outcomes of the waiting
-    /// writes up to that one are unknown: each has taken effect or never will.
+    /// A snapshot replaced the state, and `newest` is this node's newest write in it. The outcomes of the
+    /// waiting writes up to that one are unknown: each has taken effect or never will.
     pub(crate) fn on_restored(
         &mut self,
         newest: (Incarnation, u64),
         revision: Index,
         replies: &mut Vec<Reply>,
     ) {
-        let covered = match newest.0.cmp(&self.incarnation) {
+        let (incarnation, seq) = newest;
+        let covered = match incarnation.cmp(&self.incarnation) {
             Ordering::Less => return,
-            Ordering::Equal => newest.1,
+            Ordering::Equal => seq,
             Ordering::Greater => u64::MAX,
         };
+
         while let Some((&oldest, _)) = self.waiting.range(..=covered).next() {
             self.end(oldest, NotApplied::TooLate, revision, replies);
         }
@@ -265,7 +292,8 @@ impl Writes {
     /// Ends the writes that may be in some log: this node will not learn their outcome.
     pub(crate) fn give_up(&mut self, revision: Index, replies: &mut Vec<Reply>) {
         let offered = self.waiting.iter().filter(|(_, write)| write.may_be_in_log);
-        for seq in offered.map(|(seq, _)| *seq).collect::<Vec<u64>>() {
+        let offered_seqs: Vec<u64> = offered.map(|(seq, _)| *seq).collect();
+        for seq in offered_seqs {
             self.end(seq, NotApplied::Behind, revision, replies);
         }
     }
@@ -293,13 +321,15 @@ impl Writes {
         }
 
         let outcome = if may_be_in_log { Outcome::OutcomeUnknown } else { Outcome::NotApplied(reason) };
-        replies.extend(ticket.map(|ticket| Reply { ticket, revision, outcome }));
+        if let Some(ticket) = ticket {
+            replies.push(Reply { ticket, revision, outcome });
+        }
     }
 
     /// Handles a client that has disconnected. Returns whether the ticket belonged to a write.
     ///
-    /// A write that no other node has seen is dropped; the gap is harmless, because only the order of sequence numbers
-    /// matters. A write that may be in a log is still offered, and ends like any other.
+    /// A write that no other node has seen is dropped; the gap is harmless, because only the order of
+    /// sequence numbers matters. A write that may be in a log is still offered, and ends like any other.
     pub(crate) fn cancel(&mut self, ticket: Ticket) -> bool {
         let Some(seq) = self.by_ticket.remove(&ticket) else { return false };
         let write = self.waiting.get_mut(&seq).expect("every ticket has its write");

@@ -5,21 +5,24 @@
 //! | a node that belongs to a cluster | asks to join that cluster, repeatedly, until it is a member |
 //! | all nodes of its keva.toml are new too | founds a cluster with them |
 //! | more than half of them are new | founds a cluster after a pause; the others join later |
-//! | all hosts of its `--join` list are new, and it is one of them | founds a cluster after a pause: see [`join_list`] |
+//! | its `--join` list has only new hosts, itself included | founds a cluster after a pause: [`join_list`] |
 //!
-//! The pause is for hosts that boot later: one of them may hold an existing cluster, and a second cluster would be
-//! founded beside it. A node that is alone in its keva.toml also waits a moment: if it has lost its data, the other
-//! members of its cluster will connect to it. The hosts of a `--join` list wait for the same reason.
+//! The pause is for hosts that boot later: one of them may hold an existing cluster, and a second cluster
+//! would be founded beside it. A node that is alone in its keva.toml also waits a moment: if it has lost its
+//! data, the other members of its cluster will connect to it. The hosts of a `--join` list wait for the same
+//! reason.
 //!
 //! A node founds no cluster in two cases:
 //! - It held data before. The operator may still want that data.
-//! - A host of its keva.toml runs an incompatible version of Keva. That host may hold a cluster that is being upgraded.
+//! - A host of its keva.toml runs an incompatible version of Keva. That host may hold a cluster that is being
+//!   upgraded.
 
 use std::collections::BTreeSet;
 
 use crate::limits::{JOIN_PAUSE_MS, MEMBERS_MAX};
 use crate::raft::members::{Configuration, Member, Membership};
-use crate::raft::message::{JoinError, Message};
+use crate::raft::message::JoinError;
+use crate::raft::quorum::majority;
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{ClusterId, NodeId};
 use crate::replica::cluster::join_list::{self, ListClaim, NewNode, election_text, pause_text};
@@ -27,7 +30,8 @@ use crate::replica::replica::Replica;
 use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
 
-/// A new node logs why it cannot join after this many consecutive refusals. Each member that it asks sends one per round.
+/// A new node logs why it cannot join after this many consecutive refusals. Each member that it asks sends
+/// one per round.
 pub const JOIN_ERRORS_BEFORE_WARNING: u32 = 40;
 
 /// The settings that a node needs to find or found a cluster.
@@ -58,13 +62,31 @@ pub struct PeerInfo {
     pub seen_at: String,
     /// The cluster that its data belongs to.
     pub membership: Option<Membership>,
-    /// A hash of the node names in its keva.toml. Only nodes with equal digests found a cluster together. 0: the node
-    /// is read-only, or was started with `--join`.
+    /// A hash of the node names in its keva.toml. Only nodes with equal digests found a cluster together. 0:
+    /// the node is read-only, or was started with `--join`.
     pub digest: u64,
     /// Its `--join` list, while it has no cluster.
     pub claim: Option<ListClaim>,
     /// See [`BootstrapConfig::has_lost_data`].
     pub has_lost_data: bool,
+}
+
+impl PeerInfo {
+    /// Whether both describe the same host of a `--join` list. Such a host may come back under another name,
+    /// or have the name of another new host.
+    fn is_same_host(&self, other: &PeerInfo) -> bool {
+        if self.member.id == other.member.id || self.member.has_address_of(&other.member) {
+            return true;
+        }
+        match (self.claim, other.claim) {
+            (Some(claim), Some(other_claim)) => claim.overlaps(other_claim),
+            _ => self.member.name == other.member.name,
+        }
+    }
+
+    fn as_new_node(&self) -> NewNode<'_> {
+        NewNode { member: &self.member, claim: self.claim, has_lost_data: self.has_lost_data }
+    }
 }
 
 /// The state of the search for a cluster. Apart from `config.own`, it is unused once the node has joined.
@@ -91,7 +113,7 @@ pub(crate) struct Bootstrap {
     /// When the timers were last checked. A pause that ended before that needs no further turn.
     checked_at: Millis,
     /// The cluster has answered since the last request to join.
-    is_answered: bool,
+    pub(super) is_answered: bool,
     /// Why the cluster does not accept this node, and how many times in a row that was the reason.
     error: Option<(JoinError, u32)>,
 }
@@ -101,7 +123,7 @@ impl Bootstrap {
         Bootstrap {
             claim: ListClaim::new(&config.join_list),
             obstacle: None,
-            ready_since: config.join_list.is_empty().then_some(now),
+            ready_since: if config.join_list.is_empty() { Some(now) } else { None },
             config,
             digest,
             met: Vec::new(),
@@ -127,33 +149,48 @@ impl Bootstrap {
     pub(super) fn meet(&mut self, other: PeerInfo) {
         let name = &other.member.name;
         self.other_versions.remove(name);
-        let (has_list, is_news) = (self.claim.is_some(), !self.met.contains(&other));
-        self.met.retain(|known| {
-            let has_name = known.member.name == *name;
-            // A host of the list may come back under another name, or have the name of another new host.
-            let is_same_host = known.member.id == other.member.id
-                || known.member.has_address_of(&other.member)
-                || known.claim.zip(other.claim).map_or(has_name, |(old, new)| old.overlaps(new));
-            if has_list { !is_same_host } else { !has_name }
-        });
+        let is_news = !self.met.contains(&other);
+
+        if self.claim.is_some() {
+            self.met.retain(|known| !known.is_same_host(&other));
+        } else {
+            self.met.retain(|known| known.member.name != *name);
+        }
         if self.met.len() >= MEMBERS_MAX {
             return;
         }
+
         if self.digest != 0 && other.membership.is_none() && is_news {
-            if other.digest != self.digest && other.digest != 0 {
-                log::warn!(
-                    "first start: the keva.toml of {name} lists other nodes or votes; make the files equal"
-                );
-            } else if other.has_lost_data {
-                log::warn!(
-                    "first start: {name} held data before, so it founds no cluster. Its damaged-* files are what is left \
-                     of that data. To found an empty cluster, empty its working directory"
-                );
+            self.warn_if_no_founder(&other);
+        }
+        let sort_key = (name, other.member.id);
+        let position = self.met.partition_point(|known| (&known.member.name, known.member.id) < sort_key);
+        self.met.insert(position, other);
+    }
+
+    fn warn_if_no_founder(&self, other: &PeerInfo) {
+        let name = &other.member.name;
+        if other.digest != self.digest && other.digest != 0 {
+            log::warn!(
+                "first start: the keva.toml of {name} lists other nodes or votes; make the files equal"
+            );
+        } else if other.has_lost_data {
+            log::warn!(
+                "first start: {name} held data before, so it founds no cluster. Its damaged-* files are what \
+                 is left of that data. To found an empty cluster, empty its working directory"
+            );
+        }
+    }
+
+    /// The nodes that have connected and belong to a cluster, each with that cluster.
+    fn cluster_hosts(&self) -> Vec<(ClusterId, NodeId)> {
+        let mut hosts = Vec::new();
+        for other in &self.met {
+            if let Some(membership) = other.membership {
+                hosts.push((membership.cluster, other.member.id));
             }
         }
-        let position =
-            self.met.partition_point(|it| (&it.member.name, it.member.id) < (name, other.member.id));
-        self.met.insert(position, other);
+        hosts
     }
 
     /// The nodes that this node waits for before it founds a cluster.
@@ -161,11 +198,13 @@ impl Bootstrap {
         &self.logged_missing
     }
 
-    /// Why no cluster was founded yet, other than the [`Bootstrap::missing`] nodes. `None` once a cluster is known.
+    /// Why no cluster was founded yet, other than the [`Bootstrap::missing`] nodes. `None` once a cluster is
+    /// known.
     pub(crate) fn obstacle(&self) -> Option<String> {
         if self.met.iter().any(|other| other.membership.is_some()) {
             return None;
         }
+
         if self.claim.is_some() {
             let pause_ms =
                 self.ready_since.map_or(0, |since| since.after(self.config.pause_ms) - self.checked_at);
@@ -174,8 +213,8 @@ impl Bootstrap {
 
         if self.config.has_lost_data {
             return Some(String::from(
-                "it held data before, so it founds no cluster, and waits for the other nodes; to found an empty \
-                 cluster, empty its working directory",
+                "it held data before, so it founds no cluster, and waits for the other nodes; to found an \
+                 empty cluster, empty its working directory",
             ));
         }
         let other_version = self.other_versions.first()?;
@@ -186,43 +225,51 @@ impl Bootstrap {
 
     /// The reason why joining has failed for several seconds.
     pub(crate) fn lasting_error(&self) -> Option<JoinError> {
-        self.error.filter(|(_, count)| *count >= JOIN_ERRORS_BEFORE_WARNING).map(|(error, _)| error)
+        let (error, count) = self.error?;
+        if count >= JOIN_ERRORS_BEFORE_WARNING { Some(error) } else { None }
     }
 
-    /// Logs an error once it has lasted for several seconds. A brief one is normal: a leader must be elected, or must
-    /// find out that an earlier directory of this node is gone.
-    fn handle_error(&mut self, error: JoinError) {
-        let count = self.error.filter(|(known, _)| *known == error).map_or(1, |(_, count)| count + 1);
+    /// Logs an error once it has lasted for several seconds. A brief one is normal: a leader must be elected,
+    /// or must find out that an earlier directory of this node is gone.
+    pub(super) fn handle_error(&mut self, error: JoinError) {
+        let count = match self.error {
+            Some((known, count)) if known == error => count + 1,
+            _ => 1,
+        };
         self.error = Some((error, count));
-        if count == JOIN_ERRORS_BEFORE_WARNING {
-            let same_name = self.named(&self.config.own.name).filter(|_| error == JoinError::NameInUse);
-            let address = same_name.map_or(String::new(), |other| format!(" ({})", other.member.place()));
-            let hosts = self.met.iter().filter(|other| other.membership.is_some());
-            let hosts: Vec<&str> = hosts.map(|other| other.member.name.as_str()).collect();
-            log::warn!("cannot join the cluster of {}: {}{address}", hosts.join(", "), describe(error));
+        if count != JOIN_ERRORS_BEFORE_WARNING {
+            return;
         }
+
+        let address = match self.named(&self.config.own.name) {
+            Some(namesake) if error == JoinError::NameInUse => format!(" ({})", namesake.member.place()),
+            _ => String::new(),
+        };
+        let hosts = self.met.iter().filter(|other| other.membership.is_some());
+        let names: Vec<&str> = hosts.map(|host| host.member.name.as_str()).collect();
+        log::warn!("cannot join the cluster of {}: {}{address}", names.join(", "), describe(error));
     }
 
     /// The first configuration of a new cluster, if it is time to found one.
     fn founders(&mut self, now: Millis) -> Option<Configuration> {
         let members =
-            if self.claim.is_some() { self.founders_of_list(now) } else { self.founders_of_file(now) }?;
+            if self.claim.is_some() { self.founders_of_list(now)? } else { self.founders_of_file(now)? };
         Some(Configuration::new(self.config.cluster, self.config.cluster_name.clone(), members))
     }
 
     fn founders_of_list(&mut self, now: Millis) -> Option<Vec<Member>> {
         let BootstrapConfig { own, join_list, pause_ms, has_lost_data, .. } = &self.config;
         let own = NewNode { member: own, claim: self.claim, has_lost_data: *has_lost_data };
-        let others = self.met.iter();
-        let others =
-            others.map(|it| NewNode { member: &it.member, claim: it.claim, has_lost_data: it.has_lost_data });
-        let founders = join_list::founders(join_list, own, &others.collect::<Vec<NewNode<'_>>>());
+        let others: Vec<NewNode<'_>> = self.met.iter().map(PeerInfo::as_new_node).collect();
+        let founders = join_list::founders(join_list, own, &others);
+
         if founders.is_err() {
             self.ready_since = None;
         } else if self.ready_since.is_none() {
             self.ready_since = Some(now);
         }
         let is_pause_over = self.ready_since.is_some_and(|since| since.after(*pause_ms) <= now);
+
         let obstacle = match &founders {
             Err(obstacle) => obstacle.clone(),
             Ok(founders) if is_pause_over => election_text(founders),
@@ -232,6 +279,7 @@ impl Bootstrap {
             log::info!("first start: {obstacle}");
             self.obstacle = Some(obstacle);
         }
+
         if is_pause_over { founders.ok() } else { None }
     }
 
@@ -240,46 +288,63 @@ impl Bootstrap {
         if self.digest == 0 || *has_lost_data || !self.other_versions.is_empty() {
             return None;
         }
-        let met = |member: &Member| self.named(&member.name).filter(|other| self.may_found_with(other));
-        let missing = others.iter().filter(|member| met(member).is_none()).map(|member| member.name.clone());
-        let missing: Vec<String> = missing.collect();
-        let is_majority = 2 * missing.len() < 1 + others.len();
-        // The pause starts when there is a majority. The node that completes it may come minutes after the first one,
-        // and just before a node that has data.
-        let since = self.ready_since.filter(|_| is_majority).unwrap_or(now);
-        let pause_ms = since.after(*pause_ms) - now;
-        if others.is_empty() && pause_ms > 0 {
+
+        let unmet = others.iter().filter(|member| self.met_founder(member).is_none());
+        let missing: Vec<String> = unmet.map(|member| member.name.clone()).collect();
+        let node_count = 1 + others.len();
+        let is_majority = node_count - missing.len() >= majority(node_count);
+
+        // The pause starts when there is a majority. The node that completes it may come minutes after the
+        // first one, and just before a node that has data.
+        let since = if is_majority { self.ready_since.unwrap_or(now) } else { now };
+        let pause_left_ms = since.after(*pause_ms) - now;
+        if others.is_empty() && pause_left_ms > 0 {
             return None;
         }
-        if !missing.is_empty() && (pause_ms > 0 || !is_majority) {
-            if missing != self.logged_missing {
-                let next = match is_majority {
-                    true => {
-                        format!("continuing in {} s, missing nodes can join later", pause_ms.div_ceil(1_000))
-                    }
-                    false => "more than half of the nodes are needed".into(),
-                };
-                log::info!("first start: not seen yet: {}; {next}", missing.join(", "));
-                self.logged_missing = missing;
-            }
-            self.ready_since = is_majority.then_some(since);
+        if !missing.is_empty() && (pause_left_ms > 0 || !is_majority) {
+            self.log_missing(missing, is_majority, pause_left_ms);
+            self.ready_since = if is_majority { Some(since) } else { None };
             return None;
         }
-        let others = others.iter().map(|member| met(member).map_or(member, |other| &other.member));
+
+        let others = others.iter().map(|member| self.met_founder(member).unwrap_or(member));
         Some(others.chain([own]).map(|member| Member { votes: true, ..member.clone() }).collect())
+    }
+
+    /// A node of keva.toml as it describes itself, if it has connected and may found a cluster with this
+    /// node.
+    fn met_founder(&self, listed: &Member) -> Option<&Member> {
+        let other = self.named(&listed.name)?;
+        if self.may_found_with(other) { Some(&other.member) } else { None }
+    }
+
+    /// Logs the nodes that this node waits for, if they have changed.
+    fn log_missing(&mut self, missing: Vec<String>, is_majority: bool, pause_left_ms: u64) {
+        if missing == self.logged_missing {
+            return;
+        }
+
+        let next = if is_majority {
+            format!("continuing in {} s, missing nodes can join later", pause_left_ms.div_ceil(1_000))
+        } else {
+            "more than half of the nodes are needed".into()
+        };
+        log::info!("first start: not seen yet: {}; {next}", missing.join(", "));
+        self.logged_missing = missing;
     }
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// Records that a node has answered with an incompatible protocol version. Silence does not prove that such a node
-    /// is gone, so it blocks the founding until its handshake succeeds or this node restarts.
+    /// Records that a node has answered with an incompatible protocol version. Silence does not prove that
+    /// such a node is gone, so it blocks the founding until its handshake succeeds or this node restarts.
     pub fn handle_other_version(&mut self, name: &str) {
         let Bootstrap { config, other_versions, .. } = &mut self.bootstrap;
         if config.others.iter().any(|other| other.name == name) && other_versions.insert(name.to_owned()) {
             log::warn!(
-                "first start: {name} runs an incompatible version of Keva and may have the keys of your cluster, so this \
-                 node founds no new one. To keep the keys, stop this node and follow the steps for the first version in \
-                 keva help disks. To start without them, stop Keva on {name}, then restart this node"
+                "first start: {name} runs an incompatible version of Keva and may have the keys of your \
+                 cluster, so this node founds no new one. To keep the keys, stop this node and follow the \
+                 steps for the first version in keva help disks. To start without them, stop Keva on {name}, \
+                 then restart this node"
             );
         }
     }
@@ -312,33 +377,27 @@ impl<S: NodeStorage> Replica<S> {
             self.bootstrap.obstacle = None;
             return Ok(());
         }
-        let cluster_of = |other: &PeerInfo| Some((other.membership?.cluster, other.member.id));
-        let hosts: Vec<(ClusterId, NodeId)> = self.bootstrap.met.iter().filter_map(cluster_of).collect();
-        let Some((cluster, _)) = hosts.first().copied() else {
+
+        let hosts = self.bootstrap.cluster_hosts();
+        if hosts.is_empty() {
             // The host of the cluster that could not be joined has been emptied.
             self.bootstrap.error = None;
-            let founders = self.bootstrap.founders(now);
-            return founders.map_or(Ok(()), |founders| self.raft.set_founders(now, Some(founders)));
-        };
+            if let Some(founders) = self.bootstrap.founders(now) {
+                self.raft.set_founders(now, Some(founders))?;
+            }
+            return Ok(());
+        }
+
         self.raft.set_founders(now, None)?;
         self.bootstrap.logged_missing.clear();
         if self.bootstrap.obstacle.take().is_some() {
             // If this cluster disappears again, the pause starts from scratch.
             self.bootstrap.ready_since = None;
         }
+
         if self.bootstrap.ask_at <= now {
             self.bootstrap.ask_at = now.after(JOIN_PAUSE_MS);
-            if hosts.iter().any(|(other, _)| *other != cluster) {
-                self.bootstrap.handle_error(JoinError::TwoClusters);
-                return Ok(());
-            }
-            if !std::mem::take(&mut self.bootstrap.is_answered) && self.raft.leader().is_none() {
-                self.bootstrap.handle_error(JoinError::Unanswered);
-            }
-            for (_, host) in hosts {
-                let member = Box::new(self.bootstrap.config.own.clone());
-                self.raft.send(host, Message::Join { member });
-            }
+            self.ask_to_join(&hosts);
         }
         Ok(())
     }
@@ -352,51 +411,11 @@ impl<S: NodeStorage> Replica<S> {
         if met.iter().any(|other| other.membership.is_some()) {
             return *ask_at;
         }
+
+        let Some(since) = ready_since else { return Millis::NEVER };
+        let pause_end = since.after(config.pause_ms);
         // After the pause only a new handshake can change anything, and that is input.
-        let ready_at = ready_since.map(|since| since.after(config.pause_ms));
-        ready_at.filter(|time| *time > self.bootstrap.checked_at).unwrap_or(Millis::NEVER)
-    }
-
-    /// Handles a new node's request to join. A follower forwards it to the leader, but only once.
-    pub(crate) fn on_join(
-        &mut self,
-        now: Millis,
-        from: NodeId,
-        member: Box<Member>,
-    ) -> Result<(), StorageError> {
-        if !member.is_sound() {
-            return Ok(());
-        }
-        let id = member.id;
-        // A member that could not be reached may have a new address since its last start.
-        if self.raft.last_met(id).is_some_and(|known| known.process_id != member.process_id) {
-            self.raft.learn(now, (*member).clone())?;
-        }
-        let result = match self.raft.leader() {
-            Some(leader) if leader == self.raft.id() => self.raft.apply_for_membership(now, *member),
-            Some(leader) if id == from => {
-                self.raft.send(leader, Message::Join { member });
-                Ok(())
-            }
-            _ => Err(JoinError::NoLeader),
-        };
-        if let Err(error) = result {
-            self.raft.send(from, Message::JoinResponse { id, error });
-        }
-        Ok(())
-    }
-
-    /// Handles the refusal of a request to join, or forwards it to the node that asked.
-    pub(crate) fn on_join_response(&mut self, id: NodeId, error: JoinError) {
-        if id != self.raft.id() {
-            return self.raft.send(id, Message::JoinResponse { id, error });
-        }
-        if error == JoinError::Removed {
-            self.is_removed = true;
-        } else if !self.has_joined() {
-            self.bootstrap.is_answered = true;
-            self.bootstrap.handle_error(error);
-        }
+        if pause_end > self.bootstrap.checked_at { pause_end } else { Millis::NEVER }
     }
 }
 
@@ -408,16 +427,20 @@ pub(crate) fn check_cluster(
 ) -> Result<(), StorageError> {
     // With the options of a single node, the others could not reach it, and it would require no token.
     let is_mistake = is_alone && is_loopback(&wanted.own.address) && kept.members().len() > 1;
-    if let Some(own) = kept.get(wanted.own.id).filter(|it| is_mistake && !is_loopback(&it.address)) {
+    if is_mistake
+        && let Some(own) = kept.get(wanted.own.id)
+        && !is_loopback(&own.address)
+    {
         return Err(StorageError::Refused(format!(
             "{} belongs to a cluster, which knows it at {}: start it with --join or --config-file, as before",
             own.name, own.address
         )));
     }
+
     match (&kept.cluster_name, &wanted.cluster_name) {
         (Some(kept), Some(wanted)) if kept != wanted => Err(StorageError::Refused(format!(
-            "the working directory holds data of the cluster '{kept}', but the configuration says '{wanted}': use the \
-             directory of that cluster or an empty one, or change the name back"
+            "the working directory holds data of the cluster '{kept}', but the configuration says \
+             '{wanted}': use the directory of that cluster or an empty one, or change the name back"
         ))),
         _ => Ok(()),
     }
@@ -428,20 +451,20 @@ pub(crate) fn check_cluster(
 pub fn describe(error: JoinError) -> &'static str {
     match error {
         JoinError::NoLeader => {
-            "it has no leader; start its other nodes, or check why they cannot reach each other; if more than half of them \
-             are permanently lost, see keva recover; if a host still has data of a cluster that you no longer want, empty \
-             its working directory"
+            "it has no leader; start its other nodes, or check why they cannot reach each other; if more \
+             than half of them are permanently lost, see keva recover; if a host still has data of a cluster \
+             that you no longer want, empty its working directory"
         }
         JoinError::NameInUse => {
-            "another node of this name is alive, or was half a minute ago; give this node a name of its own, or stop the \
-             other one: if the cluster has further voters, this node then replaces it"
+            "another node of this name is alive, or was half a minute ago; give this node a name of its own, \
+             or stop the other one: if the cluster has further voters, this node then replaces it"
         }
         JoinError::TwoClusters => {
             "the configured nodes belong to two different clusters; list the nodes of one cluster only"
         }
         JoinError::Unanswered => {
-            "it was found but does not answer; check that its nodes run, have disk space, and can reach the keva_port of \
-             this node (firewall, published port of a container)"
+            "it was found but does not answer; check that its nodes run, have disk space, and can reach the \
+             keva_port of this node (firewall, published port of a container)"
         }
         JoinError::TooOld => "it uses newer formats; start a newer Keva",
         JoinError::Full => "it has the maximum of nine nodes; remove one (keva remove)",
@@ -503,7 +526,8 @@ mod tests {
     /// Which nodes found a cluster, and when.
     #[test]
     fn founders() {
-        let (b, c) = (new_node(2, "b"), new_node(3, "c"));
+        let b = new_node(2, "b");
+        let c = new_node(3, "c");
         let other_file = PeerInfo { digest: 12, ..c.clone() };
         let had_data = PeerInfo { has_lost_data: true, ..c.clone() };
         let stranger = new_node(4, "d");
@@ -516,18 +540,22 @@ mod tests {
             (&[&other_file], [&[], &[]]),
             (&[&stranger], [&[], &[]]),
         ];
+
         for (met, expected) in rows {
             for (now, expected) in [Millis(PAUSE.0 - 1), PAUSE].into_iter().zip(expected) {
                 let mut bootstrap = bootstrap(false);
                 bootstrap.met.extend(met.iter().copied().cloned());
-                let founders = bootstrap
-                    .founders(now)
-                    .map(|founders| founders.voters().map(|id| id.0).collect::<Vec<u64>>());
-                assert_eq!(founders.unwrap_or_default(), expected, "{met:?} at {now:?}");
+                let voters: Vec<u64> = match bootstrap.founders(now) {
+                    Some(founders) => founders.voters().map(|id| id.0).collect(),
+                    None => Vec::new(),
+                };
+                assert_eq!(voters, expected, "{met:?} at {now:?}");
+
                 let mut old = Bootstrap { met: bootstrap.met, ..self::bootstrap(true) };
                 assert_eq!(old.founders(now), None, "the operator may still want its data");
             }
         }
+
         let mut alone = bootstrap(false);
         alone.config.others.clear();
         let founds = [Millis(PAUSE.0 - 1), PAUSE].map(|now| alone.founders(now).is_some());

@@ -1,10 +1,11 @@
 //! When the hosts of a `--join` list found a cluster.
 //!
-//! A list has addresses, not node names. Each node finds itself in the list by dialling it, and tells the other nodes its
-//! positions there. The list is complete when each position is claimed by a new node that has the same list.
+//! A list has addresses, not node names. Each node finds itself in the list by dialling it, and tells the
+//! other nodes its positions there. The list is complete when each position is claimed by a new node that has
+//! the same list.
 //!
-//! A greeting may be out of date, so this only decides when a node is ready. The vote makes it safe: the first leader needs
-//! the vote of every host (see `raft/membership.rs`).
+//! A greeting may be out of date, so this only decides when a node is ready. The vote makes it safe: the
+//! first leader needs the vote of every host (see `raft/membership.rs`).
 
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +28,10 @@ impl ListClaim {
     /// The claim of a node that has not found itself yet. `None`: the node has no list.
     #[must_use]
     pub fn new(list: &[String]) -> Option<ListClaim> {
-        (!list.is_empty()).then(|| ListClaim { digest: fnv1a_64(list.join("\n").as_bytes()), positions: 0 })
+        if list.is_empty() {
+            return None;
+        }
+        Some(ListClaim { digest: fnv1a_64(list.join("\n").as_bytes()), positions: 0 })
     }
 
     /// Whether both claim the same address of the same list.
@@ -44,6 +48,20 @@ pub(super) struct NewNode<'a> {
     pub(super) has_lost_data: bool,
 }
 
+impl NewNode<'_> {
+    /// The positions that this node claims in the list of `own`. `None`: it has another list, or none.
+    fn positions(&self, own: NewNode<'_>) -> Option<u16> {
+        let claim = self.claim?;
+        let own_claim = own.claim?;
+        if claim.digest == own_claim.digest { Some(claim.positions) } else { None }
+    }
+
+    /// Whether this node has found itself in the list of `own`.
+    fn is_listed(&self, own: NewNode<'_>) -> bool {
+        self.positions(own).is_some_and(|positions| positions != 0)
+    }
+}
+
 /// The members of the new cluster. The number of voters is odd, as if the nodes had joined one by one.
 ///
 /// # Errors
@@ -53,62 +71,93 @@ pub(super) fn founders(
     own: NewNode<'_>,
     others: &[NewNode<'_>],
 ) -> Result<Vec<Member>, String> {
-    let nodes = || others.iter().chain([&own]);
-    let digest = own.claim.map(|claim| claim.digest);
-    let positions =
-        |node: &NewNode<'_>| node.claim.filter(|it| Some(it.digest) == digest).map(|it| it.positions);
-    if let Some(NewNode { member, .. }) = nodes().find(|node| node.has_lost_data) {
+    check_conflicts(list, own, others)?;
+    check_complete(list, own, others)?;
+    if !own.is_listed(own) {
+        return Err("this node is not in its --join list, so it joins when those hosts have a cluster".into());
+    }
+
+    let listed = others.iter().chain([&own]).filter(|node| node.is_listed(own));
+    let mut members: Vec<Member> = listed.map(|node| node.member.clone()).collect();
+    // One lost disk must never be enough to create a second cluster.
+    if members.len() == 1 {
+        return Err(
+            "--join names only this host, or its other addresses do not answer; list all hosts, and start \
+             them"
+                .into(),
+        );
+    }
+
+    members.sort_by(|left, right| left.name.cmp(&right.name));
+    if let Some(pair) = members.windows(2).find(|pair| pair[0].name == pair[1].name) {
+        return Err(name_in_use(&pair[1]));
+    }
+
+    assign_votes(&mut members)?;
+    Ok(members)
+}
+
+/// Fails if a node held data before, or another node has the name or an address of this one.
+fn check_conflicts(list: &[String], own: NewNode<'_>, others: &[NewNode<'_>]) -> Result<(), String> {
+    if let Some(NewNode { member, .. }) = others.iter().chain([&own]).find(|node| node.has_lost_data) {
         return Err(format!(
-            "{} held data before, and its damaged-* files are what is left of it; to create an empty cluster, empty its \
-             working directory",
+            "{} held data before, and its damaged-* files are what is left of it; to create an empty \
+             cluster, empty its working directory",
             member.name
         ));
     }
     if let Some(NewNode { member, .. }) = others.iter().find(|other| other.member.name == own.member.name) {
         return Err(name_in_use(member));
     }
+
     // With a name that leads to many hosts, several groups of them could each complete the list.
-    let shared = |other: &NewNode<'_>| Some(positions(other)? & positions(&own)?).filter(|it| *it != 0);
-    if let Some((other, shared)) = others.iter().find_map(|other| Some((other, shared(other)?))) {
-        return Err(format!(
-            "{} leads to this node and also to {}; to create a cluster, list each host by an address of its own",
-            list[shared.trailing_zeros() as usize],
-            other.member.name
-        ));
+    let own_positions = own.positions(own).unwrap_or(0);
+    for other in others {
+        let shared = other.positions(own).unwrap_or(0) & own_positions;
+        if shared != 0 {
+            return Err(format!(
+                "{} leads to this node and also to {}; to create a cluster, list each host by an address of \
+                 its own",
+                list[shared.trailing_zeros() as usize],
+                other.member.name
+            ));
+        }
     }
-    let claimed = nodes().filter_map(positions).fold(0, |all, positions| all | positions);
-    let missing = list.iter().enumerate().filter(|(position, _)| claimed & 1 << position == 0);
-    let missing: Vec<&str> = missing.map(|(_, host)| host.as_str()).collect();
-    if !missing.is_empty() {
-        let advice = match others.iter().find(|other| positions(other).is_none()) {
-            Some(other) => format!("{} has another --join list or an older Keva", other.member.name),
-            None => "a new cluster needs all hosts of --join".into(),
-        };
-        return Err(format!("waiting for {}; {advice}: start all with the same list", missing.join(", ")));
+    Ok(())
+}
+
+/// Fails if no node claims some address of the list.
+fn check_complete(list: &[String], own: NewNode<'_>, others: &[NewNode<'_>]) -> Result<(), String> {
+    let mut claimed: u16 = 0;
+    for node in others.iter().chain([&own]) {
+        claimed |= node.positions(own).unwrap_or(0);
     }
-    let is_listed = |node: &&NewNode<'_>| positions(node).is_some_and(|positions| positions != 0);
-    if !is_listed(&&own) {
-        return Err("this node is not in its --join list, so it joins when those hosts have a cluster".into());
+
+    let unclaimed = list.iter().enumerate().filter(|(position, _)| claimed & (1 << position) == 0);
+    let missing: Vec<&str> = unclaimed.map(|(_, host)| host.as_str()).collect();
+    if missing.is_empty() {
+        return Ok(());
     }
-    let mut members: Vec<Member> = nodes().filter(is_listed).map(|node| node.member.clone()).collect();
-    // One lost disk must never be enough to create a second cluster.
-    if members.len() == 1 {
-        return Err(
-            "--join names only this host, or its other addresses do not answer; list all hosts, and start them"
-                .into(),
-        );
-    }
-    members.sort_by(|one, other| one.name.cmp(&other.name));
-    if let Some(pair) = members.windows(2).find(|pair| pair[0].name == pair[1].name) {
-        return Err(name_in_use(&pair[1]));
-    }
-    let may_vote = members.iter().filter(|member| member.may_vote).count();
-    if may_vote == 0 {
+
+    let advice = match others.iter().find(|other| other.positions(own).is_none()) {
+        Some(other) => format!("{} has another --join list or an older Keva", other.member.name),
+        None => "a new cluster needs all hosts of --join".into(),
+    };
+    Err(format!("waiting for {}; {advice}: start all with the same list", missing.join(", ")))
+}
+
+/// Gives a vote to each member that may have one, except to the last if their number is even.
+fn assign_votes(members: &mut [Member]) -> Result<(), String> {
+    let eligible = members.iter().filter(|member| member.may_vote).count();
+    if eligible == 0 {
         return Err("no host of --join votes; delete votes = false".into());
     }
-    let voters = members.iter_mut().filter(|member| member.may_vote);
-    voters.enumerate().for_each(|(rank, member)| member.votes = rank + 1 < may_vote || may_vote % 2 == 1);
-    Ok(members)
+
+    let voter_count = if eligible % 2 == 1 { eligible } else { eligible - 1 };
+    for (rank, member) in members.iter_mut().filter(|member| member.may_vote).enumerate() {
+        member.votes = rank < voter_count;
+    }
+    Ok(())
 }
 
 /// What a complete list waits for during the pause.
@@ -123,15 +172,16 @@ pub(super) fn pause_text(pause_ms: u64) -> String {
 pub(super) fn election_text(founders: &[Member]) -> String {
     let names: Vec<&str> = founders.iter().map(|member| member.name.as_str()).collect();
     format!(
-        "the first leader needs the votes of all of {}; if this lasts, check that each runs, and that no firewall blocks \
-         its keva_port",
+        "the first leader needs the votes of all of {}; if this lasts, check that each runs, and that no \
+         firewall blocks its keva_port",
         names.join(", ")
     )
 }
 
 fn name_in_use(member: &Member) -> String {
     format!(
-        "the host at {} is called {} too; each node needs a name of its own: restart it with --node-identity NAME",
+        "the host at {} is called {} too; each node needs a name of its own: restart it with --node-identity \
+         NAME",
         member.address, member.name
     )
 }

@@ -1,10 +1,11 @@
-//! The cluster that this node belongs to, and what its peers say about themselves in the handshake. Comparing the two
-//! detects an outdated copy of a working directory, and a member that does not know that it was removed.
+//! The cluster that this node belongs to, and what its peers say about themselves in the handshake. Comparing
+//! the two detects an outdated copy of a working directory, and a member that does not know that it was
+//! removed.
 
 use std::collections::BTreeMap;
 
 use crate::limits::MEMBERS_MAX;
-use crate::raft::members::{Configuration, Membership, list_crc};
+use crate::raft::members::{Configuration, Member, Membership, list_crc};
 use crate::raft::message::Message;
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{Index, NodeId, ProcessId};
@@ -15,13 +16,16 @@ use crate::util::time::Millis;
 /// What this node knows about its own membership and that of its peers.
 #[derive(Debug, Default)]
 pub(crate) struct MembershipState {
-    /// The cluster that the working directory durably belongs to. Once it is set, the cluster's ID never changes.
+    /// The cluster that the working directory durably belongs to. Once it is set, the cluster's ID never
+    /// changes.
     own: Option<Membership>,
     /// The index of the committed configuration that `own` was taken from. 0: none yet.
     settled: Index,
-    /// What each peer has said about its membership. Cleared when handshakes have filled it to twice [`MEMBERS_MAX`].
+    /// What each peer has said about its membership. Cleared when handshakes have filled it to twice
+    /// [`MEMBERS_MAX`].
     claims: BTreeMap<NodeId, PeerClaim>,
-    /// For each restarted peer: its process that was on record before any newer one connected to this process.
+    /// For each restarted peer: its process that was on record before any newer one connected to this
+    /// process.
     known_before: BTreeMap<NodeId, ProcessId>,
     /// The process of each peer that the last outgoing link led to.
     connected: BTreeMap<NodeId, ProcessId>,
@@ -52,21 +56,24 @@ impl<S: NodeStorage> Replica<S> {
         self.membership.own.is_some_and(|membership| membership.listed > Index(0))
     }
 
-    /// Makes durable that a configuration is committed, so that a later start knows its cluster. Also records whether
-    /// this node is the only voter, because then no other node has what this one may lose.
+    /// Makes durable that a configuration is committed, so that a later start knows its cluster. Also records
+    /// whether this node is the only voter, because then no other node has what this one may lose.
     ///
-    /// The acknowledgements of a turn are sent after this, and a leader proposes no client write before the first entry
-    /// of its term is committed. So a working directory that has promised to keep anything always knows its cluster.
+    /// The acknowledgements of a turn are sent after this, and a leader proposes no client write before the
+    /// first entry of its term is committed. So a working directory that has promised to keep anything always
+    /// knows its cluster.
     ///
     /// # Panics
-    /// When the directory belongs to another cluster, whose data would be overwritten. Links to such nodes are refused.
+    /// When the directory belongs to another cluster, whose data would be overwritten. Links to such nodes
+    /// are refused.
     pub(crate) fn record_membership(&mut self) -> Result<(), StorageError> {
         let MembershipState { own: earlier, settled, .. } = self.membership;
         let index = self.raft.configuration_index();
         let commit_index = self.raft.commit_index().min(self.raft.synced_index());
-        if index == settled || commit_index == Index(0) || index > commit_index && earlier.is_some() {
+        if index == settled || commit_index == Index(0) || (index > commit_index && earlier.is_some()) {
             return Ok(());
         }
+
         let Some((index, crc, configuration)) = self.raft.settled_configuration()? else { return Ok(()) };
         if let Some(Membership { cluster: kept, .. }) = earlier {
             let found = configuration.cluster;
@@ -76,6 +83,7 @@ impl<S: NodeStorage> Replica<S> {
         if let Some(own) = configuration.get(self.raft.id()) {
             self.check_process_id(own.process_id)?;
         }
+
         // With a checkpoint, a later start also knows that this configuration is committed.
         if self.raft.storage().hard_state().commit_index < index {
             self.raft.checkpoint()?;
@@ -83,16 +91,24 @@ impl<S: NodeStorage> Replica<S> {
         let is_sole_voter = configuration.voters().eq([self.raft.id()]);
         self.raft.storage_mut().set_sole_voter(is_sole_voter)?;
         self.membership.settled = index;
-        let (listed, list_crc) = if configuration.get(self.raft.id()).is_some() {
-            (index, crc)
-        } else {
-            earlier.map_or((Index(0), 0), |earlier| (earlier.listed, earlier.list_crc))
-        };
+
         let Configuration { cluster, before, level, .. } = configuration;
-        self.membership.own = Some(Membership { cluster, before, level, listed, list_crc });
+        let mut membership = Membership { cluster, before, level, listed: Index(0), list_crc: 0 };
+        if configuration.get(self.raft.id()).is_some() {
+            membership.listed = index;
+            membership.list_crc = crc;
+        } else if let Some(earlier) = earlier {
+            membership.listed = earlier.listed;
+            membership.list_crc = earlier.list_crc;
+        }
+        self.membership.own = Some(membership);
+
         // Peers that connected before this configuration was committed do not repeat the handshake.
-        let claims: Vec<NodeId> = self.membership.claims.keys().copied().collect();
-        claims.into_iter().try_for_each(|id| self.notify_if_removed(id))
+        let peers: Vec<NodeId> = self.membership.claims.keys().copied().collect();
+        for peer in peers {
+            self.notify_if_removed(peer)?;
+        }
+        Ok(())
     }
 
     /// Handles the handshake of a new link to or from another node.
@@ -100,16 +116,19 @@ impl<S: NodeStorage> Replica<S> {
     /// # Errors
     /// When the storage fails.
     pub fn handle_peer_info(&mut self, now: Millis, other: PeerInfo) -> Result<(), StorageError> {
-        let (id, process_id) = (other.member.id, other.member.process_id);
+        let Member { id, process_id, .. } = other.member;
         self.levels.on_greeting(&other);
         if self.raft.leader() == Some(id) {
             // The leader may have opened a new link. Responses on the old one are lost then.
             self.reads.ask_again();
         }
-        if let Some(known) = self.raft.last_met(id).filter(|known| known.process_id != process_id) {
+        if let Some(known) = self.raft.last_met(id)
+            && known.process_id != process_id
+        {
             self.membership.known_before.entry(id).or_insert(known.process_id);
             self.membership.known_before.retain(|id, _| self.raft.has_peer(*id));
         }
+
         if self.bootstrap.config.own.see_at(&other.seen_at) {
             self.raft.learn(now, self.bootstrap.config.own.clone())?;
         }
@@ -118,38 +137,46 @@ impl<S: NodeStorage> Replica<S> {
             self.bootstrap.meet(other);
             return self.advance_bootstrap(now);
         }
+
         let claims = &mut self.membership.claims;
         if claims.len() >= 2 * MEMBERS_MAX && !claims.contains_key(&id) {
             claims.clear();
         }
         let claim = claims.entry(id).or_default();
-        (claim.name, claim.membership, claim.is_compared) = (other.member.name, other.membership, false);
+        claim.name = other.member.name;
+        claim.membership = other.membership;
+        claim.is_compared = false;
         self.notify_if_removed(id)
     }
 
-    /// Handles a new outgoing link to a peer. `process_id` is from its handshake. Messages on an earlier link may be lost.
+    /// Handles a new outgoing link to a peer. `process_id` is from its handshake. Messages on an earlier link
+    /// may be lost.
     ///
-    /// A higher incarnation than before means that the peer was restarted. A lower one, or the same one with another
-    /// process, means that its disk was replaced by an older copy.
+    /// A higher incarnation than before means that the peer was restarted. A lower one, or the same one with
+    /// another process, means that its disk was replaced by an older copy.
     pub fn handle_peer_connected(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
-        // Only the peer's own disk can tell whether its process succeeds the known one, or runs on an older copy.
+        // Only the peer's own disk can tell whether its process succeeds the known one, or runs on an older
+        // copy.
         let latest = self.raft.last_met(peer).map(|member| member.process_id).unwrap_or_default();
         let earliest = self.membership.known_before.get(&peer).copied();
-        // A copy that was started often enough passes for a successor of the latest process, so the earliest one is the
-        // better test. But a copy may be newer than the earliest process, and then only the latest one exposes it.
-        let known = earliest.filter(|_| process_id.can_follow(latest)).unwrap_or(latest);
+        // A copy that was started often enough passes for a successor of the latest process, so the earliest
+        // one is the better test. But a copy may be newer than the earliest process, and then only the latest
+        // one exposes it.
+        let known = if process_id.can_follow(latest) { earliest.unwrap_or(latest) } else { latest };
         self.raft.send(peer, Message::StartKnown { process_id: known });
         if !self.raft.has_peer(peer) {
             return;
         }
-        let known = self.membership.connected.insert(peer, process_id).unwrap_or(process_id);
-        if process_id != known && self.raft.leader() == Some(peer) {
+
+        let previous = self.membership.connected.insert(peer, process_id).unwrap_or(process_id);
+        if process_id != previous && self.raft.leader() == Some(peer) {
             // The leader restarted so fast that this node did not see it go. It no longer leads.
             self.raft.handle_peer_lost(now, peer);
         }
-        if !process_id.can_follow(known) {
+        if !process_id.can_follow(previous) {
             self.raft.handle_peer_rolled_back(now, peer);
         }
+
         self.raft.handle_peer_connected(peer);
         self.check_leader_change();
         if self.raft.leader() == Some(peer) {
@@ -162,11 +189,13 @@ impl<S: NodeStorage> Replica<S> {
     /// Checks a process of this node that other nodes have met against the working directory.
     ///
     /// # Errors
-    /// When that process is later than this one, or never ran on this directory: the directory is an outdated copy.
+    /// When that process is later than this one, or never ran on this directory: the directory is an outdated
+    /// copy.
     pub(crate) fn check_process_id(&mut self, known: ProcessId) -> Result<(), StorageError> {
         if self.bootstrap.config.own.process_id.can_follow(known) && self.raft.storage().may_have_had(known) {
             return Ok(());
         }
+
         let error = self.raft.handle_rolled_back();
         if matches!(error, StorageError::Refused(_)) {
             // The directory is certainly outdated, and must not serve again.
@@ -183,28 +212,37 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Tells a peer that it was removed or replaced. No leader tells a member that was offline at that time.
     ///
-    /// This node might itself run on an outdated copy of its directory, from a time with other members. So it speaks
-    /// only if the peer trusts this process, and if this node's log has the configuration that the peer names (or does
-    /// not reach back that far).
+    /// This node might itself run on an outdated copy of its directory, from a time with other members. So it
+    /// speaks only if the peer trusts this process, and if this node's log has the configuration that the
+    /// peer names (or does not reach back that far).
     fn notify_if_removed(&mut self, id: NodeId) -> Result<(), StorageError> {
-        let claim = self.membership.claims.get(&id).filter(|claim| claim.trusts);
-        let Some(PeerClaim { name, membership: Some(theirs), .. }) = claim else { return Ok(()) };
+        let Some(PeerClaim { name, membership: Some(theirs), trusts: true, .. }) =
+            self.membership.claims.get(&id)
+        else {
+            return Ok(());
+        };
         let Some((index, _, settled)) = self.raft.settled_configuration()? else { return Ok(()) };
+
         let is_removed = (Index(1)..=index).contains(&theirs.listed) && settled.get(id).is_none();
-        if is_removed
-            && list_crc(self.raft.storage(), theirs.listed)?.is_none_or(|own| own == theirs.list_crc)
-        {
-            let has_successor = settled.members().iter().any(|member| member.name == *name);
-            let message = if has_successor { Message::Replaced } else { Message::Removed };
-            self.raft.send(id, message);
+        if !is_removed {
+            return Ok(());
         }
+        let own_crc = list_crc(self.raft.storage(), theirs.listed)?;
+        if own_crc.is_some_and(|crc| crc != theirs.list_crc) {
+            return Ok(());
+        }
+
+        let has_successor = settled.members().iter().any(|member| member.name == *name);
+        let message = if has_successor { Message::Replaced } else { Message::Removed };
+        self.raft.send(id, message);
         Ok(())
     }
 
     /// Checks, once after each handshake, that this log has the configuration that the peer named: see
     /// [`Raft::compare_configuration`](crate::raft::raft::Raft::compare_configuration).
     pub(crate) fn compare_configuration(&mut self, peer: NodeId) -> Result<(), StorageError> {
-        if let Some(claim) = self.membership.claims.get_mut(&peer).filter(|claim| !claim.is_compared)
+        if let Some(claim) = self.membership.claims.get_mut(&peer)
+            && !claim.is_compared
             && let Some(theirs) = claim.membership
             && self.membership.own.is_some_and(|own| own.cluster == theirs.cluster)
         {

@@ -1,9 +1,10 @@
-//! Changes to the cluster itself, as one node sees them. Raft decides and replicates them; these modules start them and
-//! wait for the result.
+//! Changes to the cluster itself, as one node sees them. Raft decides and replicates them; these modules
+//! start them and wait for the result.
 //!
 //! | module | subject |
 //! |---|---|
 //! | [`bootstrap`] | a new node founds a cluster or joins one |
+//! | [`joining`] | the request to join, and its refusal |
 //! | [`removal`] | an operator removes a member |
 //! | [`transfer_leader`] | an operator transfers leadership |
 //! | [`requests`] | the one list of client requests that wait for a removal or a transfer |
@@ -11,6 +12,7 @@
 
 pub mod bootstrap;
 pub mod join_list;
+mod joining;
 pub(super) mod membership;
 mod removal;
 pub(super) mod requests;

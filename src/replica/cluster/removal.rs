@@ -1,5 +1,5 @@
-//! Removes a member at an operator's request, which any node accepts. The request ends when the removal is committed.
-//! The node that was asked sees that in its own log, whichever node leads by then.
+//! Removes a member at an operator's request, which any node accepts. The request ends when the removal is
+//! committed. The node that was asked sees that in its own log, whichever node leads by then.
 
 use crate::limits::JOIN_PAUSE_MS;
 use crate::raft::message::{Message, RemoveError};
@@ -25,37 +25,48 @@ impl<S: NodeStorage> Replica<S> {
         is_settled && self.raft.configuration().members().iter().all(|member| member.name != name)
     }
 
-    /// Answers the removals that are committed or past their deadline, and sends the others to the leader when due.
+    /// Answers the removals that are committed or past their deadline, and sends the others to the leader
+    /// when due.
     pub(crate) fn advance_removals(&mut self, now: Millis) {
-        let is_removal = |it: &mut ClusterRequest| matches!(it.change, ClusterChange::Removal { .. });
-        for request in self.cluster_requests.waiting.extract_if(.., is_removal).collect::<Vec<_>>() {
-            let ClusterRequest { ticket, deadline, change } = request;
+        let is_removal =
+            |request: &mut ClusterRequest| matches!(request.change, ClusterChange::Removal { .. });
+        let removals: Vec<ClusterRequest> =
+            self.cluster_requests.waiting.extract_if(.., is_removal).collect();
+
+        for ClusterRequest { ticket, deadline, change } in removals {
             let ClusterChange::Removal { name, send_at } = change else { unreachable!("filtered above") };
-            let is_gone = self.is_gone(&name);
-            if is_gone || deadline <= now {
-                self.answer(ticket, if is_gone { Outcome::Removed } else { Outcome::OutcomeUnknown });
-                continue;
+            if self.is_gone(&name) {
+                self.answer(ticket, Outcome::Removed);
+            } else if deadline <= now {
+                self.answer(ticket, Outcome::OutcomeUnknown);
+            } else if send_at <= now {
+                // Back in the list first: if this node leads, it may refuse immediately.
+                let change = ClusterChange::Removal { name: name.clone(), send_at: now.after(JOIN_PAUSE_MS) };
+                self.cluster_requests.add(ticket, deadline, change);
+                self.send_removal(now, name);
+            } else {
+                self.cluster_requests.add(ticket, deadline, ClusterChange::Removal { name, send_at });
             }
-            let leader = self.raft.leader().filter(|_| send_at <= now);
-            let send_at = if send_at <= now { now.after(JOIN_PAUSE_MS) } else { send_at };
-            // Back in the list first: if this node leads, it may refuse immediately.
-            let change = ClusterChange::Removal { name: name.clone(), send_at };
-            self.cluster_requests.add(ticket, deadline, change);
-            match leader {
-                Some(leader) if leader == self.raft.id() => self.on_remove(now, leader, name),
-                Some(leader) => self.raft.send(leader, Message::Remove { name }),
-                None => {}
-            }
+        }
+    }
+
+    /// Asks the leader, if one is known, to remove the member `name`.
+    fn send_removal(&mut self, now: Millis, name: String) {
+        match self.raft.leader() {
+            Some(leader) if leader == self.raft.id() => self.on_remove(now, leader, name),
+            Some(leader) => self.raft.send(leader, Message::Remove { name }),
+            None => {}
         }
     }
 
     /// This node itself was removed. Clients that wait for a removal still get an answer.
     pub(crate) fn on_removed(&mut self) {
         self.is_removed = true;
-        let own = self.bootstrap.config.own.name.clone();
+
+        let own_name = self.bootstrap.config.own.name.clone();
         self.end_requests(|request| {
             let ClusterChange::Removal { name, .. } = &request.change else { return None };
-            Some(if *name == own { Outcome::Removed } else { Outcome::OutcomeUnknown })
+            if *name == own_name { Some(Outcome::Removed) } else { Some(Outcome::OutcomeUnknown) }
         });
     }
 
@@ -72,7 +83,7 @@ impl<S: NodeStorage> Replica<S> {
     pub(crate) fn on_remove_response(&mut self, refused: &str, error: RemoveError) {
         self.end_requests(|request| {
             let ClusterChange::Removal { name, .. } = &request.change else { return None };
-            (name == refused).then_some(Outcome::NotRemoved(error))
+            if name == refused { Some(Outcome::NotRemoved(error)) } else { None }
         });
     }
 }

@@ -1,6 +1,8 @@
-//! The client requests that wait for a change to the cluster: a transfer of leadership, or the removal of a member.
+//! The client requests that wait for a change to the cluster: a transfer of leadership, or the removal of a
+//! member.
 //!
-//! Each of them first waited as a linearizable read, so this node's view of the cluster is at least as new as the request.
+//! Each of them first waited as a linearizable read, so this node's view of the cluster is at least as new as
+//! the request.
 
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::{NodeId, Term};
@@ -11,7 +13,8 @@ use crate::util::time::Millis;
 /// The waiting requests of this node's clients. Usually empty.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterRequests {
-    /// Requests of the same kind are in the order of their arrival. The limit on client connections bounds the list.
+    /// Requests of the same kind are in the order of their arrival. The limit on client connections bounds
+    /// the list.
     pub(super) waiting: Vec<ClusterRequest>,
 }
 
@@ -27,11 +30,21 @@ pub(super) struct ClusterRequest {
 /// What a request waits for.
 #[derive(Debug)]
 pub(super) enum ClusterChange {
-    /// `from`, the leader of `term`, is replaced by `to` (`None`: by any other node). `is_sent`: the leader was asked,
-    /// over the current link.
+    /// `from`, the leader of `term`, is replaced by `to` (`None`: by any other node). `is_sent`: the leader
+    /// was asked, over the current link.
     Transfer { from: NodeId, term: Term, to: Option<NodeId>, is_sent: bool },
-    /// The member `name` is removed. The request is sent again at `send_at`, because the leader may have changed.
+    /// The member `name` is removed. The request is sent again at `send_at`, because the leader may have
+    /// changed.
     Removal { name: String, send_at: Millis },
+}
+
+impl ClusterRequest {
+    fn due_at(&self) -> Millis {
+        match self.change {
+            ClusterChange::Transfer { .. } => self.deadline,
+            ClusterChange::Removal { send_at, .. } => self.deadline.min(send_at),
+        }
+    }
 }
 
 impl ClusterRequests {
@@ -50,11 +63,23 @@ impl ClusterRequests {
 
     /// When a request next times out or must be sent again.
     pub(crate) fn next_deadline(&self) -> Millis {
-        let due = |request: &ClusterRequest| match request.change {
-            ClusterChange::Transfer { .. } => request.deadline,
-            ClusterChange::Removal { send_at, .. } => request.deadline.min(send_at),
-        };
-        self.waiting.iter().map(due).min().unwrap_or(Millis::NEVER)
+        self.waiting.iter().map(ClusterRequest::due_at).min().unwrap_or(Millis::NEVER)
+    }
+
+    /// Marks the unsent transfers that were requested in `term` as sent. Returns the leader and the successor
+    /// of each.
+    pub(super) fn take_unsent_transfers(&mut self, term: Term) -> Vec<(NodeId, Option<NodeId>)> {
+        let mut unsent = Vec::new();
+        for request in &mut self.waiting {
+            if let ClusterChange::Transfer { from, term: asked_in, to, is_sent } = &mut request.change
+                && *asked_in == term
+                && !*is_sent
+            {
+                *is_sent = true;
+                unsent.push((*from, *to));
+            }
+        }
+        unsent
     }
 
     /// Marks all transfers to be sent again, because a broken link may have lost them.

@@ -8,8 +8,9 @@
 //!  answers its client        <── TransferLeaderResponse   failure: refused, or timed out
 //! ```
 //!
-//! The first step is needed because a node may not know yet that leadership has just moved. It would then report
-//! success wrongly, or depose the wrong leader. The leader's own clients take the same path, without the messages.
+//! The first step is needed because a node may not know yet that leadership has just moved. It would then
+//! report success wrongly, or depose the wrong leader. The leader's own clients take the same path, without
+//! the messages.
 
 use crate::raft::message::{Message, TransferError};
 use crate::raft::storage::NodeStorage;
@@ -20,14 +21,25 @@ use crate::replica::leadership::TransferRequest;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
-/// The outcome of a transfer, if it has ended. Any new leader ends it: the successor may have lost the election.
+/// The outcome of a transfer, if it has ended. Any new leader ends it: the successor may have lost the
+/// election.
 fn outcome(request: &ClusterRequest, now: Millis, term: Term, leader: Option<NodeId>) -> Option<Outcome> {
     let ClusterChange::Transfer { from, term: asked_in, to, .. } = request.change else { return None };
-    match leader {
-        Some(leader) if to.map_or(leader != from, |to| leader == to) => Some(Outcome::Transferred(leader)),
-        Some(_) if term > asked_in => Some(Outcome::NotTransferred(to, TransferError::GivenUp)),
-        _ => (request.deadline <= now).then_some(Outcome::OutcomeUnknown),
+
+    if let Some(leader) = leader {
+        let is_wanted = match to {
+            Some(successor) => leader == successor,
+            None => leader != from,
+        };
+        if is_wanted {
+            return Some(Outcome::Transferred(leader));
+        }
+        if term > asked_in {
+            return Some(Outcome::NotTransferred(to, TransferError::GivenUp));
+        }
     }
+
+    if request.deadline <= now { Some(Outcome::OutcomeUnknown) } else { None }
 }
 
 impl<S: NodeStorage> Replica<S> {
@@ -36,16 +48,18 @@ impl<S: NodeStorage> Replica<S> {
         let Some(from) = self.raft.leader() else {
             return self.answer(ticket, Outcome::NotApplied(NotApplied::NoLeader));
         };
+
         let change = ClusterChange::Transfer { from, term: self.raft.term(), to, is_sent: false };
         self.cluster_requests.add(ticket, deadline, change);
     }
 
-    /// Handles a transfer that a client of node `from` has requested. Only the leader of `term` acts on it, so a late
-    /// or duplicate message cannot depose a later leader.
+    /// Handles a transfer that a client of node `from` has requested. Only the leader of `term` acts on it,
+    /// so a late or duplicate message cannot depose a later leader.
     pub(crate) fn on_transfer_request(&mut self, from: NodeId, term: Term, to: Option<NodeId>) {
         let is_addressed = self.raft.is_leader() && term == self.raft.term();
-        let is_known = self.leadership.transfers.iter().any(|it| (it.from, it.to) == (from, to));
-        if is_addressed && (from == self.raft.id() || self.raft.has_peer(from)) && !is_known {
+        let is_from_member = from == self.raft.id() || self.raft.has_peer(from);
+        let is_known = self.leadership.transfers.iter().any(|known| known.from == from && known.to == to);
+        if is_addressed && is_from_member && !is_known {
             self.leadership.transfers.push(TransferRequest { from, to, is_begun: false });
         }
     }
@@ -56,32 +70,31 @@ impl<S: NodeStorage> Replica<S> {
             let ClusterChange::Transfer { term: asked_in, to: wanted, .. } = request.change else {
                 return None;
             };
-            ((asked_in, wanted) == (term, to)).then_some(Outcome::NotTransferred(to, error))
+            if asked_in == term && wanted == to { Some(Outcome::NotTransferred(to, error)) } else { None }
         });
     }
 
-    /// Sends the requests of this node's clients to the leader. On the leader: starts the requested transfers, and reports
-    /// those that have failed.
+    /// Sends the requests of this node's clients to the leader. On the leader: starts the requested
+    /// transfers, and reports those that have failed.
     pub(crate) fn advance_transfers(&mut self, now: Millis) {
-        let (id, term) = (self.raft.id(), self.raft.term());
-        let unsent = |request: &mut ClusterRequest| {
-            let ClusterChange::Transfer { from, term: asked_in, to, is_sent } = &mut request.change else {
-                return None;
-            };
-            (*asked_in == term && !std::mem::replace(is_sent, true)).then_some((*from, *to))
-        };
-        for (leader, to) in self.cluster_requests.waiting.iter_mut().filter_map(unsent).collect::<Vec<_>>() {
+        let id = self.raft.id();
+        let term = self.raft.term();
+
+        for (leader, to) in self.cluster_requests.take_unsent_transfers(term) {
             if leader == id {
                 self.on_transfer_request(id, term, to);
             } else {
                 self.raft.send(leader, Message::TransferLeader { to });
             }
         }
+
         for TransferRequest { from, to, is_begun } in std::mem::take(&mut self.leadership.transfers) {
-            let result = match is_begun {
-                false => self.begin_transfer(now, to),
-                true if self.raft.is_transferring() => Ok(()),
-                true => Err(TransferError::GivenUp),
+            let result = if !is_begun {
+                self.begin_transfer(now, to)
+            } else if self.raft.is_transferring() {
+                Ok(())
+            } else {
+                Err(TransferError::GivenUp)
             };
             match result {
                 Ok(()) => self.leadership.transfers.push(TransferRequest { from, to, is_begun: true }),
@@ -103,7 +116,8 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Answers the transfers that have ended or are past their deadline.
     pub(crate) fn end_transfers(&mut self, now: Millis) {
-        let (term, leader) = (self.raft.term(), self.raft.leader());
+        let term = self.raft.term();
+        let leader = self.raft.leader();
         self.end_requests(|request| outcome(request, now, term, leader));
     }
 }
@@ -114,7 +128,9 @@ mod tests {
 
     #[test]
     fn a_transfer_ends_with_a_new_leader_or_at_its_deadline() {
-        let [old, wanted, third] = [1, 2, 3].map(NodeId);
+        let old = NodeId(1);
+        let wanted = NodeId(2);
+        let third = NodeId(3);
         let given_up = |to| Some(Outcome::NotTransferred(to, TransferError::GivenUp));
         let done = |leader| Some(Outcome::Transferred(leader));
         let rows = [
@@ -126,6 +142,7 @@ mod tests {
             (99, 6, Some(third), given_up(Some(wanted)), done(third)),
             (99, 7, Some(old), given_up(Some(wanted)), given_up(None)),
         ];
+
         for (now, term, leader, named, unnamed) in rows {
             for (to, expected) in [(Some(wanted), named), (None, unnamed)] {
                 let change = ClusterChange::Transfer { from: old, term: Term(5), to, is_sent: true };

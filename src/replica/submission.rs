@@ -1,0 +1,89 @@
+//! Where the requests of clients enter the replica: each is refused at once, or queued as a write or a read.
+
+use crate::raft::storage::NodeStorage;
+use crate::replica::io::{NotApplied, Outcome, Request, Ticket};
+use crate::replica::replica::Replica;
+use crate::util::time::Millis;
+
+impl<S: NodeStorage> Replica<S> {
+    /// Accepts a client's request. Each ticket gets exactly one reply, unless it is cancelled. The reply
+    /// comes from [`Replica::sync`]: possibly in this turn, and at the latest in the first turn at or after
+    /// `deadline`.
+    ///
+    /// # Panics
+    /// When a write breaks a rule of [`Command::check`](crate::kv::command::Command::check), or the ticket is
+    /// waiting already.
+    pub fn submit(&mut self, now: Millis, ticket: Ticket, request: Request, deadline: Millis) {
+        assert!(!self.is_waiting(ticket), "{ticket:?} is waiting already; each request needs its own ticket");
+
+        if let Some(reason) = self.refusal(now, &request, deadline) {
+            return match &request {
+                Request::Write(write) => self.refuse_write(ticket, write, reason),
+                _ => self.answer(ticket, Outcome::NotApplied(reason)),
+            };
+        }
+        if let Request::Write(write) = &request
+            && let Some(outcome) = self.level_refusal(write)
+        {
+            return self.answer(ticket, outcome);
+        }
+
+        let queued = match request {
+            Request::Write(write) => self.writes.add(ticket, write, deadline),
+            request => self.reads.add(ticket, request, deadline),
+        };
+        if let Err(reason) = queued {
+            self.answer(ticket, Outcome::NotApplied(reason));
+        }
+    }
+
+    fn is_waiting(&self, ticket: Ticket) -> bool {
+        self.writes.has_ticket(ticket)
+            || self.reads.has_ticket(ticket)
+            || self.cluster_requests.tickets().any(|other| other == ticket)
+    }
+
+    /// Why this node refuses the request immediately, if it does.
+    fn refusal(&self, now: Millis, request: &Request, deadline: Millis) -> Option<NotApplied> {
+        let is_transfer = matches!(request, Request::TransferLeader { .. });
+        let is_about_members = is_transfer || matches!(request, Request::Remove { .. });
+        let needs_leader = !request.is_stale();
+
+        if self.stopping && is_transfer {
+            return Some(NotApplied::Stopping);
+        }
+        // A timeout is reported as `NoLeader`.
+        if deadline <= now && needs_leader {
+            return Some(NotApplied::NoLeader);
+        }
+        if !self.raft.is_member() {
+            return Some(NotApplied::NotReady);
+        }
+        if needs_leader && !is_about_members && self.is_cluster_given_up() {
+            return Some(NotApplied::GivenUp);
+        }
+
+        let Request::Write(write) = request else { return None };
+        // A node that is behind cannot tell what a write would add, or whether it repeats an earlier one.
+        if self.raft.falls_behind() {
+            return Some(NotApplied::Behind);
+        }
+        if self.has_no_space_for(now, write) {
+            return Some(NotApplied::DiskFull);
+        }
+        None
+    }
+
+    /// Drops the request of a client that has gone; no reply follows. A write continues only if it may
+    /// already be in some log. Unknown tickets are ignored, because their reply may just have been sent.
+    pub fn cancel(&mut self, ticket: Ticket) {
+        self.replies.retain(|reply| reply.ticket != ticket);
+
+        let was_write = self.writes.cancel(ticket);
+        if !was_write {
+            self.reads.cancel(ticket);
+        }
+        // A transfer or removal continues if the leader was already asked for it.
+        self.cluster_requests.cancel(ticket);
+    }
+}
