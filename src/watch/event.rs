@@ -96,6 +96,7 @@ impl Format {
     ) -> Arc<[u8]> {
         let value_len = value.map_or(0, <[u8]>::len);
         let mut out = Vec::with_capacity(96 + key.map_or(0, str::len) + value_len + value_len / 2);
+
         match self {
             Format::ServerSentEvents => {
                 if resume == Resume::Here {
@@ -105,6 +106,7 @@ impl Format {
             }
             Format::JsonLines => write!(out, "{{\"event\":\"{name}\",").expect(WRITE_TO_MEMORY),
         }
+
         if let Some(key) = key {
             out.extend_from_slice(b"\"key\":");
             write_string(key, &mut out);
@@ -114,6 +116,7 @@ impl Format {
         if let Some(value) = value {
             write_value(value, &mut out);
         }
+
         if self == Format::JsonLines && resume == Resume::Later {
             out.extend_from_slice(b",\"more\":true");
         }
@@ -125,8 +128,8 @@ impl Format {
     }
 }
 
-/// A cache of encoded events by change number: after a burst, many lagging watchers read the same changes. An event
-/// above the size limit is cached alone, because a copy for each watcher would cost the most memory.
+/// A cache of encoded events by change number: after a burst, many lagging watchers read the same changes. An
+/// event above the size limit is cached alone, because a copy for each watcher would cost the most memory.
 #[derive(Default, Debug)]
 pub(super) struct SharedEvents {
     events: HashMap<(u64, Format, Resume), Arc<[u8]>>,
@@ -139,6 +142,7 @@ impl SharedEvents {
         if let Some(event) = self.events.get(&(number, format, resume)) {
             return Arc::clone(event);
         }
+
         let event = format.change(change, resume);
         if self.bytes + event.len() > WATCH_SHARED_BYTES_MAX {
             self.clear();
@@ -176,11 +180,13 @@ mod tests {
         let data = "event: put\ndata: {\"key\":\"app/x\",\"revision\":8421,\"value\":\"text\"}\n\n";
         assert_eq!(text(&format.change(&change, Resume::Later)), data);
         assert_eq!(text(&format.change(&change, Resume::Here)), format!("id: 8421\n{data}"));
-        let gone = Change { kind: ChangeKind::Delete, ..change.clone() };
+
+        let deleted = Change { kind: ChangeKind::Delete, ..change.clone() };
         let data = "{\"key\":\"app/x\",\"revision\":8421}\n\n";
-        assert_eq!(text(&format.change(&gone, Resume::Later)), format!("event: delete\ndata: {data}"));
-        let over = Change { kind: ChangeKind::Expire, ..change };
-        assert_eq!(text(&format.change(&over, Resume::Later)), format!("event: expire\ndata: {data}"));
+        assert_eq!(text(&format.change(&deleted, Resume::Later)), format!("event: delete\ndata: {data}"));
+        let expired = Change { kind: ChangeKind::Expire, ..change };
+        assert_eq!(text(&format.change(&expired, Resume::Later)), format!("event: expire\ndata: {data}"));
+
         assert_eq!(text(&format.reset(Index(7))), "event: reset\ndata: {\"revision\":7}\n\n");
         assert_eq!(text(&format.sync(Index(7))), "id: 7\nevent: sync\ndata: {\"revision\":7}\n\n");
         assert_eq!(text(&format.bookmark(Index(7))), ": 7\n\n");
@@ -209,6 +215,7 @@ mod tests {
             let event = Format::ServerSentEvents.change(&change, Resume::Here);
             let lines: Vec<&str> = text(&event).split(['\n', '\r']).collect();
             assert_eq!((lines.len(), lines[0], lines[1]), (5, "id: 5", "event: put"), "{lines:?}");
+
             let data = lines[2].strip_prefix("data: ").expect("a line of data");
             let line = Format::JsonLines.change(&change, Resume::Here);
             for json in [data, text(&line)] {

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use crate::limits::KEY_BYTES_MAX;
 use crate::replica::io::{KeyRange, Ticket};
 
-/// Watchers by the length of their prefix, then by the prefix. A lookup costs one probe for each distinct length. The
-/// watcher of a single key is indexed under the key plus a zero byte, so that longer keys do not match it.
+/// Watchers by the length of their prefix, then by the prefix. A lookup costs one probe for each distinct
+/// length. The watcher of a single key is indexed under the key plus a zero byte, so that longer keys do not
+/// match it.
 #[derive(Debug, Default)]
 pub(super) struct Finder(BTreeMap<usize, HashMap<Box<[u8]>, BTreeSet<Ticket>>>);
 
@@ -14,7 +15,8 @@ impl Finder {
     /// Adds a watcher.
     pub(super) fn add(&mut self, range: &KeyRange, id: Ticket) {
         let name = name(range);
-        self.0.entry(name.len()).or_default().entry(name.into()).or_default().insert(id);
+        let groups = self.0.entry(name.len()).or_default();
+        groups.entry(name.into()).or_default().insert(id);
     }
 
     /// Removes a watcher.
@@ -23,6 +25,7 @@ impl Finder {
         let name = name(range);
         let groups = self.0.get_mut(&name.len()).expect(INDEXED);
         let group = groups.get_mut(name).expect(INDEXED);
+
         group.remove(&id);
         if group.is_empty() {
             groups.remove(name);
@@ -34,15 +37,22 @@ impl Finder {
 
     /// Appends the watchers whose prefix matches `key`. The caller checks the other bounds of their ranges.
     pub(super) fn find(&self, key: &str, out: &mut Vec<Ticket>) {
-        let mut alone = [0; KEY_BYTES_MAX + 1];
-        alone[..key.len()].copy_from_slice(key.as_bytes());
+        let mut terminated = [0; KEY_BYTES_MAX + 1];
+        terminated[..key.len()].copy_from_slice(key.as_bytes());
+
         for (&length, groups) in self.0.range(..=key.len() + 1) {
-            out.extend(groups.get(&alone[..length]).into_iter().flatten());
+            if let Some(group) = groups.get(&terminated[..length]) {
+                out.extend(group);
+            }
         }
     }
 }
 
+/// The bytes under which the watchers of a range are indexed.
 fn name(range: &KeyRange) -> &[u8] {
-    let alone = range.end.as_deref().filter(|end| end.strip_suffix('\0') == Some(&range.prefix));
-    alone.unwrap_or(&range.prefix).as_bytes()
+    match range.end.as_deref() {
+        // The range holds a single key.
+        Some(end) if end.strip_suffix('\0') == Some(range.prefix.as_str()) => end.as_bytes(),
+        _ => range.prefix.as_bytes(),
+    }
 }

@@ -15,8 +15,8 @@ use crate::watch::watcher::{Dump, Subscription, WaitOutcome, WatchKind, Watcher}
 
 /// The connections to which events and other streams are written. Calls with an unknown ticket are ignored.
 pub trait Outlets {
-    /// The number of bytes queued for a watcher. `None`: it accepts nothing now; [`Hub::drained`] is called when it
-    /// does.
+    /// The number of bytes queued for a watcher. `None`: it accepts nothing now; [`Hub::drained`] is called
+    /// when it does.
     fn unsent_bytes(&self, id: Ticket) -> Option<usize>;
     /// Queues a complete event. The bytes may be shared with other watchers.
     fn send(&mut self, now: Millis, id: Ticket, event: &Arc<[u8]>);
@@ -44,8 +44,8 @@ pub struct Hub {
     barrier: Option<IdleBarrier>,
     /// The number of the first change that is not dispatched yet. Lagging watchers have their own position.
     pub(super) next: u64,
-    /// If that change is partly dispatched: the remaining watchers, in reverse order. They are served before any other
-    /// work.
+    /// If that change is partly dispatched: the remaining watchers, in reverse order. They are served before
+    /// any other work.
     pub(super) recipients: Vec<Ticket>,
     /// All changes up to this revision are dispatched.
     pub revision: Index,
@@ -106,11 +106,12 @@ impl Hub {
 
     /// Adds a watcher.
     ///
-    /// A stream sends all changes after the given revision. If those are not in the history, or the revision is 0, it
-    /// sends a dump of all keys first. A stream with stale consistency continues even if this node may be out of date.
+    /// A stream sends all changes after the given revision. If those are not in the history, or the revision
+    /// is 0, it sends a dump of all keys first. A stream with stale consistency continues even if this node
+    /// may be out of date.
     ///
-    /// A long poll waits for one change. An applied change after the given revision counts too. The outcome is returned
-    /// by [`Hub::take_wait_outcomes`], and the watcher is removed.
+    /// A long poll waits for one change. An applied change after the given revision counts too. The outcome
+    /// is returned by [`Hub::take_wait_outcomes`], and the watcher is removed.
     ///
     /// # Panics
     /// If the ticket is in use, the hub is full, or the revision is not applied yet.
@@ -125,22 +126,27 @@ impl Hub {
         assert!(self.has_capacity(), "the caller checked the capacity");
         self.notice_gap(history, store);
         assert!(subscription.since <= Some(store.applied_index()), "a watcher starts at an applied revision");
+
         // `None`: the history no longer has all the changes that the watcher needs.
-        let number =
-            subscription.since.map_or(Some(history.next_number()), |since| history.number_after(since));
+        let number = match subscription.since {
+            Some(since) => history.number_after(since),
+            None => Some(history.next_number()),
+        };
         let is_stream = matches!(subscription.kind, WatchKind::Stream(_));
         let needs_dump = is_stream && (number.is_none() || subscription.since == Some(Index(0)));
         // For a long poll, `catch_up` detects that change 0 is no longer in the history.
         let behind = if needs_dump { history.next_number() } else { number.unwrap_or(0) };
+
         let watcher = Watcher {
             subscription,
             behind: Some(behind),
-            dump: needs_dump.then_some(Dump::Reset),
+            dump: if needs_dump { Some(Dump::Reset) } else { None },
             owes_bookmark: is_stream,
             is_ready: false,
             last_sent: now,
             timer: Millis::NEVER,
         };
+
         self.finder.add(&watcher.subscription.range, id);
         let due_at = watcher.due_at();
         let before = self.watchers.insert(id, watcher);
@@ -158,23 +164,23 @@ impl Hub {
 
     /// Reports that a watcher's stream was opened, or that about half of its queue was sent.
     pub fn drained(&mut self, id: Ticket) {
-        let waits =
-            |watcher: &Watcher| watcher.behind.is_some() || watcher.dump.is_some() || watcher.owes_bookmark;
-        if self.watchers.get(&id).is_some_and(waits) {
+        if self.watchers.get(&id).is_some_and(Watcher::has_pending_work) {
             self.make_ready(id);
         }
     }
 
     pub(super) fn make_ready(&mut self, id: Ticket) {
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
-        if !std::mem::replace(&mut watcher.is_ready, true) {
+        if !watcher.is_ready {
+            watcher.is_ready = true;
             self.ready.push_back(id);
         }
     }
 
     fn set_timer(&mut self, id: Ticket, at: Millis) {
         let watcher = self.watchers.get_mut(&id).expect("the watcher exists");
-        self.timers.remove(&(std::mem::replace(&mut watcher.timer, at), id));
+        self.timers.remove(&(watcher.timer, id));
+        watcher.timer = at;
         self.timers.insert((at, id));
     }
 
@@ -185,18 +191,20 @@ impl Hub {
             return;
         }
         self.notice_gap(history, store);
+
         let mut turn = Turn { now, history, store, outlets, budget: WATCH_BYTES_PER_TURN_MAX };
         self.dispatch_changes(&mut turn);
         self.confirm_idle(&mut turn);
         self.find_due(&mut turn);
         self.serve_ready(&mut turn);
+
         if self.ready.is_empty() {
             self.shared.clear();
         }
     }
 
-    /// Whether [`Hub::take_barrier_request`], [`Hub::pump`] or [`Hub::take_wait_outcomes`] has work left, so the loop must not
-    /// sleep.
+    /// Whether [`Hub::take_barrier_request`], [`Hub::pump`] or [`Hub::take_wait_outcomes`] has work left, so
+    /// the loop must not sleep.
     #[must_use]
     pub fn has_work(&self, history: &History) -> bool {
         let has_changes = self.next != history.next_number() && !self.watchers.is_empty();
@@ -213,27 +221,30 @@ impl Hub {
         self.timers.first().map(|(timer, _)| *timer)
     }
 
-    /// Returns finished long polls, limited to the budget of one turn: many may have waited for the same large value.
+    /// Returns finished long polls, limited to the budget of one turn: many may have waited for the same
+    /// large value.
     pub fn take_wait_outcomes(&mut self) -> Vec<(Ticket, WaitOutcome)> {
-        let mut left = WATCH_BYTES_PER_TURN_MAX;
-        let is_too_much = |(_, outcome): &(Ticket, WaitOutcome)| {
-            let is_over = left == 0;
-            left = left.saturating_sub(outcome.bytes().max(WATCH_BYTES_PER_TURN_MAX / WATCHERS_PER_TURN_MAX));
-            is_over
-        };
-        let count = self.outcomes.iter().position(is_too_much).unwrap_or(self.outcomes.len());
+        let cost_min = WATCH_BYTES_PER_TURN_MAX / WATCHERS_PER_TURN_MAX;
+        let mut budget = WATCH_BYTES_PER_TURN_MAX;
+        let mut count = 0;
+        while budget > 0
+            && let Some((_, outcome)) = self.outcomes.get(count)
+        {
+            budget = budget.saturating_sub(outcome.bytes().max(cost_min));
+            count += 1;
+        }
+
         self.outcomes.drain(..count).collect()
     }
 
     /// Ends all long polls because the node is stopping.
     pub fn end_waits(&mut self) {
-        let waits = self
-            .watchers
-            .iter()
-            .filter(|(_, watcher)| matches!(watcher.subscription.kind, WatchKind::Wait(_)));
+        let waits = self.watchers.iter().filter(|(_, watcher)| !watcher.is_stream());
         let mut ids: Vec<Ticket> = waits.map(|(id, _)| *id).collect();
         ids.sort_unstable();
-        ids.into_iter().for_each(|id| self.finish(id, WaitOutcome::Unsure));
+        for id in ids {
+            self.finish(id, WaitOutcome::Unsure);
+        }
     }
 
     pub(super) fn finish(&mut self, id: Ticket, outcome: WaitOutcome) {
@@ -247,15 +258,18 @@ impl Hub {
         self.recipients.clear();
     }
 
-    /// Detects changes that left the history before they were dispatched: a snapshot was installed, or more was applied
-    /// at once than the history holds. Streams then restart with a dump, and long polls read the store again.
+    /// Detects changes that left the history before they were dispatched: a snapshot was installed, or more
+    /// was applied at once than the history holds. Streams then restart with a dump, and long polls read the
+    /// store again.
     fn notice_gap(&mut self, history: &History, store: &Store) {
         if history.floor() <= self.revision {
             self.next = self.next.max(history.first_number());
             return;
         }
+
         self.skip_to_end(history);
         self.revision = store.applied_index();
+
         let mut ids: Vec<Ticket> = self.watchers.keys().copied().collect();
         ids.sort_unstable();
         for id in ids {
@@ -271,8 +285,8 @@ impl Hub {
         }
     }
 
-    /// Handles due timers: the timeout of a long poll, or the next bookmark of a stream. Both tell the client that
-    /// nothing has changed, so they wait for a read barrier unless stale reads are allowed.
+    /// Handles due timers: the timeout of a long poll, or the next bookmark of a stream. Both tell the client
+    /// that nothing has changed, so they wait for a read barrier unless stale reads are allowed.
     fn find_due(&mut self, turn: &mut Turn<'_>) {
         while turn.budget > 0
             && let Some(&(timer, id)) = self.timers.first()
@@ -280,12 +294,13 @@ impl Hub {
         {
             turn.spend(0);
             let watcher = self.watchers.get_mut(&id).expect("a timer has a watcher");
-            let (due_at, is_stale) =
-                (watcher.due_at(), watcher.subscription.consistency == Consistency::Stale);
+            let due_at = watcher.due_at();
+            let is_stale = watcher.subscription.consistency == Consistency::Stale;
             if due_at > turn.now {
                 self.set_timer(id, due_at);
                 continue;
             }
+
             self.timers.pop_first();
             if is_stale {
                 self.notify_idle(turn.now, id);
@@ -301,6 +316,7 @@ impl Hub {
             // Some changes may not be dispatched yet.
             return;
         }
+
         let Some(barrier) = self.barrier.take_if(|barrier| barrier.has_passed) else { return };
         for id in barrier.ids {
             turn.spend(0);
@@ -315,20 +331,22 @@ impl Hub {
         if watcher.subscription.until <= at {
             // A lagging watcher has not seen all dispatched changes.
             let has_seen = watcher.behind.is_none_or(|number| number >= self.next);
-            return self.finish(id, WaitOutcome::TimeUp { seen: has_seen.then_some(self.revision) });
+            let seen = if has_seen { Some(self.revision) } else { None };
+            return self.finish(id, WaitOutcome::TimeUp { seen });
         }
+
         watcher.last_sent = at;
-        let (due_at, is_stream) =
-            (watcher.due_at(), matches!(watcher.subscription.kind, WatchKind::Stream(_)));
-        watcher.owes_bookmark |= is_stream;
-        self.set_timer(id, due_at);
-        if is_stream {
+        let due_at = watcher.due_at();
+        if watcher.is_stream() {
+            watcher.owes_bookmark = true;
             self.make_ready(id);
         }
+        self.set_timer(id, due_at);
     }
 
-    /// Whether the caller must start a read barrier at `now`, because watchers are due to be told that nothing has
-    /// changed. Report its result with [`Hub::finish_barrier`]. No other barrier is requested until then.
+    /// Whether the caller must start a read barrier at `now`, because watchers are due to be told that
+    /// nothing has changed. Report its result with [`Hub::finish_barrier`]. No other barrier is requested
+    /// until then.
     pub fn take_barrier_request(&mut self, now: Millis) -> bool {
         let is_needed = self.barrier.is_none() && !self.needs_barrier.is_empty();
         if is_needed {
@@ -338,15 +356,19 @@ impl Hub {
         is_needed
     }
 
-    /// Reports the result of the read barrier. A failure ends the watchers that waited for it, and also those that
-    /// became due later: the leader was unreachable until now, so another barrier would only delay them.
+    /// Reports the result of the read barrier. A failure ends the watchers that waited for it, and also those
+    /// that became due later: the leader was unreachable until now, so another barrier would only delay them.
     pub fn finish_barrier(&mut self, is_up_to_date: bool) {
         if is_up_to_date {
-            self.barrier.iter_mut().for_each(|barrier| barrier.has_passed = true);
+            if let Some(barrier) = &mut self.barrier {
+                barrier.has_passed = true;
+            }
             return;
         }
-        let asked = self.barrier.take().map_or_else(Vec::new, |barrier| barrier.ids);
-        for id in asked.into_iter().chain(std::mem::take(&mut self.needs_barrier)) {
+
+        let asked = self.barrier.take().map(|barrier| barrier.ids).unwrap_or_default();
+        let due_later = std::mem::take(&mut self.needs_barrier);
+        for id in asked.into_iter().chain(due_later) {
             if self.watchers.contains_key(&id) {
                 self.finish(id, WaitOutcome::Unsure);
             }

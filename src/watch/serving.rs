@@ -9,7 +9,8 @@ use crate::watch::event::Resume;
 use crate::watch::hub::{Hub, Turn};
 use crate::watch::watcher::{Dump, WaitOutcome, WatchKind, Watcher};
 
-/// The cost of ending a wait or waking an idle stream, in bytes of that budget. It takes 1 to 2 microseconds.
+/// The cost of ending a wait or waking an idle stream, in bytes of a turn's budget. It takes 1 to 2
+/// microseconds.
 pub const WATCH_WAKE_BYTES: usize = 1 << 10;
 
 /// The result of one slice of work for a watcher.
@@ -31,11 +32,16 @@ impl Turn<'_> {
 
     /// Sends an event. Returns `false` if the watcher's buffer is full.
     fn send(&mut self, id: Ticket, watcher: &mut Watcher, event: &Arc<[u8]>) -> bool {
-        let fits = |unsent: &usize| *unsent == 0 || unsent + event.len() <= WATCH_BUFFER_BYTES_MAX;
-        let Some(unsent) = self.outlets.unsent_bytes(id).filter(fits) else { return false };
+        let Some(unsent) = self.outlets.unsent_bytes(id) else { return false };
+        let is_idle = unsent == 0;
+        if !is_idle && unsent + event.len() > WATCH_BUFFER_BYTES_MAX {
+            return false;
+        }
+
         self.outlets.send(self.now, id, event);
         watcher.last_sent = self.now;
-        self.spend(event.len().max(if unsent == 0 { WATCH_WAKE_BYTES } else { 0 }));
+        let cost = if is_idle { event.len().max(WATCH_WAKE_BYTES) } else { event.len() };
+        self.spend(cost);
         true
     }
 }
@@ -47,6 +53,7 @@ impl Hub {
         if self.watchers.is_empty() {
             self.skip_to_end(history);
         }
+
         while turn.budget > 0 && self.next < history.next_number() {
             let change = history.get(self.next).expect("notice_gap has handled any gap");
             if self.recipients.is_empty() {
@@ -61,8 +68,11 @@ impl Hub {
                     self.offer(turn, id, self.next, change);
                 }
             }
-            self.next += u64::from(self.recipients.is_empty());
+            if self.recipients.is_empty() {
+                self.next += 1;
+            }
         }
+
         self.revision = match history.get(self.next) {
             Some(change) => Index(change.revision.0 - 1),
             None => turn.store.applied_index(),
@@ -80,6 +90,7 @@ impl Hub {
             self.finish(id, WaitOutcome::News(change.clone()));
             return Slice::Stuck;
         };
+
         let resume = watcher.resume(number, change, turn.history);
         let event = self.shared.get(number, change, format, resume);
         if !turn.send(id, watcher, &event) {
@@ -97,6 +108,7 @@ impl Hub {
             turn.spend(0);
             let Some(watcher) = self.watchers.get_mut(&id) else { continue };
             watcher.is_ready = false;
+
             let mut result = self.catch_up(turn, id);
             if result == Slice::Done {
                 result = self.send_dump(turn, id);
@@ -114,6 +126,7 @@ impl Hub {
             self.give_up(turn, id);
             return Slice::Stuck;
         }
+
         let end = self.next.min(first.saturating_add(WATCH_CHANGES_PER_SLICE_MAX as u64));
         for number in first..end {
             let change = turn.history.get(number).expect("the history does not shrink during a turn");
@@ -127,9 +140,15 @@ impl Hub {
                 return Slice::More;
             }
         }
-        let is_behind = end < self.next;
-        self.watchers.get_mut(&id).expect("it was just served").behind = is_behind.then_some(end);
-        if is_behind { Slice::More } else { Slice::Done }
+
+        let watcher = self.watchers.get_mut(&id).expect("it was just served");
+        if end < self.next {
+            watcher.behind = Some(end);
+            Slice::More
+        } else {
+            watcher.behind = None;
+            Slice::Done
+        }
     }
 
     /// Ends a watcher whose position is no longer in the history.
@@ -143,22 +162,25 @@ impl Hub {
         }
     }
 
-    /// Continues a watcher's dump, then sends its bookmark if one is due. All changes must be dispatched and the
-    /// watcher must not lag, so that the store matches the changes that it has received.
+    /// Continues a watcher's dump, then sends its bookmark if one is due. All changes must be dispatched and
+    /// the watcher must not lag, so that the store matches the changes that it has received.
     fn send_dump(&mut self, turn: &mut Turn<'_>, id: Ticket) -> Slice {
         let revision = self.revision;
         assert_eq!(revision, turn.store.applied_index(), "a dump starts from the dispatched revision");
         let watcher = self.watchers.get_mut(&id).expect("the watcher exists");
         let WatchKind::Stream(format) = watcher.subscription.kind else { return Slice::Done };
+
         if watcher.dump == Some(Dump::Reset) {
             if !turn.send(id, watcher, &format.reset(revision)) {
                 return Slice::Stuck;
             }
             watcher.dump = Some(Dump::Keys(None));
         }
+
         if let Some(Dump::Keys(last)) = &watcher.dump {
             let after = last.as_deref().or(watcher.subscription.range.after.as_deref()).map(str::to_owned);
-            let (store, range) = (turn.store, KeyRange { after, ..(*watcher.subscription.range).clone() });
+            let range = KeyRange { after, ..(*watcher.subscription.range).clone() };
+            let store = turn.store;
             for (count, (key, item)) in store.range(&range).enumerate() {
                 if turn.budget == 0 || count == WATCH_CHANGES_PER_SLICE_MAX {
                     return Slice::More;
@@ -170,12 +192,15 @@ impl Hub {
             }
             watcher.dump = Some(Dump::Sync);
         }
+
         if watcher.dump == Some(Dump::Sync) {
             if !turn.send(id, watcher, &format.sync(revision)) {
                 return Slice::Stuck;
             }
-            (watcher.dump, watcher.owes_bookmark) = (None, false);
+            watcher.dump = None;
+            watcher.owes_bookmark = false;
         }
+
         if watcher.owes_bookmark {
             if !turn.send(id, watcher, &format.bookmark(revision)) {
                 return Slice::Stuck;

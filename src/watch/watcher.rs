@@ -24,7 +24,8 @@ pub enum WaitFor {
 pub enum WaitOutcome {
     /// The awaited change happened.
     News(Change),
-    /// The change may have happened, but the history no longer covers it. The caller must read the store again.
+    /// The change may have happened, but the history no longer covers it. The caller must read the store
+    /// again.
     Unknown,
     /// The wait timed out.
     TimeUp {
@@ -86,9 +87,10 @@ impl Subscription {
 
 /// The progress of a dump: all keys, sent to a watcher whose changes are not in the history.
 ///
-/// Keys are sent in order, a few at a time, always from the store at the dispatched revision. A change to a key that
-/// was already sent becomes an event. A change to a later key does not, because that key is sent with its current
-/// value. So the client's state is exact at the end of the dump, however long the dump takes.
+/// Keys are sent in order, a few at a time, always from the store at the dispatched revision. A change to a
+/// key that was already sent becomes an event. A change to a later key does not, because that key is sent
+/// with its current value. So the client's state is exact at the end of the dump, however long the dump
+/// takes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Dump {
     /// The event `reset` is next.
@@ -99,8 +101,8 @@ pub(super) enum Dump {
     Sync,
 }
 
-/// A stream or long poll. It is up to date if `behind` and `dump` are `None`: it then has all dispatched changes, and
-/// changes to other keys do not touch it.
+/// A stream or long poll. It is up to date if `behind` and `dump` are `None`: it then has all dispatched
+/// changes, and changes to other keys do not touch it.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) subscription: Subscription,
@@ -119,14 +121,24 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// When the next bookmark or the timeout is due. Bookmarks are aligned to a grid, so that many share one read
-    /// barrier.
+    pub(super) fn is_stream(&self) -> bool {
+        matches!(self.subscription.kind, WatchKind::Stream(_))
+    }
+
+    /// Whether something is still to be sent: changes from the history, a dump or a bookmark.
+    pub(super) fn has_pending_work(&self) -> bool {
+        self.behind.is_some() || self.dump.is_some() || self.owes_bookmark
+    }
+
+    /// When the next bookmark or the timeout is due. Bookmarks are aligned to a grid, so that many share one
+    /// read barrier.
     pub(super) fn due_at(&self) -> Millis {
         let comment_at = self.last_sent.after(WATCH_COMMENT_MS).0.next_multiple_of(WATCH_COMMENT_GRID_MS);
         self.subscription.until.min(Millis(comment_at))
     }
 
-    /// Whether the watcher is to receive this change. During a dump, that holds only for keys that the dump has passed.
+    /// Whether the watcher is to receive this change. During a dump, that holds only for keys that the dump
+    /// has passed.
     pub(super) fn wants(&self, change: &Change) -> bool {
         let is_put = matches!(change.kind, ChangeKind::Put(_));
         let is_awaited = match self.subscription.kind {
@@ -142,14 +154,15 @@ impl Watcher {
         is_awaited && is_dumped && self.subscription.range.contains(&change.key)
     }
 
-    /// Whether this change is the watcher's last one of its revision, so that the client can resume from it. During a
-    /// dump it never is: a client that resumed there would miss the remaining keys.
+    /// Whether this change is the watcher's last one of its revision, so that the client can resume from it.
+    /// During a dump it never is: a client that resumed there would miss the remaining keys.
     pub(super) fn resume(&self, number: u64, change: &Change, history: &History) -> Resume {
         if self.dump.is_some() {
             return Resume::Later;
         }
-        let has_more = |next: &Change| self.subscription.range.contains(&next.key);
-        let is_last = change.is_last || !history.get(number + 1).is_some_and(has_more);
+
+        let is_watched = |next: &Change| self.subscription.range.contains(&next.key);
+        let is_last = change.is_last || !history.get(number + 1).is_some_and(is_watched);
         if is_last { Resume::Here } else { Resume::Later }
     }
 }
