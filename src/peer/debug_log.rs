@@ -2,7 +2,8 @@
 
 use crate::raft::message::{Envelope, Message};
 
-/// One line for an envelope. Forwarded payloads and snapshot chunks contain clients' data, so only their size is shown.
+/// One line for an envelope. Forwarded payloads and snapshot chunks contain clients' data, so only their size
+/// is shown.
 pub(super) fn summary(envelope: &Envelope) -> String {
     let Envelope { from, to, term, message } = envelope;
     let message = match message {
@@ -29,6 +30,7 @@ mod tests {
         let message = Message::Forward { payloads: vec![b"secret".to_vec(), b"more".to_vec()] };
         let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: Term(3), message };
         assert_eq!(summary(&envelope), "n1 to n2 in term 3: Forward { 2 payloads, 10 bytes }");
+
         let snapshot = SnapshotMeta::default();
         let message = Message::InstallSnapshot { snapshot, offset: 7, chunk: vec![123; 9] };
         let shown = summary(&Envelope { message, ..envelope });

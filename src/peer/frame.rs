@@ -6,12 +6,12 @@
 //!          crc: CRC-32C over len, header_len and header; len: bytes of header and tail
 //! ```
 //!
-//! All numbers are little-endian `u32`. The header is the envelope in MessagePack, with field names. Bulk data (log
-//! entries, forwarded payloads, snapshot chunks) goes into the tail unchanged, so that no encoder copies it. Entries have
-//! their own checksums. Payloads and chunks get one each: `| len | crc | payload |`.
+//! All numbers are little-endian `u32`. The header is the envelope in MessagePack, with field names. Bulk
+//! data (log entries, forwarded payloads, snapshot chunks) goes into the tail unchanged, so that no encoder
+//! copies it. Entries have their own checksums. Payloads and chunks get one each: `| len | crc | payload |`.
 //!
-//! The decoder trusts nothing. It checks lengths before it allocates, rejects extra bytes in the header and unexpected
-//! tails, and verifies each entry.
+//! The decoder trusts nothing. It checks lengths before it allocates, rejects extra bytes in the header and
+//! unexpected tails, and verifies each entry.
 
 use serde::Serialize;
 
@@ -66,12 +66,14 @@ pub fn encode_frame(envelope: &Envelope, out: &mut Vec<u8>) {
         .serialize(&mut rmp_serde::Serializer::new(&mut *out).with_struct_map())
         .expect("an envelope can always be encoded into a Vec");
     let header_len = out.len() - start - FRAME_PREFIX_BYTES;
+
     encode_tail(&envelope.message, out);
     let len = out.len() - start - FRAME_PREFIX_BYTES;
     assert!(
         len <= FRAME_BYTES_MAX && header_len <= FRAME_HEADER_BYTES_MAX,
         "a message of {len} bytes ({header_len} of them header) does not fit in a frame"
     );
+
     out[start..start + 4].copy_from_slice(&(len as u32).to_le_bytes());
     out[start + 8..start + 12].copy_from_slice(&(header_len as u32).to_le_bytes());
     let header_end = start + FRAME_PREFIX_BYTES + header_len;
@@ -87,7 +89,11 @@ fn frame_crc(len: &[u8], header_len_and_header: &[u8]) -> u32 {
 fn encode_tail(message: &Message, out: &mut Vec<u8>) {
     match message {
         Message::AppendEntries { entries, .. } => out.extend_from_slice(entries.as_bytes()),
-        Message::Forward { payloads } => payloads.iter().for_each(|payload| encode_payload(payload, out)),
+        Message::Forward { payloads } => {
+            for payload in payloads {
+                encode_payload(payload, out);
+            }
+        }
         Message::InstallSnapshot { chunk, .. } if chunk.is_empty() => {}
         Message::InstallSnapshot { chunk, .. } => encode_payload(chunk, out),
         _ => {}
@@ -102,8 +108,8 @@ fn decode_tail(message: &mut Message, tail: Vec<u8>) -> Result<(), FrameError> {
         Message::Forward { payloads } => *payloads = decode_payloads(&tail)?,
         Message::InstallSnapshot { chunk, .. } => {
             let mut payloads = decode_payloads(&tail)?;
-            if payloads.len() > 1 || payloads.first().is_some_and(|chunk| chunk.len() > SNAPSHOT_CHUNK_BYTES)
-            {
+            let is_too_long = payloads.first().is_some_and(|chunk| chunk.len() > SNAPSHOT_CHUNK_BYTES);
+            if payloads.len() > 1 || is_too_long {
                 return Err(FrameError::Payloads);
             }
             *chunk = payloads.pop().unwrap_or_default();
@@ -127,23 +133,25 @@ fn decode_payloads(mut rest: &[u8]) -> Result<Vec<Vec<u8>>, FrameError> {
         if rest.len() < PAYLOAD_PREFIX_BYTES {
             return Err(FrameError::Payloads);
         }
-        let (len, crc) = (u32_at(rest, 0) as usize, u32_at(rest, 4));
+        let len = u32_at(rest, 0) as usize;
+        let crc = u32_at(rest, 4);
         if len > PAYLOAD_BYTES_MAX || payloads.len() == WRITES_IN_FLIGHT_MAX {
             return Err(FrameError::Payloads);
         }
-        let payload =
-            rest.get(PAYLOAD_PREFIX_BYTES..PAYLOAD_PREFIX_BYTES + len).ok_or(FrameError::Payloads)?;
+
+        let end = PAYLOAD_PREFIX_BYTES + len;
+        let payload = rest.get(PAYLOAD_PREFIX_BYTES..end).ok_or(FrameError::Payloads)?;
         if crc32c::crc32c(payload) != crc {
             return Err(FrameError::Payloads);
         }
         payloads.push(payload.to_vec());
-        rest = &rest[PAYLOAD_PREFIX_BYTES + len..];
+        rest = &rest[end..];
     }
     Ok(payloads)
 }
 
-/// Decodes the frame at the start of `bytes`. Returns the message and the frame's length, or `None` if the frame is
-/// incomplete.
+/// Decodes the frame at the start of `bytes`. Returns the message and the frame's length, or `None` if the
+/// frame is incomplete.
 ///
 /// # Errors
 /// If the bytes cannot be the start of a valid frame. The link must then be closed.
@@ -151,15 +159,20 @@ pub fn decode_frame(bytes: &[u8]) -> Result<Option<(Envelope, usize)>, FrameErro
     if bytes.len() < FRAME_PREFIX_BYTES {
         return Ok(None);
     }
-    let (len, crc, header_len) = (u32_at(bytes, 0) as usize, u32_at(bytes, 4), u32_at(bytes, 8) as usize);
+    let len = u32_at(bytes, 0) as usize;
+    let crc = u32_at(bytes, 4);
+    let header_len = u32_at(bytes, 8) as usize;
     if len > FRAME_BYTES_MAX || header_len > FRAME_HEADER_BYTES_MAX || header_len > len {
         return Err(FrameError::Length { len, header_len });
     }
-    let (header_end, end) = (FRAME_PREFIX_BYTES + header_len, FRAME_PREFIX_BYTES + len);
+
+    let header_end = FRAME_PREFIX_BYTES + header_len;
     let Some(header) = bytes.get(FRAME_PREFIX_BYTES..header_end) else { return Ok(None) };
     if frame_crc(&bytes[..4], &bytes[8..header_end]) != crc {
         return Err(FrameError::Checksum);
     }
+
+    let end = FRAME_PREFIX_BYTES + len;
     let Some(tail) = bytes.get(header_end..end) else { return Ok(None) };
     let mut envelope = decode_header(header)?;
     decode_tail(&mut envelope.message, tail.to_vec())?;

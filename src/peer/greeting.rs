@@ -5,12 +5,13 @@
 //!  | KEVA  | protocol | kind | len | crc | body: len bytes |      crc: CRC-32C over everything else
 //! ```
 //!
-//! The dialling node sends a hello. The accepting node answers with a welcome, or with a refusal that gives the reason.
-//! This layout and the refusal's body (text) are the same in all protocol versions, so that each side can detect a
-//! version mismatch. The bodies of hello and welcome are MessagePack with field names, so fields can be added.
+//! The dialling node sends a hello. The accepting node answers with a welcome, or with a refusal that gives
+//! the reason. This layout and the refusal's body (text) are the same in all protocol versions, so that each
+//! side can detect a version mismatch. The bodies of hello and welcome are MessagePack with field names, so
+//! fields can be added.
 //!
-//! If the nodes share a secret, an opening and its answer come first, and everything after them is encrypted: see
-//! [`seal`](super::seal).
+//! If the nodes share a secret, an opening and its answer come first, and everything after them is encrypted:
+//! see [`seal`](super::seal).
 
 use std::net::IpAddr;
 
@@ -24,8 +25,9 @@ use crate::replica::join_list::ListClaim;
 use crate::secrets::Keyring;
 use crate::util::bytes::{u16_at, u32_at};
 
-/// The version of the link protocol. Nodes with different versions cannot talk to each other, so do not change it. Add
-/// fields, which older nodes ignore, or tie a new feature to a [`LEVEL`](crate::raft::members::LEVEL).
+/// The version of the link protocol. Nodes with different versions cannot talk to each other, so do not
+/// change it. Add fields, which older nodes ignore, or tie a new feature to a
+/// [`LEVEL`](crate::raft::members::LEVEL).
 pub const PROTOCOL_VERSION: u16 = 7;
 
 const MAGIC: [u8; 4] = *b"KEVA";
@@ -95,13 +97,14 @@ pub enum Greeting {
 pub enum GreetingError {
     /// The other side uses another protocol. Most likely it is a browser, or the port is wrong.
     #[error(
-        "the other side is not the keva_port of a Keva node; check address and keva_port in the nodes' configuration"
+        "the other side is not the keva_port of a Keva node; check address and keva_port in the nodes' \
+         configuration"
     )]
     NotKeva,
     /// The other side's protocol has another version.
     #[error(
-        "the two nodes run incompatible versions of Keva (protocol {0} and {PROTOCOL_VERSION}): update the older one; \
-         keva help disks explains how to keep its keys"
+        "the two nodes run incompatible versions of Keva (protocol {0} and {PROTOCOL_VERSION}): update the \
+         older one; keva help disks explains how to keep its keys"
     )]
     Protocol(u16),
     /// The greeting is damaged or too long.
@@ -139,28 +142,24 @@ impl Identity {
             membership: self.membership,
             cluster_name: self.cluster_name.clone(),
             digest: self.digest,
-            claim: self.claim.filter(|_| self.membership.is_none()),
+            claim: if self.membership.is_none() { self.claim } else { None },
             has_lost_data: self.has_lost_data,
             version: env!("KEVA_VERSION").into(),
         }
     }
 
-    /// Checks that the sender of `hello` is compatible, does not belong to another cluster, and expects this node.
+    /// Checks that the sender of `hello` is compatible, does not belong to another cluster, and expects this
+    /// node.
     ///
     /// # Errors
     /// The reason for the refusal, worded for the operators of both nodes.
     pub fn check(&self, hello: &Hello) -> Result<(), String> {
-        let (own, other) = (&self.own, &hello.member);
+        let own = &self.own;
+        let other = &hello.member;
         self.check_cluster_name(hello)?;
         self.check_membership(&other.name, hello.membership)?;
-        for (membership, node) in [(self.membership, other), (hello.membership, own)] {
-            if let Some(Membership { level, .. }) = membership.filter(|known| known.level > node.level_max) {
-                return Err(format!(
-                    "the cluster uses format {level}, but Keva on {} supports only format {}: start a newer Keva there",
-                    node.name, node.level_max
-                ));
-            }
-        }
+        check_level(self.membership, other)?;
+        check_level(hello.membership, own)?;
         if other.id == own.id {
             return Err(format!(
                 "{} and {} run on copies of one working directory: empty the directory of the new node",
@@ -169,11 +168,12 @@ impl Identity {
         }
         if hello.to.is_some_and(|to| to != own.id) {
             return Err(format!(
-                "{} answers here, but not with the expected working directory: either the address or keva_port belongs to \
-                 another node, or this node is replacing one that lost its data",
+                "{} answers here, but not with the expected working directory: either the address or \
+                 keva_port belongs to another node, or this node is replacing one that lost its data",
                 own.name
             ));
         }
+
         let is_valid_incarnation = (1..=COUNTER_MAX).contains(&other.process_id.incarnation.0);
         if !is_valid_incarnation || !other.is_sound() || hello.version.len() > GREETING_TEXT_BYTES_MAX {
             return Err("the greeting has invalid values".into());
@@ -183,7 +183,8 @@ impl Identity {
 
     /// Checks that the cluster names match. A joining node may leave the name out.
     fn check_cluster_name(&self, hello: &Hello) -> Result<(), String> {
-        let (mine, theirs) = (&self.cluster_name, &hello.cluster_name);
+        let mine = &self.cluster_name;
+        let theirs = &hello.cluster_name;
         let may_differ = match (self.membership, hello.membership) {
             (Some(own), Some(other)) => own.cluster == other.cluster,
             (Some(_), None) => theirs.is_none(),
@@ -193,13 +194,14 @@ impl Identity {
         if may_differ || mine == theirs {
             return Ok(());
         }
+
         let called = |name: &Option<String>| match name {
             Some(name) => format!("called '{name}'"),
             None => "unnamed".into(),
         };
         Err(format!(
-            "{}'s cluster is {}, but {}'s cluster is {}: the configuration of one node has an address of another \
-             cluster, or lacks the cluster's name",
+            "{}'s cluster is {}, but {}'s cluster is {}: the configuration of one node has an address of \
+             another cluster, or lacks the cluster's name",
             hello.member.name,
             called(theirs),
             self.own.name,
@@ -207,15 +209,17 @@ impl Identity {
         ))
     }
 
-    /// Checks that the node `name` does not belong to another cluster. A node without a cluster passes, because it has no
-    /// data that clients rely on.
+    /// Checks that the node `name` does not belong to another cluster. A node without a cluster passes,
+    /// because it has no data that clients rely on.
     pub(super) fn check_membership(&self, name: &str, theirs: Option<Membership>) -> Result<(), String> {
-        let (Some(own), Some(other)) = (self.membership, theirs) else { return Ok(()) };
+        let Some(own) = self.membership else { return Ok(()) };
+        let Some(other) = theirs else { return Ok(()) };
         if own.cluster == other.cluster {
             return Ok(());
         }
+
         let advice = "run keva status to see what to do";
-        Err(if own.before == Some(other.cluster) {
+        let reason = if own.before == Some(other.cluster) {
             format!("{}; {advice}", went_on_without(name))
         } else if other.before == Some(own.cluster) {
             format!("{}; {advice}", went_on_without(&self.own.name))
@@ -226,13 +230,28 @@ impl Identity {
             )
         } else {
             format!(
-                "the working directories of the two nodes belong to different clusters ({} and {}); nothing was changed in \
-                 either. Start each node with the directory and configuration of its own cluster; a node that should \
-                 join the other cluster needs an empty directory",
+                "the working directories of the two nodes belong to different clusters ({} and {}); nothing \
+                 was changed in either. Start each node with the directory and configuration of its own \
+                 cluster; a node that should join the other cluster needs an empty directory",
                 own.cluster, other.cluster
             )
-        })
+        };
+        Err(reason)
     }
+}
+
+/// Checks that `node` supports the format level of the cluster, if there is a cluster.
+fn check_level(membership: Option<Membership>, node: &Member) -> Result<(), String> {
+    if let Some(Membership { level, .. }) = membership
+        && level > node.level_max
+    {
+        return Err(format!(
+            "the cluster uses format {level}, but Keva on {} supports only format {}: start a newer Keva \
+             there",
+            node.name, node.level_max
+        ));
+    }
+    Ok(())
 }
 
 /// The start of a refusal. Other nodes match on this text, so it must stay the same in every release.
@@ -254,6 +273,7 @@ impl Greeting {
             Greeting::Answer(message) => (KIND_ANSWER, message.clone()),
         };
         assert!(body.len() <= GREETING_BYTES_MAX, "a greeting of {} bytes is over the limit", body.len());
+
         let start = out.len();
         out.extend_from_slice(&MAGIC);
         out.extend_from_slice(&PROTOCOL_VERSION.to_le_bytes());
@@ -264,7 +284,8 @@ impl Greeting {
         out.extend_from_slice(&body);
     }
 
-    /// Decodes the greeting at the start of `bytes`. Returns it with its length, or `None` if it is incomplete.
+    /// Decodes the greeting at the start of `bytes`. Returns it with its length, or `None` if it is
+    /// incomplete.
     ///
     /// # Errors
     /// As soon as the bytes cannot be the start of a greeting that this version understands.
@@ -273,19 +294,24 @@ impl Greeting {
         if bytes[..seen] != MAGIC[..seen] {
             return Err(GreetingError::NotKeva);
         }
+
         let Some(prefix) = bytes.get(..PREFIX_BYTES) else { return Ok(None) };
-        let (protocol, kind) = (u16_at(prefix, 4), u16_at(prefix, 6));
-        let (len, crc) = (u32_at(prefix, 8) as usize, u32_at(prefix, 12));
+        let protocol = u16_at(prefix, 4);
+        let kind = u16_at(prefix, 6);
+        let len = u32_at(prefix, 8) as usize;
+        let crc = u32_at(prefix, 12);
         if protocol != PROTOCOL_VERSION {
             return Err(GreetingError::Protocol(protocol));
         }
         if len > GREETING_BYTES_MAX {
             return Err(GreetingError::Malformed);
         }
+
         let Some(body) = bytes.get(PREFIX_BYTES..PREFIX_BYTES + len) else { return Ok(None) };
         if greeting_crc(&prefix[..12], body) != crc {
             return Err(GreetingError::Malformed);
         }
+
         let greeting = match kind {
             KIND_HELLO => Greeting::Hello(decode_hello(body)?),
             KIND_WELCOME => Greeting::Welcome(decode_hello(body)?),
@@ -388,9 +414,11 @@ mod tests {
     fn other_protocols_and_versions_are_told_apart() {
         assert_eq!(Greeting::decode(b"GET / HTTP/1.1\r\n"), Err(GreetingError::NotKeva));
         assert_eq!(Greeting::decode(b"H"), Err(GreetingError::NotKeva), "known after one byte");
+
         let mut newer = bytes_of(&Greeting::Hello(identity(1).hello(Some(NodeId(2)), HERE)));
         newer[4] = 9;
         assert_eq!(Greeting::decode(&newer), Err(GreetingError::Protocol(9)));
+
         let mut bomb = bytes_of(&Greeting::Refusal("x".into()));
         bomb[8..12].copy_from_slice(&u32::MAX.to_le_bytes());
         assert_eq!(
@@ -421,33 +449,40 @@ mod tests {
         let me = identity(2);
         let good = identity(1).hello(Some(NodeId(2)), HERE);
         assert_eq!(me.check(&good), Ok(()));
+
         let refused = |change: fn(&mut Hello), word: &str| {
             let mut hello = good.clone();
             change(&mut hello);
             let reason = me.check(&hello).expect_err(word);
             assert!(reason.contains(word), "{reason}");
         };
-        fn with(hello: &mut Hello, change: fn(&mut Membership)) {
-            change(hello.membership.as_mut().expect("it has a cluster"));
-        }
+        let refused_cluster = |cluster: u64, before: Option<u64>, word: &str| {
+            let membership =
+                Membership { cluster: ClusterId(cluster), before: before.map(ClusterId), ..CLUSTER };
+            let reason = me.check(&Hello { membership: Some(membership), ..good.clone() }).expect_err(word);
+            assert!(reason.contains(word), "{reason}");
+        };
+
+        refused_cluster(8, None, "different clusters");
+        refused_cluster(8, Some(6), "two clusters of one");
+        // The text is the same on both sides, whichever node dials.
+        refused_cluster(6, Some(6), "went on without host1");
+        refused_cluster(8, Some(7), "went on without host2");
         refused(
-            |hello| with(hello, |its| (its.cluster, its.before) = (ClusterId(8), None)),
-            "different clusters",
-        );
-        refused(|hello| with(hello, |its| its.cluster = ClusterId(8)), "two clusters of one");
-        refused(
-            |hello| (hello.membership, hello.cluster_name) = (None, Some("away".into())),
+            |hello| {
+                hello.membership = None;
+                hello.cluster_name = Some("away".into());
+            },
             "is called 'away'",
         );
-        // The text is the same on both sides, whichever node dials.
-        refused(|hello| with(hello, |its| its.cluster = ClusterId(6)), "went on without host1");
-        refused(
-            |hello| with(hello, |its| (its.cluster, its.before) = (ClusterId(8), Some(ClusterId(7)))),
-            "went on without host2",
-        );
+
         // One of the nodes cannot read the cluster's format.
-        refused(|hello| with(hello, |its| its.level = 2), "Keva on host2 supports only format 1");
+        refused(
+            |hello| hello.membership = Some(Membership { level: 2, ..CLUSTER }),
+            "Keva on host2 supports only format 1",
+        );
         refused(|hello| hello.member.level_max = 0, "Keva on host1 supports only format 0");
+
         refused(|hello| hello.to = Some(NodeId(3)), "belongs to another node");
         refused(|hello| hello.member.id = NodeId(2), "copies of one working directory");
         assert_eq!(
@@ -455,6 +490,7 @@ mod tests {
             Ok(()),
             "a new node is accepted"
         );
+
         refused(|hello| hello.member.wait_time_ms = 0, "invalid");
         refused(|hello| hello.member.name = String::new(), "invalid");
         refused(|hello| hello.member.process_id.incarnation = Incarnation(0), "invalid");
@@ -466,6 +502,7 @@ mod tests {
         let greeting = Greeting::Refusal("ä".repeat(GREETING_TEXT_BYTES_MAX));
         let (decoded, _) = Greeting::decode(&bytes_of(&greeting)).expect("valid").expect("whole");
         assert_eq!(decoded, Greeting::Refusal("ä".repeat(GREETING_TEXT_BYTES_MAX / 2)));
+
         let odd = Greeting::Refusal(format!("x{}", "ä".repeat(GREETING_TEXT_BYTES_MAX)));
         let (decoded, _) = Greeting::decode(&bytes_of(&odd)).expect("valid").expect("whole");
         assert_eq!(decoded, Greeting::Refusal(format!("x{}", "ä".repeat(GREETING_TEXT_BYTES_MAX / 2 - 1))));

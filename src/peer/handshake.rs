@@ -1,6 +1,7 @@
-//! The steps from a new connection to a link that is up. [`greeting`](super::greeting) has the format and the checks.
+//! The steps from a new connection to a link that is up. [`greeting`](super::greeting) has the format and the
+//! checks.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use crate::net::slab::Key;
 use crate::peer::greeting::{Greeting, GreetingError, Hello, went_on_without};
@@ -8,6 +9,7 @@ use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::{Outgoing, Peer, PeerKind, is_contact_name};
 use crate::peer::peers::{PeerEvent, Peers};
 use crate::peer::seal::SealError;
+use crate::raft::members::Member;
 use crate::raft::types::{NodeId, ProcessId};
 use crate::secrets::SecretId;
 use crate::util::time::Millis;
@@ -23,23 +25,16 @@ impl Peers {
         mut greeting: Greeting,
     ) -> Result<(), LinkError> {
         let link = self.links.get_mut(key).expect("the link is open");
-        let (direction, is_sealed) = (link.direction, link.is_sealed());
+        let direction = link.direction;
+        let is_sealed = link.is_sealed();
         if let Greeting::Hello(hello) | Greeting::Welcome(hello) = &mut greeting {
             hello.member.see_at(&link.remote.ip().to_canonical().to_string());
         }
+
         match (direction, greeting) {
             (_, Greeting::Refusal(reason)) => {
-                if let (Direction::Outgoing(peer), false) = (direction, is_sealed) {
-                    // The peer may accept another secret: the cluster may be in the middle of replacing it.
-                    self.peer_mut(peer).attempts.refused_secrets += 1;
-                }
-                if let Direction::Outgoing(peer) = direction
-                    && (is_sealed || self.identity.secrets.is_empty())
-                    && reason.starts_with(&went_on_without(&self.identity.own.name))
-                    && self.peer_mut(peer).is_missing()
-                {
-                    // Releases up to 0.2.0 report a separation only by this text.
-                    self.events.push_back(PeerEvent::Separated { peer });
+                if let Direction::Outgoing(peer) = direction {
+                    self.handle_refusal(peer, is_sealed, &reason);
                 }
                 Err(LinkError::Refused(reason))
             }
@@ -68,24 +63,44 @@ impl Peers {
         }
     }
 
+    /// A peer that this node dialled has refused it.
+    fn handle_refusal(&mut self, peer: NodeId, is_sealed: bool, reason: &str) {
+        if !is_sealed {
+            // The peer may accept another secret: the cluster may be in the middle of replacing it.
+            self.peer_mut(peer).attempts.refused_secrets += 1;
+        }
+
+        let is_trusted = is_sealed || self.identity.secrets.is_empty();
+        if is_trusted
+            && reason.starts_with(&went_on_without(&self.identity.own.name))
+            && self.peer_mut(peer).is_missing()
+        {
+            // Releases up to 0.2.0 report a separation only by this text.
+            self.events.push_back(PeerEvent::Separated { peer });
+        }
+    }
+
     /// The error for two nodes that have no secret in common.
     fn secret_mismatch(&self, theirs: Option<SecretId>) -> LinkError {
         let named = |id: String| if id.is_empty() { "no secret".into() } else { format!("secret {id}") };
-        let (ours, theirs) =
-            (self.identity.secrets.to_string(), theirs.map_or_else(String::new, |id| id.to_string()));
+        let ours = self.identity.secrets.to_string();
+        let theirs = theirs.map(|id| id.to_string()).unwrap_or_default();
         LinkError::RefusedHere(format!(
-            "{} has {}, the other side has {}; unless you are replacing the secret, copy secret_file from one node to \
-             all others",
+            "{} has {}, the other side has {}; unless you are replacing the secret, copy secret_file from \
+             one node to all others",
             self.identity.own.name,
             named(ours),
             named(theirs)
         ))
     }
 
-    /// Starts the handshake on a new link to `peer`: with an opening if this node has a secret, otherwise with the hello.
+    /// Starts the handshake on a new link to `peer`: with an opening if this node has a secret, otherwise
+    /// with the hello.
     pub(super) fn start_handshake(&mut self, key: Key, peer: NodeId) {
         self.peer_mut(peer).outgoing = Outgoing::Link(key);
-        let (refused, secrets) = (self.peer_mut(peer).attempts.refused_secrets, &self.identity.secrets);
+
+        let refused = self.peer_mut(peer).attempts.refused_secrets;
+        let secrets = &self.identity.secrets;
         match secrets.iter().nth(refused).or(secrets.iter().next()) {
             Some(secret) => self.links.get_mut(key).expect("the link is open").begin_seal(secret),
             None => self.send_greeting(key, Some(peer), Greeting::Hello),
@@ -94,20 +109,31 @@ impl Peers {
 
     /// Queues this node's hello or welcome on a link, addressed to `peer`.
     fn send_greeting(&mut self, key: Key, peer: Option<NodeId>, greeting: fn(Hello) -> Greeting) {
-        // A node without a cluster accepts any node at the address, even one that has a new working directory.
-        let to = peer.filter(|id| self.peer_mut(*id).is_id_known && self.identity.membership.is_some());
+        // A node without a cluster accepts any node at the address, even one that has a new working
+        // directory.
+        let to = match peer {
+            Some(id) if self.peer_mut(id).is_id_known && self.identity.membership.is_some() => Some(id),
+            _ => None,
+        };
         let remote = self.link_mut(key).remote.ip();
-        greeting(self.identity.hello(to, remote)).encode(self.link_mut(key).output.tail());
+        let hello = self.identity.hello(to, remote);
+        greeting(hello).encode(self.link_mut(key).output.tail());
+    }
+
+    fn is_own_process(&self, member: &Member) -> bool {
+        member.id == self.identity.own.id && member.process_id == self.identity.own.process_id
     }
 
     /// Another node has dialled this one.
     fn handle_hello(&mut self, now: Millis, key: Key, hello: &Hello) -> Result<(), LinkError> {
-        let (id, process_id) = (hello.member.id, hello.member.process_id);
+        let Member { id, process_id, .. } = hello.member;
         let remote = self.link_mut(key).remote.ip();
-        // This process has dialled itself through a contact. The dialling end handles that when it gets the welcome.
-        let is_own = (id, process_id) == (self.identity.own.id, self.identity.own.process_id);
-        // A member that searches for a missing node has reached this node, to which it already has a link. That link is
-        // kept.
+
+        // This process has dialled itself through a contact. The dialling end handles that when it gets the
+        // welcome.
+        let is_own = self.is_own_process(&hello.member);
+        // A member that searches for a missing node has reached this node, to which it already has a link.
+        // That link is kept.
         let has_link =
             |peer: &Peer| peer.id == id && peer.process_id == Some(process_id) && peer.incoming.is_some();
         let is_search = hello.to.is_none() && hello.membership.is_some() && self.peers.iter().any(has_link);
@@ -116,6 +142,7 @@ impl Peers {
             self.flush_link(now, key);
             return if is_own { Ok(()) } else { Err(LinkError::Replaced) };
         }
+
         if let Err(reason) = self.identity.check(hello) {
             if self.record_if_related(now, hello) {
                 // A refusal is only text. The welcome shows the other side which cluster this is.
@@ -125,17 +152,26 @@ impl Peers {
             self.call_back(now, hello);
             return Err(LinkError::RefusedHere(reason));
         }
+
         self.admit(now, &hello.member)?;
         self.peer_mut(id).addresses.add_reported(&hello.member.address, hello.member.keva_port, remote);
         self.refuse_if_stale(now, id, process_id)?;
         self.peer_mut(id).addresses.handle_hello(remote, hello.member.keva_port);
+        self.accept_link(now, key, hello);
+        Ok(())
+    }
+
+    /// Answers an accepted hello, and makes its link the one from that peer.
+    fn accept_link(&mut self, now: Millis, key: Key, hello: &Hello) {
+        let Member { id, process_id, .. } = hello.member;
         if let Some(older) = self.peer_mut(id).incoming {
-            // Switch to the new link first, so that closing the old one is not taken for a failure of the peer. Unread
-            // input of the old link is dropped. It may hold an acknowledgement from a process whose disk is gone, which
-            // must not be counted after a later process has reported its state.
+            // Switch to the new link first, so that closing the old one is not taken for a failure of the
+            // peer. Unread input of the old link is dropped. It may hold an acknowledgement from a process
+            // whose disk is gone, which must not be counted after a later process has reported its state.
             self.peer_mut(id).incoming = Some(key);
             self.fail(now, older, LinkError::Replaced);
         }
+
         self.send_greeting(key, Some(id), Greeting::Welcome);
         self.link_mut(key).handle_greeted(now, id, process_id);
         let peer = self.peer_mut(id);
@@ -144,30 +180,33 @@ impl Peers {
         peer.membership = hello.membership;
         peer.last_contact = Some(now);
         log::debug!("{} is connected to this node (start {})", peer.name, process_id.incarnation);
+
         self.update_own_address(hello.seen_at.to_canonical());
         self.redial_after_hello(now, id, process_id);
         self.events.push_back(PeerEvent::Greeted(Box::new(hello.peer_info())));
         self.flush_link(now, key);
-        Ok(())
     }
 
-    /// A peer has reached this node at `reached_at`. Peers try the configured address first, so a difference means that
-    /// this node has moved.
+    /// A peer has reached this node at `reached_at`. Peers try the configured address first, so a difference
+    /// means that this node has moved.
     fn update_own_address(&mut self, reached_at: IpAddr) {
-        let named: Result<IpAddr, _> = self.identity.own.address.parse();
-        self.own_address = named.ok().filter(|named| *named != reached_at).map(|_| reached_at.to_string());
+        self.own_address = match self.identity.own.address.parse::<IpAddr>() {
+            Ok(configured) if configured != reached_at => Some(reached_at.to_string()),
+            _ => None,
+        };
     }
 
     /// Refuses a hello from another process whose incarnation is not later than the known one.
     ///
-    /// Either the hello is a late one from a process that has ended, or the peer's disk was replaced by an older copy.
-    /// Dialling the peer decides this, because only a running process answers. Until then its messages are refused, so
-    /// that the replica never gets them before it learns what happened to the disk.
+    /// Either the hello is a late one from a process that has ended, or the peer's disk was replaced by an
+    /// older copy. Dialling the peer decides this, because only a running process answers. Until then its
+    /// messages are refused, so that the replica never gets them before it learns what happened to the disk.
     fn refuse_if_stale(&mut self, now: Millis, id: NodeId, process_id: ProcessId) -> Result<(), LinkError> {
         let peer = self.peer_mut(id);
         if peer.process_id.is_none_or(|known| known == process_id || is_later(process_id, known)) {
             return Ok(());
         }
+
         if peer.outgoing_link().is_none() {
             peer.dial_at(now);
         }
@@ -176,9 +215,9 @@ impl Peers {
         ))
     }
 
-    /// A peer that has sent a hello is running, so it is dialled at once, unless a link to this process is already
-    /// connected. A link to an earlier process is closed. A link to another address is kept: with address translation,
-    /// each connection may have its own.
+    /// A peer that has sent a hello is running, so it is dialled at once, unless a link to this process is
+    /// already connected. A link to an earlier process is closed. A link to another address is kept: with
+    /// address translation, each connection may have its own.
     fn redial_after_hello(&mut self, now: Millis, id: NodeId, process_id: ProcessId) {
         let peer = self.peer_mut(id);
         let has_restarted = peer.process_id.is_some_and(|known| is_later(process_id, known));
@@ -186,17 +225,21 @@ impl Peers {
         if has_restarted {
             self.events.push_back(PeerEvent::Connected { peer: id, process_id });
         }
+
         if let Some(key) = self.peer_mut(id).outgoing_link() {
-            // A link that is not up yet may have been dialled before this process started. A link that is still
-            // connecting may have lost its first packet while the network was down.
-            let is_to_this_process =
-                self.process_id_of(key).map_or(!has_restarted, |known| !is_later(process_id, known));
+            // A link that is not up yet may have been dialled before this process started. A link that is
+            // still connecting may have lost its first packet while the network was down.
+            let is_to_this_process = match self.process_id_of(key) {
+                Some(known) => !is_later(process_id, known),
+                None => !has_restarted,
+            };
             let is_connected = self.links.get(key).is_some_and(|link| link.stage != LinkStage::Connecting);
             if is_to_this_process && is_connected {
                 return;
             }
             self.fail(now, key, LinkError::Replaced);
         }
+
         let peer = self.peer_mut(id);
         peer.attempts.failures = 0;
         peer.addresses.current().reset_timeout();
@@ -211,20 +254,39 @@ impl Peers {
         dialled: NodeId,
         hello: Hello,
     ) -> Result<(), LinkError> {
-        let (id, process_id) = (hello.member.id, hello.member.process_id);
-        let is_self = (id, process_id) == (self.identity.own.id, self.identity.own.process_id);
-        let is_known = is_self || self.peers.iter().any(|peer| peer.id == id);
-        let own_name = self.identity.own.name.clone();
+        let Member { id, process_id, .. } = hello.member;
         let remote = self.link_mut(key).remote;
+
+        self.refuse_if_duplicate(now, dialled, &hello.member, remote)?;
+        self.check_welcome(now, dialled, &hello)?;
+        self.assign_id(now, dialled, id)?;
+        self.drop_stale_link(now, id, process_id)?;
+
+        self.link_mut(key).handle_greeted(now, id, process_id);
+        self.record_connected(now, hello, remote);
+        Ok(())
+    }
+
+    /// Fails if `dialled` leads to this node itself, or is a contact that leads to a peer in the table.
+    fn refuse_if_duplicate(
+        &mut self,
+        now: Millis,
+        dialled: NodeId,
+        answering: &Member,
+        remote: SocketAddr,
+    ) -> Result<(), LinkError> {
+        let is_self = self.is_own_process(answering);
+        let is_known = is_self || self.peers.iter().any(|peer| peer.id == answering.id);
+        let own_name = self.identity.own.name.clone();
         if is_self {
             self.claim_position(now, dialled);
         }
+
         let peer = self.peer_mut(dialled);
-        let is_contact = peer.is_contact();
-        if is_contact && is_known || is_self && peer.name == own_name {
+        if (peer.is_contact() && is_known) || (is_self && peer.name == own_name) {
             // The contact leads to a known node, or the address is a former address of this node.
             peer.set_wanted(false);
-            if let Some(known) = self.find_peer(id) {
+            if let Some(known) = self.find_peer(answering.id) {
                 // The known node takes over from the contact, and is redialled even while it is down.
                 known.set_wanted(true);
                 known.addresses.add(&remote.ip().to_string(), remote.port());
@@ -234,8 +296,15 @@ impl Peers {
         if is_self {
             return Err(LinkError::RefusedHere("the address leads back to this node; correct it".into()));
         }
-        if let Err(reason) = self.identity.check(&hello) {
-            if self.record_if_related(now, &hello) {
+        Ok(())
+    }
+
+    /// Checks that the node that answered is compatible, and is the one that was dialled. A contact takes its
+    /// name.
+    fn check_welcome(&mut self, now: Millis, dialled: NodeId, hello: &Hello) -> Result<(), LinkError> {
+        let is_contact = self.peer_mut(dialled).is_contact();
+        if let Err(reason) = self.identity.check(hello) {
+            if self.record_if_related(now, hello) {
                 if is_contact {
                     self.peer_mut(dialled).kind = PeerKind::SpentContact;
                     return Err(LinkError::Replaced);
@@ -244,11 +313,13 @@ impl Peers {
             }
             return Err(LinkError::RefusedHere(reason));
         }
+
         let has_cluster = self.identity.membership.is_some();
         // A `--join` list has no names: until there is a cluster, each of its hosts may change its name.
-        if is_contact || !has_cluster && self.identity.claim.is_some() {
+        if is_contact || (!has_cluster && self.identity.claim.is_some()) {
             self.peer_mut(dialled).set_name(&hello.member.name);
         }
+
         let peer = self.peer_mut(dialled);
         let is_other = peer.is_id_known && has_cluster && hello.member.id != dialled;
         if peer.name != hello.member.name || is_other {
@@ -257,31 +328,37 @@ impl Peers {
                 hello.member.name
             )));
         }
-        self.assign_id(now, dialled, id)?;
-        self.drop_stale_link(now, id, process_id)?;
-        self.link_mut(key).handle_greeted(now, id, process_id);
+        Ok(())
+    }
+
+    /// Records and reports that the link to the sender of `hello` is up.
+    fn record_connected(&mut self, now: Millis, hello: Hello, remote: SocketAddr) {
+        let Member { id, process_id, .. } = hello.member;
         let peer = self.peer_mut(id);
         // A link that keeps breaking is reported once, by the warning in `outgoing_closed`.
         let level = if peer.attempts.brief_links > 0 { log::Level::Debug } else { log::Level::Info };
-        let (version, start) = (&hello.version, process_id.incarnation);
+        let version = &hello.version;
+        let start = process_id.incarnation;
         log::log!(level, "{} is up: {remote}, Keva {version}, start {start}", peer.name);
+
         peer.addresses.handle_success();
         peer.attempts.was_up = true;
         peer.membership = hello.membership;
         peer.last_contact = Some(now);
         peer.process_id = Some(process_id);
+
         // Any refusal that was recorded for a contact may have come from this node.
         self.refusals.retain(|name, _| *name != hello.member.name && !is_contact_name(name));
         self.logged_troubles.retain(|(name, _)| *name != hello.member.name && !is_contact_name(name));
         self.related_nodes.remove(&hello.member.name);
+
         self.events.push_back(PeerEvent::Connected { peer: id, process_id });
         self.events.push_back(PeerEvent::Greeted(Box::new(hello.peer_info())));
         self.peer_mut(id).version = Some(hello.version);
-        Ok(())
     }
 
-    /// A process of the peer has answered. If the link from the peer belongs to an earlier process, closes it and drops
-    /// its unread input. Fails if that link belongs to another process that is not earlier.
+    /// A process of the peer has answered. If the link from the peer belongs to an earlier process, closes it
+    /// and drops its unread input. Fails if that link belongs to another process that is not earlier.
     fn drop_stale_link(&mut self, now: Millis, id: NodeId, process_id: ProcessId) -> Result<(), LinkError> {
         let Some(incoming) = self.peer_mut(id).incoming else { return Ok(()) };
         match self.process_id_of(incoming) {
@@ -295,24 +372,28 @@ impl Peers {
         }
     }
 
-    /// An incoming connection ended before it was up. If it was refused, sends the reason, as far as the socket accepts it.
+    /// An incoming connection ended before it was up. If it was refused, sends the reason, as far as the
+    /// socket accepts it.
     pub(super) fn refuse_unknown_sender(&mut self, now: Millis, mut link: Link, error: &LinkError) {
         let remote = link.remote;
         if !error.is_permanent() {
             return log::debug!("a connection from {remote} ended before its greeting: {error}");
         }
+
         match error {
             LinkError::Refused(_) => {}
             // Most likely an HTTP client at the wrong port.
             LinkError::Greeting(GreetingError::NotKeva) => {
                 let own = self.identity.own.place();
                 let text = format!("this is keva_port, for other nodes; clients use user_port: {own}\n");
-                let head = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain; charset=utf-8";
-                link.output
-                    .extend(format!("{head}\r\nContent-Length: {}\r\n\r\n{text}", text.len()).as_bytes());
+                let head = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\
+                            Content-Type: text/plain; charset=utf-8";
+                let response = format!("{head}\r\nContent-Length: {}\r\n\r\n{text}", text.len());
+                link.output.extend(response.as_bytes());
             }
             _ => Greeting::Refusal(error.to_string()).encode(link.output.tail()),
         }
+
         if let Err(error) = link.flush() {
             log::debug!("cannot send the refusal to {remote}: {error}");
         }
@@ -330,8 +411,8 @@ impl Peers {
     }
 }
 
-/// Whether a process started after the known one. Of two processes with the same incarnation, neither is later: one of
-/// them runs on an older copy of the disk, and this module cannot tell which.
+/// Whether a process started after the known one. Of two processes with the same incarnation, neither is
+/// later: one of them runs on an older copy of the disk, and this module cannot tell which.
 fn is_later(process_id: ProcessId, known: ProcessId) -> bool {
     process_id.incarnation > known.incarnation
 }

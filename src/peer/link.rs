@@ -16,11 +16,11 @@ use crate::raft::types::{NodeId, ProcessId};
 use crate::secrets::{Keyring, Secret};
 use crate::util::time::Millis;
 
-/// Milliseconds within which the TCP connection to a peer must be established. The kernel resends SYN after 1, 2, 4 and
-/// more seconds, so dialling again is faster.
+/// Milliseconds within which the TCP connection to a peer must be established. The kernel resends SYN after
+/// 1, 2, 4 and more seconds, so dialling again is faster.
 pub const CONNECT_TIMEOUT_MS: u64 = 1_000;
-/// Replaces [`PEER_SILENCE_MS_MAX`] on send-only links, in milliseconds. There, one lost keepalive probe would close the
-/// link.
+/// Replaces [`PEER_SILENCE_MS_MAX`] on send-only links, in milliseconds. There, one lost keepalive probe
+/// would close the link.
 pub const PEER_IDLE_MS_MAX: u64 = 3_600_000;
 
 /// Which side opened a link. Messages travel only from the side that dialled to the side that accepted.
@@ -76,7 +76,8 @@ pub(super) enum LinkError {
     /// The peer reads more slowly than this node sends.
     #[error("the send buffer is full: the other side reads too slowly")]
     Overflow,
-    /// This node closed the link because it is out of date, for example after a newer link or a restart of the peer.
+    /// This node closed the link because it is out of date, for example after a newer link or a restart of
+    /// the peer.
     #[error("it was replaced by a newer link or process")]
     Replaced,
 }
@@ -171,13 +172,15 @@ impl Link {
         }
     }
 
-    /// Whether the link has been up for long enough that its end counts as an outage, not as a failed attempt.
+    /// Whether the link has been up for long enough that its end counts as an outage, not as a failed
+    /// attempt.
     pub(super) fn is_stable(&self, now: Millis) -> bool {
         self.up_since.is_some_and(|since| now - since >= PEER_SETTLED_MS)
     }
 
-    /// Registers the socket with the poll, and sets the timeouts that detect a vanished host. An outgoing link fails when
-    /// sent data is not acknowledged for `silence_ms`. An incoming link relies on TCP keepalive.
+    /// Registers the socket with the poll, and sets the timeouts that detect a vanished host. An outgoing
+    /// link fails when sent data is not acknowledged for `silence_ms`. An incoming link relies on TCP
+    /// keepalive.
     pub(super) fn register(&mut self, source: Source, silence_ms: u64) -> io::Result<()> {
         match self.direction {
             Direction::Incoming => self.socket.register(source, PEER_SILENCE_MS_MAX),
@@ -200,8 +203,8 @@ impl Link {
         self.flush()
     }
 
-    /// Reads up to about `budget` bytes, and returns whether there may be more. After an error the link cannot be used,
-    /// but the bytes read before it are still in `input`.
+    /// Reads up to about `budget` bytes, and returns whether there may be more. After an error the link
+    /// cannot be used, but the bytes read before it are still in `input`.
     pub(super) fn read(&mut self, scratch: &mut [u8], budget: usize) -> Result<bool, LinkError> {
         let mut total = 0;
         while total < budget {
@@ -289,6 +292,7 @@ impl Link {
             if out.is_empty() {
                 break;
             }
+
             match self.socket.write(out.as_slice()) {
                 Ok(0) => return Err(LinkError::Closed),
                 Ok(count) => {
@@ -322,6 +326,7 @@ mod tests {
         let greeting_deadline = Millis(GREETING_TIMEOUT_MS);
         let mut link =
             Link::new(socket, remote, Direction::Outgoing(NodeId(2)), greeting_deadline, Rc::default());
+
         let end = |link: &Link| link.deadline().map(|(at, error)| (at.0, error.to_string()));
         assert_eq!(end(&link), Some((CONNECT_TIMEOUT_MS, "it does not answer".into())));
         link.stage = LinkStage::Greeting;

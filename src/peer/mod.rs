@@ -1,7 +1,8 @@
 //! Links to and from the other nodes.
 //!
-//! Each node dials the `keva_port` of every other member. It sends on the links that it dialled and receives on the links
-//! that it accepted. Two nodes therefore have two links between them, and each node knows which direction works.
+//! Each node dials the `keva_port` of every other member. It sends on the links that it dialled and receives
+//! on the links that it accepted. Two nodes therefore have two links between them, and each node knows which
+//! direction works.
 //!
 //! A message is dropped if the link to its receiver is not up. Raft sends again what matters, and
 //! [`PeerEvent::Connected`] tells it when to do so.
@@ -9,16 +10,19 @@
 //! | to learn | read |
 //! |---|---|
 //! | **how nodes are found and dialled**, and when a peer counts as lost | `discovery.rs` |
+//! | how the membership and greetings change the table of peers | `admission.rs` |
 //! | one name for several hosts | `shared_names.rs` |
 //! | what this node knows about one peer | `peer.rs`, `addresses.rs` |
 //! | how messages are received and sent | `peers.rs`, `link.rs`, [`frame`] |
-//! | how a link starts, and which nodes are refused | [`greeting`] (format and checks), `handshake.rs` (steps) |
+//! | how a link starts, and which nodes are refused | [`greeting`] (format, checks), `handshake.rs` (steps) |
 //! | what happens when `keva recover` has split a cluster | `related_clusters.rs` |
 //!
-//! Nodes that share a secret encrypt and authenticate their links ([`seal`]). Without a secret, any process that can reach
-//! `keva_port` and knows the configuration can act as a member, so the port must then be reachable only from its own host.
+//! Nodes that share a secret encrypt and authenticate their links ([`seal`]). Without a secret, any process
+//! that can reach `keva_port` and knows the configuration can act as a member, so the port must then be
+//! reachable only from its own host.
 
 pub(crate) mod addresses;
+mod admission;
 mod debug_log;
 pub(crate) mod discovery;
 pub mod frame;

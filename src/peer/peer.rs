@@ -7,17 +7,17 @@ use crate::net::slab::Key;
 use crate::net::throttle::Throttle;
 use crate::peer::addresses::Addresses;
 use crate::raft::members::{Member, Membership};
-use crate::raft::types::{Incarnation, NodeId, ProcessId};
+use crate::raft::types::{Incarnation, Index, NodeId, ProcessId};
 use crate::util::time::Millis;
 
-/// Two such timeouts count as repeated if they are less than this many milliseconds apart.
+/// Two silences of a peer count as repeated if they are less than this many milliseconds apart.
 pub const PEER_SILENCES_APART_MS_MAX: u64 = 20_000;
 
 /// Why a peer is in the table. `discovery.rs` describes how the kind changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum PeerKind {
-    /// A member of the cluster. Until the membership says otherwise, also a node of the configuration file or a contact
-    /// that has answered. It is always redialled.
+    /// A member of the cluster. Until the membership says otherwise, also a node of the configuration file or
+    /// a contact that has answered. It is always redialled.
     Member,
     /// A node that is not a member, as far as this node knows. It is removed when it has no link left.
     Guest,
@@ -29,11 +29,12 @@ pub(super) enum PeerKind {
 
 impl PeerKind {
     fn of(name: &str, is_wanted: bool) -> PeerKind {
-        match (is_contact_name(name), is_wanted) {
-            (false, true) => PeerKind::Member,
-            (false, false) => PeerKind::Guest,
-            (true, true) => PeerKind::Contact,
-            (true, false) => PeerKind::SpentContact,
+        if is_contact_name(name) {
+            if is_wanted { PeerKind::Contact } else { PeerKind::SpentContact }
+        } else if is_wanted {
+            PeerKind::Member
+        } else {
+            PeerKind::Guest
         }
     }
 }
@@ -41,6 +42,11 @@ impl PeerKind {
 /// A contact is named `host:port`. The name of a node cannot contain a colon.
 pub(super) fn is_contact_name(name: &str) -> bool {
     name.contains(':')
+}
+
+/// Whether a committed configuration has listed the node that has this membership.
+pub(super) fn has_joined(membership: Option<Membership>) -> bool {
+    membership.is_some_and(|membership| membership.listed > Index(0))
 }
 
 /// One other node.
@@ -74,7 +80,8 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    /// A member or contact, to be dialled at once. `configured` is its entry in the configuration file, or else `member`.
+    /// A member or contact, to be dialled at once. `configured` is its entry in the configuration file, or
+    /// else `member`.
     pub(super) fn new(member: &Member, configured: &Member) -> Peer {
         let mut addresses = Addresses::new(&configured.address, configured.keva_port);
         addresses.add(&member.address, member.keva_port);
@@ -121,7 +128,8 @@ impl Peer {
 
     /// With the name of a node, a contact becomes a member and a spent contact becomes a guest.
     pub(super) fn set_name(&mut self, name: &str) {
-        (self.kind, self.name) = (PeerKind::of(name, self.is_wanted()), name.to_owned());
+        self.kind = PeerKind::of(name, self.is_wanted());
+        self.name = name.to_owned();
     }
 
     /// Whether the peer is wanted but has no link to this node.
@@ -139,7 +147,8 @@ impl Peer {
         if let Outgoing::Link(key) = self.outgoing { Some(key) } else { None }
     }
 
-    /// Takes the name and address that the log or another node reports, unless a later incarnation is already known.
+    /// Takes the name and address that the log or another node reports, unless a later incarnation is already
+    /// known.
     pub(super) fn update_from(&mut self, member: &Member) {
         let incarnation = member.process_id.incarnation;
         if self.reported_incarnation <= incarnation
@@ -197,10 +206,12 @@ impl Silences {
         *self = Silences { count: self.recent(now).saturating_add(1), last: now };
     }
 
-    /// How long the next link may wait for an acknowledgement, in milliseconds. The timeout grows from the second silence
-    /// on: with constant packet loss, a link with a short timeout could never carry a long message.
+    /// How long the next link may wait for an acknowledgement, in milliseconds. The timeout grows from the
+    /// second silence on: with constant packet loss, a link with a short timeout could never carry a long
+    /// message.
     pub(super) fn timeout_ms(&self, now: Millis, usual_ms: u64) -> u64 {
-        (usual_ms * self.recent(now).clamp(1, PEER_SILENCE_FACTOR_MAX)).min(PEER_SILENCE_MS_MAX)
+        let factor = self.recent(now).clamp(1, PEER_SILENCE_FACTOR_MAX);
+        (usual_ms * factor).min(PEER_SILENCE_MS_MAX)
     }
 
     fn recent(&self, now: Millis) -> u64 {
@@ -214,7 +225,8 @@ mod tests {
 
     #[test]
     fn the_timeout_grows_after_repeated_silences() {
-        let (mut silences, now) = (Silences::default(), Millis(7));
+        let mut silences = Silences::default();
+        let now = Millis(7);
         for timeout_ms in [900, 1_800, 2_700, 2_700] {
             silences.add(now);
             assert_eq!(silences.timeout_ms(now, 900), timeout_ms);

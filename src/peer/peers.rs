@@ -11,7 +11,6 @@ use crate::limits::{
     REFUSALS_REMEMBERED_MAX,
 };
 use crate::metrics::Traffic;
-
 use crate::net::slab::{Key, Slab};
 use crate::net::socket::{Network, Readiness, Socket};
 use crate::net::source::Source;
@@ -33,20 +32,23 @@ use crate::util::time::Millis;
 pub const PEER_GREETINGS_MAX: usize = 32;
 /// Most bytes read from one peer in one turn, so that one peer cannot delay the others.
 pub const PEER_READ_BYTES_PER_TURN_MAX: usize = 1 << 20;
-/// Lower bound for [`PEER_SILENCE_HEARTBEATS`], in milliseconds. Networks lose a few packets in a row, and processes pause
-/// briefly.
+/// Lower bound for [`PEER_SILENCE_HEARTBEATS`], in milliseconds. Networks lose a few packets in a row, and
+/// processes pause briefly.
 pub const PEER_SILENCE_MS_MIN: u64 = 500;
 
-/// Milliseconds between two [`PeerEvent::Sending`] for one message. Even the shortest election timeout must not pass.
+/// Milliseconds between two [`PeerEvent::Sending`] for one message. Even the shortest election timeout must
+/// not pass.
 const SENDING_REPORT_PAUSE_MS: u64 = ELECTION_TIMEOUT_MS_MIN / 2;
 
 /// What the links report to the replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerEvent {
-    /// The link to the peer is up, so messages can be sent again. Messages sent on an earlier link may be lost.
+    /// The link to the peer is up, so messages can be sent again. Messages sent on an earlier link may be
+    /// lost.
     ///
-    /// Also reported when a restarted peer greets this node, before the first message from the new process. No message
-    /// from an earlier process follows. The event is repeated when the link to the new process is up.
+    /// Also reported when a restarted peer greets this node, before the first message from the new process.
+    /// No message from an earlier process follows. The event is repeated when the link to the new process is
+    /// up.
     Connected {
         /// The peer.
         peer: NodeId,
@@ -62,7 +64,8 @@ pub enum PeerEvent {
         /// Its name in this node's keva.toml.
         name: String,
     },
-    /// The node at a member's address belongs to a new cluster, which `keva recover` created from this cluster's data.
+    /// The node at a member's address belongs to a new cluster, which `keva recover` created from this
+    /// cluster's data.
     Separated {
         /// The member.
         peer: NodeId,
@@ -83,8 +86,9 @@ pub enum PeerEvent {
 
 /// All other nodes and the links to and from them.
 ///
-/// Calling order in a turn: [`Peers::handle_event`] and [`Peers::accept`] for what the poll reported, [`Peers::read`],
-/// take all [`Peers::events`], [`Peers::handle_deadline`]; then [`Peers::send`] and [`Peers::flush`] as often as needed.
+/// Calling order in a turn: [`Peers::handle_event`] and [`Peers::accept`] for what the poll reported,
+/// [`Peers::read`], take all [`Peers::events`], [`Peers::handle_deadline`]; then [`Peers::send`] and
+/// [`Peers::flush`] as often as needed.
 pub struct Peers {
     pub(super) identity: Identity,
     pub(super) network: Box<dyn Network>,
@@ -94,12 +98,13 @@ pub struct Peers {
     readable: Vec<Key>,
     /// Events for the replica, oldest first.
     pub events: VecDeque<PeerEvent>,
-    /// This node is about to found a cluster, so it dials back any member of an existing one: see `call_back`.
+    /// This node is about to found a cluster, so it dials back any member of an existing one: see
+    /// `call_back`.
     pub is_about_to_found: bool,
     /// The address at which a peer last reached this node, if it differs from the configured one.
     pub(super) own_address: Option<String>,
-    /// The other nodes and the addresses to join, from this node's keva.toml or flags. These addresses are tried first,
-    /// because a node may have a different address as seen from here.
+    /// The other nodes and the addresses to join, from this node's keva.toml or flags. These addresses are
+    /// tried first, because a node may have a different address as seen from here.
     pub(super) configured: Vec<Member>,
     /// The longest backoff between attempts to reach a peer, in milliseconds.
     pub(super) redial_backoff_ms_max: u64,
@@ -111,7 +116,8 @@ pub struct Peers {
     pub(super) unknown_sender_warnings: Throttle,
     /// By node name: why that node refused this one, or was refused. Cleared when a link comes up.
     pub(super) refusals: BTreeMap<String, String>,
-    /// The peers that were logged as unreachable: each name with its refusal, or an empty text. See `log_unreachable`.
+    /// The peers that were logged as unreachable: each name with its refusal, or an empty text. See
+    /// `log_unreachable`.
     pub(super) logged_troubles: BTreeSet<(String, String)>,
     /// By node name: when a node of a related cluster (one that began with the same data) was last seen.
     pub(super) related_nodes: BTreeMap<String, Millis>,
@@ -121,11 +127,11 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Creates the table with the `configured` nodes, whose IDs are not known yet. Dialling starts with the first
-    /// [`Peers::handle_deadline`].
+    /// Creates the table with the `configured` nodes, whose IDs are not known yet. Dialling starts with the
+    /// first [`Peers::handle_deadline`].
     ///
-    /// `heartbeat_ms` is the heartbeat interval. Within fixed bounds it also limits the backoff, so that a restarted peer
-    /// hears from the leader after about one interval.
+    /// `heartbeat_ms` is the heartbeat interval. Within fixed bounds it also limits the backoff, so that a
+    /// restarted peer hears from the leader after about one interval.
     #[must_use]
     pub fn new(
         identity: Identity,
@@ -168,21 +174,27 @@ impl Peers {
         }
     }
 
-    /// Prevents silent connections from blocking the connections of members. At the limit, closes the oldest connection
-    /// that has not greeted yet, preferably one that does not come from a peer's address.
+    /// Prevents silent connections from blocking the connections of members. At the limit, closes the oldest
+    /// connection that has not greeted yet, preferably one that does not come from a peer's address.
     fn limit_greetings(&mut self, now: Millis) {
-        let is_silent =
-            |link: &Link| link.direction == Direction::Incoming && link.stage == LinkStage::Greeting;
-        let addresses = || self.peers.iter().flat_map(|peer| peer.addresses.iter());
-        let is_from_peer = |link: &Link| addresses().any(|address| address.is_at(link.remote.ip()));
-        let silent = self.links.iter().filter(|(_, link)| is_silent(link));
-        let silent: Vec<_> =
-            silent.map(|(key, link)| (is_from_peer(link), link.greeting_deadline, key)).collect();
+        let mut silent = Vec::new();
+        for (key, link) in self.links.iter() {
+            if link.direction == Direction::Incoming && link.stage == LinkStage::Greeting {
+                silent.push((self.is_from_peer(link), link.greeting_deadline, key));
+            }
+        }
+
         if silent.len() >= PEER_GREETINGS_MAX
             && let Some((.., key)) = silent.into_iter().min()
         {
             self.fail(now, key, LinkError::Timeout);
         }
+    }
+
+    /// Whether the link comes from an address of some peer.
+    fn is_from_peer(&self, link: &Link) -> bool {
+        let mut addresses = self.peers.iter().flat_map(|peer| peer.addresses.iter());
+        addresses.any(|address| address.is_at(link.remote.ip()))
     }
 
     pub(super) fn add_link(
@@ -194,15 +206,13 @@ impl Peers {
     ) -> io::Result<Key> {
         let greeting_deadline = now.after(GREETING_TIMEOUT_MS);
         let dialled = self.peers.iter().find(|peer| direction == Direction::Outgoing(peer.id));
-        let silence_ms =
-            dialled.map_or(self.silence_ms, |peer| peer.attempts.silences.timeout_ms(now, self.silence_ms));
-        let key = self.links.insert(Link::new(
-            socket,
-            remote,
-            direction,
-            greeting_deadline,
-            Rc::clone(&self.traffic),
-        ));
+        let silence_ms = match dialled {
+            Some(peer) => peer.attempts.silences.timeout_ms(now, self.silence_ms),
+            None => self.silence_ms,
+        };
+
+        let link = Link::new(socket, remote, direction, greeting_deadline, Rc::clone(&self.traffic));
+        let key = self.links.insert(link);
         if let Err(error) = self.link_mut(key).register(Source::PeerLink(key), silence_ms) {
             self.links.remove(key);
             return Err(error);
@@ -214,6 +224,7 @@ impl Peers {
     pub fn handle_event(&mut self, now: Millis, key: Key, readiness: Readiness) {
         let Some(link) = self.links.get_mut(key) else { return };
         link.socket.handle_event(readiness);
+
         let may_write = readiness.is_writable || readiness.is_over;
         if may_write && let Err(error) = link.handle_writable() {
             // Read what the peer sent before it closed: it may be a refusal with the reason.
@@ -243,21 +254,24 @@ impl Peers {
     }
 
     fn read_link(&mut self, now: Millis, key: Key) {
-        let Some(link) = self.links.get_mut(key).filter(|link| link.stage != LinkStage::Connecting) else {
+        let Some(link) = self.links.get_mut(key) else { return };
+        if link.stage == LinkStage::Connecting {
             return;
-        };
+        }
+
         // The small limit keeps an unknown sender from filling the memory.
         let budget = if link.is_up() { PEER_READ_BYTES_PER_TURN_MAX } else { GREETING_BYTES_MAX };
         let buffered = link.input.len();
-        let end = link.read(&mut self.scratch[..budget.min(READ_BYTES_MAX)], budget);
+        let may_have_more = link.read(&mut self.scratch[..budget.min(READ_BYTES_MAX)], budget);
         let has_grown = link.input.len() > buffered;
+
         if let Err(error) = self.process(now, key) {
             self.fail(now, key, error);
         }
         if has_grown {
             self.report_long_message(now, key);
         }
-        match end {
+        match may_have_more {
             Ok(false) => {}
             Ok(true) => self.readable.push(key),
             Err(error) => self.fail(now, key, error),
@@ -312,18 +326,27 @@ impl Peers {
                 envelope.from, envelope.to, self.identity.own.id
             )));
         }
+
         log::debug!("received {}", summary(&envelope));
         self.peer_mut(peer).last_contact = Some(now);
         // `moved`: members whose address, as the sender knows it, is newer than the one in the configuration.
         if let Message::PreVote { moved, .. } | Message::HeartbeatResponse { moved, .. } = &envelope.message {
             for member in moved {
-                // A peer with a link to this node has reported its address itself.
-                let is_missing = |peer: &&mut Peer| peer.id == member.id && peer.incoming.is_none();
-                self.peers.iter_mut().filter(is_missing).for_each(|peer| peer.update_from(member));
+                self.update_moved(member);
             }
         }
         self.events.push_back(PeerEvent::Message(envelope));
         Ok(())
+    }
+
+    /// Takes the address that another node reports for `member`.
+    fn update_moved(&mut self, member: &Member) {
+        for peer in &mut self.peers {
+            // A peer with a link to this node has reported its address itself.
+            if peer.id == member.id && peer.incoming.is_none() {
+                peer.update_from(member);
+            }
+        }
     }
 
     /// Whether work is left that no poll event will announce.
@@ -340,6 +363,7 @@ impl Peers {
         if !link.is_up() {
             return;
         }
+
         log::debug!("sending {}", summary(envelope));
         encode_frame(envelope, link.output.tail());
         if link.output.len() > PEER_SEND_BYTES_MAX {
@@ -376,8 +400,8 @@ impl Peers {
         }
     }
 
-    /// Records that this node and the node `name` refuse each other. Ignored while a link to that name is up: the refusal
-    /// then concerns another node with the same name.
+    /// Records that this node and the node `name` refuse each other. Ignored while a link to that name is up:
+    /// the refusal then concerns another node with the same name.
     pub(super) fn record_refusal(&mut self, name: &str, reason: &str) {
         let is_up = self.peers.iter().any(|peer| peer.name == name && self.is_up(peer));
         let has_capacity = self.refusals.len() < REFUSALS_REMEMBERED_MAX || self.refusals.contains_key(name);

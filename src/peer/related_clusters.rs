@@ -1,7 +1,8 @@
-//! Related clusters: `keva recover` created one from the other's data, or both from the data of a former cluster.
+//! Related clusters: `keva recover` created one from the other's data, or both from the data of a former
+//! cluster.
 //!
-//! Only the operator can decide which one to keep, so the nodes look for each other and report what they find. If the new
-//! cluster was created from a member's data, the old cluster stops accepting writes: see
+//! Only the operator can decide which one to keep, so the nodes look for each other and report what they
+//! find. If the new cluster was created from a member's data, the old cluster stops accepting writes: see
 //! [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
 
 use crate::limits::{ADDRESS_TIMEOUT_MS, REFUSALS_REMEMBERED_MAX};
@@ -20,15 +21,15 @@ pub const RELATIVES_TIMEOUT_MS: u64 = 3 * ADDRESS_TIMEOUT_MS;
 #[must_use]
 pub fn two_clusters(names: &str) -> String {
     format!(
-        "keva recover has made two clusters of one: this one, and that of {names}. Writes to one do not reach the \
-         other. Keep the cluster that your clients use. On each node of the other cluster: stop Keva, save the keys if you \
-         may need them (keva backup --working-directory DIRECTORY FILE), and empty the working directory. Then start those \
-         nodes again, and they will join"
+        "keva recover has made two clusters of one: this one, and that of {names}. Writes to one do not \
+         reach the other. Keep the cluster that your clients use. On each node of the other cluster: stop \
+         Keva, save the keys if you may need them (keva backup --working-directory DIRECTORY FILE), and \
+         empty the working directory. Then start those nodes again, and they will join"
     )
 }
 
-/// Whether `theirs` was created from this cluster's data: it says so, and its revisions start after all that this cluster
-/// can have.
+/// Whether `theirs` was created from this cluster's data: it says so, and its revisions start after all that
+/// this cluster can have.
 #[must_use]
 pub(super) fn is_successor(own: Membership, theirs: Membership) -> bool {
     theirs.before == Some(own.cluster) && theirs.listed >= leap_from(own.listed)
@@ -47,22 +48,29 @@ impl Peers {
 
     /// Records the sender of `hello` if it belongs to a related cluster. Returns whether it was recorded.
     pub(super) fn record_if_related(&mut self, now: Millis, hello: &Hello) -> bool {
-        let (Some(own), Some(theirs)) = (self.identity.membership, hello.membership) else { return false };
+        let Some(own) = self.identity.membership else { return false };
+        let Some(theirs) = hello.membership else { return false };
+
         let name = &hello.member.name;
         let has_capacity =
             self.related_nodes.len() < REFUSALS_REMEMBERED_MAX || self.related_nodes.contains_key(name);
-        let is_related = own.is_related(theirs) && has_capacity;
-        if is_related && self.related_nodes.insert(name.clone(), now).is_none() {
+        if !own.is_related(theirs) || !has_capacity {
+            return false;
+        }
+
+        let is_new = self.related_nodes.insert(name.clone(), now).is_none();
+        if is_new {
             log::warn!("{}", two_clusters(name));
         }
-        is_related
+        true
     }
 
-    /// A node of a related cluster answered at the address of the member `dialled`. This counts as a separation only if
-    /// the member itself has no link to this node. A node at any other address never counts: it may run on a copy of the
-    /// member's working directory.
+    /// A node of a related cluster answered at the address of the member `dialled`. This counts as a
+    /// separation only if the member itself has no link to this node. A node at any other address never
+    /// counts: it may run on a copy of the member's working directory.
     pub(super) fn handle_separation(&mut self, dialled: NodeId, theirs: Option<Membership>) {
-        let (Some(own), Some(theirs)) = (self.identity.membership, theirs) else { return };
+        let Some(own) = self.identity.membership else { return };
+        let Some(theirs) = theirs else { return };
         if is_successor(own, theirs) && self.peer_mut(dialled).is_missing() {
             self.events.push_back(PeerEvent::Separated { peer: dialled });
         }
@@ -100,9 +108,10 @@ mod tests {
             (of(8, Some(7), Index(9)), true, false),
             (of(8, Some(7), leap), true, true),
         ];
+
         for (theirs, is_related, succeeds) in rows {
-            let found = (own.is_related(theirs), is_successor(own, theirs));
-            assert_eq!(found, (is_related, succeeds), "{theirs:?}");
+            assert_eq!(own.is_related(theirs), is_related, "{theirs:?}");
+            assert_eq!(is_successor(own, theirs), succeeds, "{theirs:?}");
         }
     }
 }

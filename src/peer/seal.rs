@@ -7,12 +7,12 @@
 //!  then, in both directions:  | length u16 LE | ciphertext and tag |
 //! ```
 //!
-//! This is the Noise protocol `NNpsk0`, revision 34, with a pre-shared key derived from the cluster's secret. The hello,
-//! the welcome and all frames travel inside it as one byte stream.
+//! This is the Noise protocol `NNpsk0`, revision 34, with a pre-shared key derived from the cluster's secret.
+//! The hello, the welcome and all frames travel inside it as one byte stream.
 //!
-//! Each link has its own keys, so an attacker who learns the secret later cannot read a recording. An attacker can replay
-//! a recorded opening, but cannot write the hello after it without this link's keys. The node changes no state before the
-//! hello.
+//! Each link has its own keys, so an attacker who learns the secret later cannot read a recording. An
+//! attacker can replay a recorded opening, but cannot write the hello after it without this link's keys. The
+//! node changes no state before the hello.
 
 use snow::{Builder, HandshakeState, TransportState};
 
@@ -81,6 +81,7 @@ impl Seal {
         let (id, message) = opening.split_first_chunk::<ID_BYTES>().ok_or(SealError::Broken)?;
         let id = SecretId(*id);
         let secret = secrets.find(id).ok_or(SealError::Unknown(id))?;
+
         let mut handshake = handshake(secret, false);
         read_handshake(&mut handshake, message)?;
         let mut answer = Vec::new();
@@ -114,10 +115,12 @@ impl Channel {
         while let Some(length) = self.input.as_slice().first_chunk::<PREFIX_BYTES>() {
             let end = PREFIX_BYTES + usize::from(u16::from_le_bytes(*length));
             let Some(message) = self.input.as_slice().get(PREFIX_BYTES..end) else { break };
+
             self.plain.resize(self.plain.len().max(message.len()), 0);
-            let opened = self.transport.read_message(message, &mut self.plain);
-            give(&self.plain[..opened.map_err(|_| SealError::Broken)?]);
+            let len = self.transport.read_message(message, &mut self.plain).map_err(|_| SealError::Broken)?;
+            give(&self.plain[..len]);
             self.input.consume(end);
+
             // The nonce is the number of the next message.
             if self.transport.receiving_nonce().is_multiple_of(SEALED_MESSAGES_PER_KEY) {
                 self.transport.rekey_incoming();
@@ -134,6 +137,7 @@ impl Channel {
         out.extend_from_slice(&length.to_le_bytes());
         let start = out.len();
         out.resize(start + usize::from(length), 0);
+
         let written = self.transport.write_message(&plain.as_slice()[..count], &mut out[start..]);
         assert_eq!(
             written.ok(),
@@ -141,16 +145,19 @@ impl Channel {
             "the buffer is large enough, and keys are replaced long before their nonces run out"
         );
         plain.consume(count);
+
         if self.transport.sending_nonce().is_multiple_of(SEALED_MESSAGES_PER_KEY) {
             self.transport.rekey_outgoing();
         }
     }
 }
 
-/// The prologue binds the protocol version and the secret's ID to the handshake, so an attacker cannot substitute others.
+/// The prologue binds the protocol version and the secret's ID to the handshake, so an attacker cannot
+/// substitute others.
 fn handshake(secret: &Secret, is_dialling: bool) -> HandshakeState {
-    let (prologue, key) =
-        ([PROLOGUE, &PROTOCOL_VERSION.to_le_bytes(), &secret.id().0].concat(), secret.peer_key());
+    let prologue = [PROLOGUE, &PROTOCOL_VERSION.to_le_bytes(), &secret.id().0].concat();
+    let key = secret.peer_key();
+
     let builder = Builder::new(PATTERN.parse().expect("a known pattern"));
     let builder =
         builder.prologue(&prologue).and_then(|builder| builder.psk(0, &key)).expect("each is set once");
@@ -182,24 +189,28 @@ mod tests {
         let secrets = Keyring::parse(&Secret::random().to_text()).expect("one secret");
         let (dialling, opening) = Seal::open(secrets.iter().next().expect("one secret"));
         let (accepted, answer) = Seal::accept(&secrets, &opening).expect("the same secret");
-        let (Ok(Seal::Established(one)), Seal::Established(other)) = (dialling.finish(&answer), accepted)
-        else {
-            panic!("the handshake is over")
-        };
-        (*one, *other)
+        let finished = dialling.finish(&answer).expect("the answer belongs to the opening");
+        (channel_of(finished), channel_of(accepted))
+    }
+
+    fn channel_of(seal: Seal) -> Channel {
+        let Seal::Established(channel) = seal else { panic!("the handshake is over") };
+        *channel
     }
 
     /// Encrypts each piece, and returns the ciphertexts.
     fn sealed(channel: &mut Channel, pieces: &[&[u8]]) -> Vec<Vec<u8>> {
-        let seal = |piece: &&[u8]| {
-            let (mut plain, mut wire) = (Buffer::new(), Buffer::new());
+        let mut ciphertexts = Vec::new();
+        for piece in pieces {
+            let mut plain = Buffer::new();
+            let mut wire = Buffer::new();
             plain.extend(piece);
             while !plain.is_empty() {
                 channel.seal(&mut plain, &mut wire);
             }
-            wire.as_slice().to_vec()
-        };
-        pieces.iter().map(seal).collect()
+            ciphertexts.push(wire.as_slice().to_vec());
+        }
+        ciphertexts
     }
 
     fn opened(channel: &mut Channel, wire: &[u8]) -> (Vec<u8>, Result<(), SealError>) {
@@ -211,45 +222,48 @@ mod tests {
     /// The plaintext arrives unchanged in both directions, wherever the ciphertext is split.
     #[test]
     fn plaintext_arrives_unchanged() {
-        let (mut one, mut other) = channels();
+        let (mut dialler, mut acceptor) = channels();
         let mut rng = Rng::new(1);
         let large = vec![7; 3 * MESSAGE_BYTES_MAX];
         for number in 0..300_u64 {
             let text = if number % 100 == 0 { &large[..] } else { &number.to_le_bytes() };
-            let wire = sealed(&mut one, &[text]).concat();
+            let wire = sealed(&mut dialler, &[text]).concat();
             let cut = rng.range(0, wire.len() as u64) as usize;
-            let (mut received, first) = opened(&mut other, &wire[..cut]);
-            let (rest, second) = opened(&mut other, &wire[cut..]);
+            let (mut received, first) = opened(&mut acceptor, &wire[..cut]);
+            let (rest, second) = opened(&mut acceptor, &wire[cut..]);
             received.extend(rest);
             assert_eq!((first, second), (Ok(()), Ok(())), "message {number}");
             assert!(received == text, "message {number}");
         }
-        let back = sealed(&mut other, &[b"received"]).concat();
-        assert_eq!(opened(&mut one, &back), (b"received".to_vec(), Ok(())));
+
+        let back = sealed(&mut acceptor, &[b"received"]).concat();
+        assert_eq!(opened(&mut dialler, &back), (b"received".to_vec(), Ok(())));
     }
 
     #[test]
     fn tampered_messages_are_rejected() {
         let texts: [&[u8]; 3] = [b"one", b"two", b"three"];
         for bit in 0..(PREFIX_BYTES + 3 + TAG_BYTES) * 8 {
-            let (mut one, mut other) = channels();
-            let mut wire = sealed(&mut one, &texts).concat();
+            let (mut dialler, mut acceptor) = channels();
+            let mut wire = sealed(&mut dialler, &texts).concat();
             wire[bit / 8] ^= 1 << (bit % 8);
-            let (received, _) = opened(&mut other, &wire);
+            let (received, _) = opened(&mut acceptor, &wire);
             assert!(received.is_empty(), "bit {bit}: {received:?}");
         }
+
         for order in [[1, 0, 2], [0, 0, 1], [0, 2, 2]] {
-            let (mut one, mut other) = channels();
-            let messages = sealed(&mut one, &texts);
+            let (mut dialler, mut acceptor) = channels();
+            let messages = sealed(&mut dialler, &texts);
             let wire = order.map(|position| messages[position].clone()).concat();
-            let (received, result) = opened(&mut other, &wire);
+            let (received, result) = opened(&mut acceptor, &wire);
             assert_eq!(result, Err(SealError::Broken), "{order:?}");
             assert!(b"one".starts_with(&received), "{order:?}: {received:?}");
         }
+
         for length in [0, 16, u16::MAX] {
-            let (_, mut other) = channels();
+            let (_, mut acceptor) = channels();
             let wire = [length.to_le_bytes().to_vec(), vec![0; length.into()]].concat();
-            assert_eq!(opened(&mut other, &wire), (Vec::new(), Err(SealError::Broken)), "{length} bytes");
+            assert_eq!(opened(&mut acceptor, &wire), (Vec::new(), Err(SealError::Broken)), "{length} bytes");
         }
     }
 
@@ -267,6 +281,7 @@ mod tests {
         for bytes in [&opening[..0], &opening[..ID_BYTES], &opening[..55], &[&opening[..], &[0]].concat()] {
             assert_eq!(Seal::accept(&secrets, bytes).err(), Some(SealError::Broken), "{} bytes", bytes.len());
         }
+
         let (_, answer) = Seal::accept(&secrets, &opening).expect("the same secret");
         for bit in 0..answer.len() * 8 {
             let mut damaged = answer.clone();
@@ -274,6 +289,7 @@ mod tests {
             assert!(Seal::open(secret).0.finish(&damaged).is_err(), "bit {bit}");
         }
         assert!(Seal::open(secret).0.finish(&answer).is_err(), "an answer to another opening");
+
         let other = Secret::random();
         let (_, foreign) = Seal::open(&other);
         assert_eq!(Seal::accept(&secrets, &foreign).err(), Some(SealError::Unknown(other.id())));

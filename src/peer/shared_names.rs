@@ -1,7 +1,7 @@
 //! One name for several hosts, as with round-robin DNS or a headless service.
 //!
-//! The contact for such a name is never dialled. Each address gets a contact of its own, with its own link and backoff, and
-//! the node that answers there keeps that address.
+//! The contact for such a name is never dialled. Each address gets a contact of its own, with its own link
+//! and backoff, and the node that answers there keeps that address.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,8 @@ use crate::raft::types::{NodeId, ProcessId};
 use crate::util::time::Millis;
 
 impl Peers {
-    /// If the peer at `index` is a contact whose name has several hosts, adds contacts for them and returns `true`.
+    /// If the peer at `index` is a contact whose name has several hosts, adds contacts for them and returns
+    /// `true`.
     pub(super) fn split_contact(&mut self, now: Millis, index: usize) -> bool {
         let peer = &mut self.peers[index];
         if !peer.is_contact() {
@@ -24,7 +25,8 @@ impl Peers {
         let earlier = std::mem::replace(&mut peer.split_into, found.clone());
         let name = peer.name.clone();
 
-        // Until this node has a cluster, the name may get further hosts. Later, each search looks it up again.
+        // Until this node has a cluster, the name may get further hosts. Later, each search looks it up
+        // again.
         peer.addresses.current().refresh();
         peer.dial_at(now.after(PEER_REDIAL_MS_MAX));
         if self.identity.membership.is_some() {
@@ -46,11 +48,12 @@ impl Peers {
 
     /// Whether the address has a contact, or a link that is up.
     fn has_peer_at(&self, address: SocketAddr) -> bool {
-        let is_linked = |peer: &Peer| {
-            let link = peer.outgoing_link().and_then(|key| self.links.get(key));
-            link.is_some_and(|link| link.is_up() && link.remote == address)
-        };
-        self.peers.iter().any(|peer| peer.name == address.to_string() || is_linked(peer))
+        self.peers.iter().any(|peer| peer.name == address.to_string() || self.is_up_at(peer, address))
+    }
+
+    fn is_up_at(&self, peer: &Peer, address: SocketAddr) -> bool {
+        let link = peer.outgoing_link().and_then(|key| self.links.get(key));
+        link.is_some_and(|link| link.is_up() && link.remote == address)
     }
 
     fn add_contact_at(&mut self, address: SocketAddr, split_from: &str) {

@@ -27,7 +27,7 @@ impl Peers {
         self.peers.iter().map(|peer| PeerLinkStatus {
             id: peer.id,
             is_connected: self.is_up(peer),
-            moved: peer.addresses.moved().filter(|_| self.is_up(peer)),
+            moved: if self.is_up(peer) { peer.addresses.moved() } else { None },
             last_contact: peer.last_contact,
             version: peer.version.as_deref(),
             refusal: self.refusals.get(&peer.name).map(String::as_str),
