@@ -1,4 +1,5 @@
-//! The commands that work on the files of a stopped node. They connect the storage, the state machine and the command line.
+//! The commands that work on the files of a stopped node. They connect the storage, the state machine and the
+//! command line.
 
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
@@ -29,23 +30,21 @@ pub struct Files;
 impl StoppedNodes for Files {
     fn read(&self, directory: &Path, allow_loss: bool) -> Result<StoredKeys, Failure> {
         let found = DataDir::open_to_read(directory).and_then(|directory| salvage(directory, allow_loss));
-        let Salvage { storage, votes_alone, doubts, damage, is_whole } = found.map_err(|error| match &error {
-            StorageError::Damaged { .. } if !allow_loss => Failure::failed(format!(
-                "{error}. Newer writes are lost because of this: save another node's data, or add --stale to save what was \
-                 there before them"
-            )),
-            StorageError::Damaged { .. } => Failure::failed(format!("{error}. No undamaged data is left")),
-            StorageError::Io { source, .. } if source.kind() == ErrorKind::PermissionDenied => {
-                Failure::usage(format!("{error}; use sudo, or run as the node's user"))
-            }
-            _ => Failure::usage(error),
-        })?;
+        let Salvage { storage, votes_alone, doubts, damage, is_whole } =
+            found.map_err(|error| salvage_failure(error, allow_loss))?;
+
         let mut notes = vec![describe(&storage, votes_alone).map_err(Failure::failed)?];
-        notes.extend(doubts.into_iter().map(|doubt| format!("there may be newer writes elsewhere: {doubt}")));
+        for doubt in doubts {
+            notes.push(format!("there may be newer writes elsewhere: {doubt}"));
+        }
         let effect = if is_whole { "nothing is lost with this" } else { "newer writes are lost" };
-        notes.extend(damage.into_iter().map(|damage| format!("{effect}: {damage}")));
+        for damage in damage {
+            notes.push(format!("{effect}: {damage}"));
+        }
+
         let store = read_state(&storage).map_err(Failure::failed)?;
-        Ok(StoredKeys { snapshot: Box::new(Snapshot::begin(store, cluster_of(&storage))), notes })
+        let snapshot = Snapshot::begin(store, cluster_of(&storage));
+        Ok(StoredKeys { snapshot: Box::new(snapshot), notes })
     }
 
     fn found(
@@ -64,6 +63,7 @@ impl StoppedNodes for Files {
                 "the file names revision {revision}, which no cluster can have reached"
             )));
         }
+
         let state = state_of(tokens, keys, leap_from(Index(revision)))?;
         if DataDir::has_data(directory) {
             return Err(Failure::usage(format!(
@@ -71,13 +71,31 @@ impl StoppedNodes for Files {
                 directory.display()
             )));
         }
+
         let mut files = DataDir::open(directory).map_err(Failure::usage)?;
-        let revision = make_node(files.clone(), &identity, state).map_err(|error| {
-            // Report the first error, not one from the cleanup.
-            let _ = files.clear();
-            Failure::failed(error)
-        })?;
-        Ok(Founded { identity, revision: revision.0 })
+        match make_node(files.clone(), &identity, state) {
+            Ok(revision) => Ok(Founded { identity, revision: revision.0 }),
+            Err(error) => {
+                // Report the first error, not one from the cleanup.
+                let _ = files.clear();
+                Err(Failure::failed(error))
+            }
+        }
+    }
+}
+
+/// Says why the data of a stopped node cannot be saved, and what to do.
+fn salvage_failure(error: StorageError, allow_loss: bool) -> Failure {
+    match &error {
+        StorageError::Damaged { .. } if !allow_loss => Failure::failed(format!(
+            "{error}. Newer writes are lost because of this: save another node's data, or add --stale to \
+             save what was there before them"
+        )),
+        StorageError::Damaged { .. } => Failure::failed(format!("{error}. No undamaged data is left")),
+        StorageError::Io { source, .. } if source.kind() == ErrorKind::PermissionDenied => {
+            Failure::usage(format!("{error}; use sudo, or run as the node's user"))
+        }
+        _ => Failure::usage(error),
     }
 }
 
@@ -94,11 +112,13 @@ fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, Stor
     let (mut storage, _) = LogStorage::open(files, options)?;
     // The flag keeps a node from starting on a half-written directory. `found` clears it.
     storage.set_removed(true)?;
+
     let own = NodeConfig::anywhere(identity).member(storage.node_id(), storage.process_id());
     let mut configuration = Configuration::new(cluster, None, vec![own]);
     if state.tokens().iter().next().is_some() {
         configuration.level = TOKENS_LEVEL;
     }
+
     let revision = found(&mut storage, &configuration, state)?;
     storage.close()?;
     Ok(revision)
@@ -110,15 +130,19 @@ fn describe(storage: &impl Storage, votes_alone: bool) -> Result<String, Storage
     let term = storage.term(last).unwrap_or_default();
     let snapshot = storage.snapshot().unwrap_or_default();
     let committed = storage.hard_state().commit_index.max(snapshot.last.index);
-    let mut doubtful = 0;
+
+    let mut uncommitted = 0_u64;
     for index in committed.0 + 1..=last.0 {
-        doubtful += u64::from(storage.entry(Index(index))?.kind() == EntryKind::Command);
+        if storage.entry(Index(index))?.kind() == EntryKind::Command {
+            uncommitted += 1;
+        }
     }
+
     let mut text = format!("these are the data up to entry {last} of term {term}");
-    if doubtful > 0 && !votes_alone {
+    if uncommitted > 0 && !votes_alone {
         text += &format!(
-            "; the last {doubtful} writes may not have been committed. They are saved, too: clients may have been told \
-             that they were done"
+            "; the last {uncommitted} writes may not have been committed. They are saved, too: clients may \
+             have been told that they were done"
         );
     }
     Ok(text)
@@ -132,27 +156,39 @@ fn state_of(
 ) -> Result<Store, Failure> {
     let mut state = Store::default();
     state.skip_to(revision);
-    let put_token = |SavedToken { name, sha256, read, write }| {
-        let hash = TokenHash::parse(&sha256)
-            .ok_or_else(|| Failure::usage("the file has a token with an invalid hash"))?;
-        let token = StoredToken { name, sha256: hash.0, read, write };
-        Ok(Command::Token(Box::new(TokenChange::Put { token, replace: true })))
-    };
-    let put_key = |SavedKey { key, value, content_type, ttl_ms }| Command::Put {
-        key,
-        value,
-        content_type,
-        condition: Condition::default(),
-        ttl_ms,
-    };
-    for command in tokens.iter().cloned().map(put_token).chain(keys.map(|key| key.map(put_key))) {
-        let write = Write::from(command?);
-        write.check().map_err(Failure::usage)?;
-        // No client will retry this write, so it needs no unique ID.
-        let id = WriteId { origin: NodeId(0), incarnation: Incarnation(0), seq: 0 };
-        let _ = state.apply(state.applied_index().next(), Payload { id, time: LogicalTime(1), write });
+
+    for token in tokens {
+        apply(&mut state, put_token(token.clone())?)?;
+    }
+    for key in keys {
+        apply(&mut state, put_key(key?))?;
     }
     Ok(state)
+}
+
+fn put_token(saved: SavedToken) -> Result<Command, Failure> {
+    let SavedToken { name, sha256, read, write } = saved;
+    let Some(hash) = TokenHash::parse(&sha256) else {
+        return Err(Failure::usage("the file has a token with an invalid hash"));
+    };
+    let token = StoredToken { name, sha256: hash.0, read, write };
+    Ok(Command::Token(Box::new(TokenChange::Put { token, replace: true })))
+}
+
+fn put_key(saved: SavedKey) -> Command {
+    let SavedKey { key, value, content_type, ttl_ms } = saved;
+    Command::Put { key, value, content_type, condition: Condition::default(), ttl_ms }
+}
+
+/// Checks a command from a backup file, and applies it at the next revision.
+fn apply(state: &mut Store, command: Command) -> Result<(), Failure> {
+    let write = Write::from(command);
+    write.check().map_err(Failure::usage)?;
+
+    // No client will retry this write, so it needs no unique ID.
+    let id = WriteId { origin: NodeId(0), incarnation: Incarnation(0), seq: 0 };
+    let _ = state.apply(state.applied_index().next(), Payload { id, time: LogicalTime(1), write });
+    Ok(())
 }
 
 /// Reads a state as a backup file.
@@ -170,9 +206,11 @@ impl Snapshot {
     fn begin(mut store: Store, cluster: Option<ClusterId>) -> Snapshot {
         let mut piece = Vec::new();
         store.begin_backup();
-        let (revision, time) = (store.applied_index(), store.logical_time());
+        let revision = store.applied_index();
+        let time = store.logical_time();
         let writer =
             BackupWriter::begin(revision, store.key_count(), cluster, store.tokens(), time, &mut piece);
+
         let mut snapshot = Snapshot { store, writer, piece, read: 0, is_whole: false };
         snapshot.advance();
         snapshot
@@ -194,6 +232,7 @@ impl Read for Snapshot {
             self.read = 0;
             self.advance();
         }
+
         let len = (&self.piece[self.read..]).read(buffer)?;
         self.read += len;
         Ok(len)

@@ -1,6 +1,6 @@
-//! The decisions of recovery, as tables. Every state in which a stop, a crash or a fault can leave the disk has a name
-//! and a decision. Exactly one row matches each combination of facts (a test tries them all), so no state is
-//! overlooked.
+//! The decisions of recovery, as tables. Every state in which a stop, a crash or a fault can leave the disk
+//! has a name and a decision. Exactly one row matches each combination of facts (a test tries them all), so
+//! no state is overlooked.
 
 /// A row: which facts must hold, must not hold, or do not matter.
 #[derive(Clone, Copy, Debug)]
@@ -43,20 +43,22 @@ const fn row<const N: usize, T>(name: &'static str, facts: [Option<bool>; N], de
 }
 
 const ID_LOST: DirectoryDecision = DirectoryDecision::Refuse(
-    "holds a log but no keva.id, so its owner is unknown: put keva.id back, or use an empty working directory",
+    "holds a log but no keva.id, so its owner is unknown: put keva.id back, or use an empty working \
+     directory",
 );
 const HARD_STATE_LOST: DirectoryDecision = DirectoryDecision::Refuse(
-    "holds a log but no hard-state, so this node's vote is unknown: put hard-state back. Or, if the rest of the cluster \
-     works, empty the directory: the node gets all data from the other nodes, and then votes again",
+    "holds a log but no hard-state, so this node's vote is unknown: put hard-state back. Or, if the rest of \
+     the cluster works, empty the directory: the node gets all data from the other nodes, and then votes \
+     again",
 );
 const LOG_LOST: DirectoryDecision =
     DirectoryDecision::Damaged("holds no segment of the log, although the node has written one");
 
-/// Facts: `keva.id` exists; the hard state exists; a segment exists; there is a snapshot, or more than an empty first
-/// segment.
+/// Facts: `keva.id` exists; the hard state exists; a segment exists; there is a snapshot, or more than an
+/// empty first segment.
 ///
-/// Files are created in the order `keva.id`, first segment, hard state, and each is durable before the next. So an
-/// interrupted first start leaves no hard state and no content.
+/// Files are created in the order `keva.id`, first segment, hard state, and each is durable before the next.
+/// So an interrupted first start leaves no hard state and no content.
 pub(crate) const DIRECTORY_CASES: [Case<4, DirectoryDecision>; 8] = [
     row("first start", [NO, NO, NO, NO], DirectoryDecision::Start),
     row("id lost", [NO, NO, NO, YES], ID_LOST),
@@ -68,7 +70,8 @@ pub(crate) const DIRECTORY_CASES: [Case<4, DirectoryDecision>; 8] = [
     row("in use", [YES, YES, YES, ANY], DirectoryDecision::Recover),
 ];
 
-/// Facts: the first slot is intact; the second slot is intact; the second is newer. The decision is the slot to use.
+/// Facts: the first slot is intact; the second slot is intact; the second is newer. The decision is the slot
+/// to use.
 pub(crate) const HARD_STATE_CASES: [Case<3, Option<usize>>; 5] = [
     row("both slots", [YES, YES, NO], Some(0)),
     row("first is stale", [YES, YES, YES], Some(1)),
@@ -77,18 +80,20 @@ pub(crate) const HARD_STATE_CASES: [Case<3, Option<usize>>; 5] = [
     row("no slot", [NO, NO, ANY], None),
 ];
 
-/// Facts: a newer segment continues this one; the records reach that segment; the next index is known to be durable;
-/// nothing after the records is known to be from the current use of the file.
+/// Facts: a newer segment continues this one; the records reach that segment; the next index is known to be
+/// durable; nothing after the records is known to be from the current use of the file.
 ///
-/// The next index is compared with the highest durable index that anything on disk names: the hard state, and every
-/// intact record in the segment, even after the damage. A crash can only tear what was not durable. So damage above
-/// that index is a torn tail, which this node never acknowledged. Damage at or below it means that the disk has lost data. A
-/// sector of zeros proves nothing, because values may be zeros. Damage in a segment that an intact snapshot covers
-/// completely is no loss: that segment and all earlier ones are removed.
+/// The next index is compared with the highest durable index that anything on disk names: the hard state, and
+/// every intact record in the segment, even after the damage. A crash can only tear what was not durable. So
+/// damage above that index is a torn tail, which this node never acknowledged. Damage at or below it means
+/// that the disk has lost data. A sector of zeros proves nothing, because values may be zeros. Damage in a
+/// segment that an intact snapshot covers completely is no loss: that segment and all earlier ones are
+/// removed.
 ///
-/// Bytes are known to be from the current use of the file if they are not zero. In the part that a reused file has from
-/// its previous use, only a record with the current salt counts. A torn record whose beginning never reached the disk
-/// looks like such old bytes. That is harmless: it was not durable, and can never become a valid record.
+/// Bytes are known to be from the current use of the file if they are not zero. In the part that a reused
+/// file has from its previous use, only a record with the current salt counts. A torn record whose beginning
+/// never reached the disk looks like such old bytes. That is harmless: it was not durable, and can never
+/// become a valid record.
 pub(crate) const TAIL_CASES: [Case<4, Decision>; 5] = [
     row("continued", [YES, YES, ANY, ANY], Decision::Keep),
     row("broken", [YES, NO, ANY, ANY], Decision::Damaged),
@@ -97,22 +102,23 @@ pub(crate) const TAIL_CASES: [Case<4, Decision>; 5] = [
     row("lost tail", [NO, ANY, YES, ANY], Decision::Damaged),
 ];
 
-/// Facts: the newest snapshot is intact; the log reaches back to the previous intact snapshot, or to the first entry.
+/// Facts: the newest snapshot is intact; the log reaches back to the previous intact snapshot, or to the
+/// first entry.
 ///
-/// A snapshot is replaced only by one that was verified. Its file and the log after it are removed only when the new
-/// one is durable. So if the log does not reach back, the newest snapshot was intact once.
+/// A snapshot is replaced only by one that was verified. Its file and the log after it are removed only when
+/// the new one is durable. So if the log does not reach back, the newest snapshot was intact once.
 pub(crate) const SNAPSHOT_CASES: [Case<2, Decision>; 3] = [
     row("sound", [YES, ANY], Decision::Keep),
     row("newest damaged", [NO, YES], Decision::GiveUp),
     row("snapshot lost", [NO, NO], Decision::Damaged),
 ];
 
-/// Facts: there is a snapshot; the log reaches back to it, or to the first entry; the log has the snapshot's last
-/// index; that entry has the snapshot's term.
+/// Facts: there is a snapshot; the log reaches back to it, or to the first entry; the log has the snapshot's
+/// last index; that entry has the snapshot's term.
 ///
-/// A node's own snapshot covers only durable entries of its log. So a log without the snapshot's last entry was about
-/// to be replaced after a snapshot from the leader. It is useless: none of its entries after the snapshot can be
-/// committed.
+/// A node's own snapshot covers only durable entries of its log. So a log without the snapshot's last entry
+/// was about to be replaced after a snapshot from the leader. It is useless: none of its entries after the
+/// snapshot can be committed.
 pub(crate) const LOG_CASES: [Case<4, Decision>; 6] = [
     row("no snapshot", [NO, YES, ANY, ANY], Decision::Keep),
     row("snapshot missing", [NO, NO, ANY, ANY], Decision::Damaged),
@@ -158,7 +164,8 @@ mod tests {
         exactly_one_row_holds(&LOG_CASES);
     }
 
-    /// A log is discarded only for a snapshot whose last entry it lacks, and never when there is a gap between the two.
+    /// A log is discarded only for a snapshot whose last entry it lacks, and never when there is a gap
+    /// between the two.
     #[test]
     fn a_log_is_discarded_only_for_a_snapshot() {
         for bits in 0..16_u32 {
@@ -166,8 +173,8 @@ mod tests {
             let [snapshot, reaches_back, has_last, same_term] = facts;
             let decision = find_case(&LOG_CASES, facts).decision;
             assert_eq!(decision == Decision::Damaged, !reaches_back, "{facts:?}");
-            let over = decision == Decision::GiveUp;
-            assert_eq!(over, snapshot && reaches_back && !(has_last && same_term), "{facts:?}");
+            let is_discarded = decision == Decision::GiveUp;
+            assert_eq!(is_discarded, snapshot && reaches_back && !(has_last && same_term), "{facts:?}");
         }
     }
 
@@ -177,8 +184,9 @@ mod tests {
         for bits in 0..16_u32 {
             let facts: [bool; 4] = std::array::from_fn(|fact| bits & (1 << fact) != 0);
             let [successor, _, durable, _] = facts;
-            let cut = find_case(&TAIL_CASES, facts).decision == Decision::GiveUp;
-            assert!(!cut || (!successor && !durable), "{facts:?}");
+            if find_case(&TAIL_CASES, facts).decision == Decision::GiveUp {
+                assert!(!successor && !durable, "{facts:?}");
+            }
         }
     }
 }

@@ -22,8 +22,8 @@ use crate::util::files::sync_name;
 /// The file whose lock protects the whole directory.
 const LOCK_NAME: &str = "LOCK";
 
-/// A locked working directory. The lock is released when the last clone is dropped, or when the process ends for any
-/// reason.
+/// A locked working directory. The lock is released when the last clone is dropped, or when the process ends
+/// for any reason.
 #[derive(Clone, Debug)]
 pub struct DataDir {
     path: PathBuf,
@@ -36,8 +36,8 @@ pub struct DataDir {
     _lock: Option<Arc<Lock>>,
 }
 
-/// Unlocks explicitly when dropped. Closing the file is not enough, because a child process shares it between fork and
-/// exec.
+/// Unlocks explicitly when dropped. Closing the file is not enough, because a child process shares it between
+/// fork and exec.
 #[derive(Debug)]
 struct Lock(File);
 
@@ -51,19 +51,21 @@ impl Drop for Lock {
 impl DataDir {
     /// Creates the directory if it is missing, readable by this user only, and locks it.
     ///
-    /// The lock belongs to the open file, not to the PID written in it. So a PID that is stale, reused or from another
-    /// container never blocks a start.
+    /// The lock belongs to the open file, not to the PID written in it. So a PID that is stale, reused or
+    /// from another container never blocks a start.
     ///
     /// # Errors
-    /// [`StorageError::Refused`] with the holder's PID when another process has the lock. [`StorageError::Io`] when a
-    /// system call fails.
+    /// [`StorageError::Refused`] with the holder's PID when another process has the lock.
+    /// [`StorageError::Io`] when a system call fails.
     pub fn open(path: &Path) -> Result<DataDir, StorageError> {
         make_directory(path).map_err(io_error("make the working directory", path.display()))?;
         let handle = File::open(path).map_err(io_error("open the working directory", path.display()))?;
         refuse_foreign_files(path)?;
-        // Btrfs copies on write, which fails on a full disk. With NOCOW, files created from now on are overwritten in
-        // place. Other file systems neither know nor need the flag.
+
+        // Btrfs copies on write, which fails on a full disk. With NOCOW, files created from now on are
+        // overwritten in place. Other file systems neither know nor need the flag.
         let _ = ioctl_getflags(&handle).and_then(|flags| ioctl_setflags(&handle, flags | IFlags::NOCOW));
+
         let lock = lock(path)?;
         Ok(DataDir::new(path, handle, true, Some(lock)))
     }
@@ -85,14 +87,16 @@ impl DataDir {
         Ok(DataDir::new(path, handle, false, lock))
     }
 
-    /// Checks whether the node with this name may start in a directory, as far as that is possible without opening it.
+    /// Checks whether the node with this name may start in a directory, as far as that is possible without
+    /// opening it.
     ///
     /// # Errors
     /// [`StorageError::Refused`], with the same text as [`DataDir::open`] or the start would give.
     pub fn check(path: &Path, identity: &str) -> Result<(), StorageError> {
         match refuse_foreign_files(path) {
             Err(error @ StorageError::Refused(_)) => Err(error),
-            // Other errors mean that the directory does not exist yet, or that only the node's user may read it.
+            // Other errors mean that the directory does not exist yet, or that only the node's user may read
+            // it.
             _ => check_owner(path, identity),
         }
     }
@@ -100,10 +104,8 @@ impl DataDir {
     /// Whether the directory has any file of a node, even if no node could start there.
     #[must_use]
     pub fn has_data(path: &Path) -> bool {
-        let is_data = |file: io::Result<fs::DirEntry>| {
-            file.is_ok_and(|file| file.file_name().to_str().is_some_and(is_known_name))
-        };
-        fs::read_dir(path).is_ok_and(|mut files| files.any(is_data))
+        let Ok(entries) = fs::read_dir(path) else { return false };
+        entries.flatten().any(|entry| entry.file_name().to_str().is_some_and(is_known_name))
     }
 
     /// Removes all files of the node.
@@ -111,13 +113,22 @@ impl DataDir {
     /// # Errors
     /// When a system call fails.
     pub fn clear(&mut self) -> io::Result<()> {
-        let names = self.list()?;
-        names.iter().filter(|name| is_known_name(name)).try_for_each(|name| self.remove(name))
+        for name in self.list()? {
+            if is_known_name(&name) {
+                self.remove(&name)?;
+            }
+        }
+        Ok(())
     }
 
     fn new(path: &Path, handle: File, is_writable: bool, lock: Option<File>) -> DataDir {
-        let (handle, lock) = (Arc::new(handle), lock.map(Lock).map(Arc::new));
-        DataDir { path: path.to_path_buf(), handle, is_writable, opened: Instant::now(), _lock: lock }
+        DataDir {
+            path: path.to_path_buf(),
+            handle: Arc::new(handle),
+            is_writable,
+            opened: Instant::now(),
+            _lock: lock.map(|file| Arc::new(Lock(file))),
+        }
     }
 
     fn assert_writable(&self) {
@@ -125,29 +136,38 @@ impl DataDir {
     }
 }
 
-/// Refuses a first start in a directory with other files, because a node creates and removes files freely. Hidden files
-/// are allowed, and so are names that begin with `keva`, such as its configuration or its log.
+/// Refuses a first start in a directory with other files, because a node creates and removes files freely.
+/// Hidden files are allowed, and so are names that begin with `keva`, such as its configuration or its log.
 fn refuse_foreign_files(path: &Path) -> Result<(), StorageError> {
     if path.join(IDENTITY_NAME).exists() {
         return Ok(());
     }
-    let names = fs::read_dir(path).and_then(|files| {
-        files.map(|file| Ok(file?.file_name().to_string_lossy().into_owned())).collect::<io::Result<Vec<_>>>()
-    });
-    let names = names.map_err(io_error("list the files in", path.display()))?;
-    let is_expected = |name: &str| {
-        name.starts_with('.')
-            || name.starts_with("keva")
-            || ["lost+found", LOCK_NAME].contains(&name)
-            || is_known_name(name)
-    };
-    match names.iter().find(|name| !is_expected(name)) {
-        None => Ok(()),
-        Some(name) => Err(StorageError::Refused(format!(
-            "the working directory {} has files that are not Keva's, such as {name:?}: give this node its own directory",
+
+    let names = all_names(path).map_err(io_error("list the files in", path.display()))?;
+    if let Some(name) = names.iter().find(|name| !is_expected_name(name)) {
+        return Err(StorageError::Refused(format!(
+            "the working directory {} has files that are not Keva's, such as {name:?}: give this node its \
+             own directory",
             path.display()
-        ))),
+        )));
     }
+    Ok(())
+}
+
+/// The names in a directory, even those that are not UTF-8.
+fn all_names(path: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(path)? {
+        names.push(entry?.file_name().to_string_lossy().into_owned());
+    }
+    Ok(names)
+}
+
+fn is_expected_name(name: &str) -> bool {
+    name.starts_with('.')
+        || name.starts_with("keva")
+        || ["lost+found", LOCK_NAME].contains(&name)
+        || is_known_name(name)
 }
 
 /// Creates the directory and its parents, and syncs every name that may be new.
@@ -155,20 +175,26 @@ fn make_directory(path: &Path) -> io::Result<()> {
     if !path.is_dir() {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     }
-    unsynced_names(path).into_iter().try_for_each(sync_name)
+    for name in unsynced_names(path) {
+        sync_name(name)?;
+    }
+    Ok(())
 }
 
-/// `path` and its parents, if their names may not be durable. That is the case until a first start has completed: an
-/// earlier attempt may have been interrupted right after creating them.
+/// `path` and its parents, if their names may not be durable. That is the case until a first start has
+/// completed: an earlier attempt may have been interrupted right after creating them.
 fn unsynced_names(path: &Path) -> Vec<&Path> {
-    let is_settled = path.join(IDENTITY_NAME).exists();
-    path.ancestors().filter(|above| !is_settled && above.file_name().is_some()).collect()
+    if path.join(IDENTITY_NAME).exists() {
+        return Vec::new();
+    }
+    path.ancestors().filter(|ancestor| ancestor.file_name().is_some()).collect()
 }
 
 fn lock(directory: &Path) -> Result<File, StorageError> {
     let path = directory.join(LOCK_NAME);
     let file = private_file().open(&path).map_err(io_error("open", path.display()))?;
     let mut file = take_lock(file, directory, true)?;
+
     let written = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
     match written.map_err(io_error("write", path.display())) {
         // The PID is only informational, so a node on a full disk starts without it.
@@ -179,14 +205,11 @@ fn lock(directory: &Path) -> Result<File, StorageError> {
 
 /// Locks the file: `exclusive` for a node, shared for a reader.
 fn take_lock(mut file: File, directory: &Path, exclusive: bool) -> Result<File, StorageError> {
-    match if exclusive { file.try_lock() } else { file.try_lock_shared() } {
+    let locked = if exclusive { file.try_lock() } else { file.try_lock_shared() };
+    match locked {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
-            let mut holder = String::new();
-            // The PID is only for the message. A failure to read it must not hide the real error.
-            let _ = file.read_to_string(&mut holder);
-            let holder =
-                holder.trim().parse::<u32>().map_or("another process".into(), |pid| format!("process {pid}"));
+            let holder = lock_holder(&mut file);
             let advice = if exclusive { ", or give this node a directory of its own" } else { "" };
             Err(StorageError::Refused(format!(
                 "the working directory {} is in use by {holder}: stop it first{advice}",
@@ -199,6 +222,17 @@ fn take_lock(mut file: File, directory: &Path, exclusive: bool) -> Result<File, 
     }
 }
 
+/// Names the process that has the lock, for a message.
+fn lock_holder(file: &mut File) -> String {
+    let mut text = String::new();
+    // A failure to read the PID must not hide the real error.
+    let _ = file.read_to_string(&mut text);
+    match text.trim().parse::<u32>() {
+        Ok(pid) => format!("process {pid}"),
+        Err(_) => String::from("another process"),
+    }
+}
+
 /// Options to read and write a file, created if it is missing, for this user only.
 fn private_file() -> OpenOptions {
     let mut options = OpenOptions::new();
@@ -206,8 +240,8 @@ fn private_file() -> OpenOptions {
     options
 }
 
-/// Grows a file from `from` to `size` bytes and allocates all of it, so that neither a later write nor a read through a
-/// map can run out of space.
+/// Grows a file from `from` to `size` bytes and allocates all of it, so that neither a later write nor a read
+/// through a map can run out of space.
 fn allocate(file: &File, from: usize, size: usize) -> io::Result<()> {
     if size == from {
         return Ok(());
@@ -217,7 +251,10 @@ fn allocate(file: &File, from: usize, size: usize) -> io::Result<()> {
         // This file system cannot preallocate; writing zeros allocates the space.
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
             let zeros = vec![0; CHUNK_BYTES.min(size - from)];
-            chunks(from, size).try_for_each(|(offset, len)| file.write_all_at(&zeros[..len], offset as u64))
+            for (offset, len) in chunks(from, size) {
+                file.write_all_at(&zeros[..len], offset as u64)?;
+            }
+            Ok(())
         }
         Err(error) => Err(error.into()),
     }
@@ -247,18 +284,23 @@ impl Directory for DataDir {
         self.assert_writable();
         let path = self.path.join(name);
         let file = private_file().truncate(true).open(&path)?;
-        allocate(&file, 0, size).and_then(|()| MappedFile::map(file)).inspect_err(|_| {
+
+        let mapped = allocate(&file, 0, size).and_then(|()| MappedFile::map(file));
+        if mapped.is_err() {
             // A partly allocated file would waste space. Report the first error, not one from the cleanup.
             let _ = fs::remove_file(&path);
-        })
+        }
+        mapped
     }
 
     fn open(&mut self, name: &str) -> io::Result<MappedFile> {
-        MappedFile::open(OpenOptions::new().read(true).write(self.is_writable).open(self.path.join(name))?)
+        let file = OpenOptions::new().read(true).write(self.is_writable).open(self.path.join(name))?;
+        MappedFile::open(file)
     }
 
     fn open_unread(&mut self, name: &str) -> io::Result<MappedFile> {
-        MappedFile::map(OpenOptions::new().read(true).write(self.is_writable).open(self.path.join(name))?)
+        let file = OpenOptions::new().read(true).write(self.is_writable).open(self.path.join(name))?;
+        MappedFile::map(file)
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -268,12 +310,14 @@ impl Directory for DataDir {
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.assert_writable();
-        // The thread that unmaps a removed file must free its cached pages, which takes 20 ms for a large snapshot.
-        // That would be the event loop, so the disk thread frees them here. It is only a hint.
+
+        // The thread that unmaps a removed file must free its cached pages, which takes 20 ms for a large
+        // snapshot. That would be the event loop, so the disk thread frees them here. It is only a hint.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         if let Ok(file) = rustix::fs::open(self.path.join(name), flags, Mode::empty()) {
             let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
         }
+
         match fs::remove_file(self.path.join(name)) {
             // An operator may have removed what was set aside.
             Err(error) if error.kind() == NotFound => Ok(()),
@@ -288,10 +332,14 @@ impl Directory for DataDir {
         if size <= before {
             return file.set_len(size as u64);
         }
-        allocate(&file, before, size).inspect_err(|_| {
-            // Some file systems keep what they have allocated so far. Report the first error, not one from the cleanup.
+
+        let allocated = allocate(&file, before, size);
+        if allocated.is_err() {
+            // Some file systems keep what they have allocated so far. Report the first error, not one from
+            // the cleanup.
             let _ = file.set_len(before as u64);
-        })
+        }
+        allocated
     }
 
     fn sync(&mut self) -> io::Result<()> {
@@ -328,11 +376,14 @@ mod tests {
         let node = DataDir::open(scratch.path()).expect("no other process has the lock");
         assert!(matches!(DataDir::open_to_read(scratch.path()), Err(StorageError::Refused(_))));
         drop(node);
-        let [_one, _other] = [(); 2].map(|()| DataDir::open_to_read(scratch.path()).expect("no node runs"));
+
+        let _first_reader = DataDir::open_to_read(scratch.path()).expect("no node runs");
+        let _second_reader = DataDir::open_to_read(scratch.path()).expect("no node runs");
         assert!(matches!(DataDir::open(scratch.path()), Err(StorageError::Refused(_))));
     }
 
-    /// If a first start was interrupted before the parent directories were durable, the next start syncs them.
+    /// If a first start was interrupted before the parent directories were durable, the next start syncs
+    /// them.
     #[test]
     fn names_are_synced_until_the_first_start_is_complete() {
         assert_eq!(
@@ -340,13 +391,16 @@ mod tests {
             ["/srv/keva/a", "/srv/keva", "/srv"].map(Path::new)
         );
         assert_eq!(unsynced_names(Path::new("keva/a")), ["keva/a", "keva"].map(Path::new));
+
         let scratch = tempfile::tempdir().expect("there is space");
         let path = scratch.path().join("made/on/demand");
         make_directory(&path).expect("it can be made");
         assert!(unsynced_names(&path).starts_with(&[path.as_path()]));
+
         make_directory(&path).expect("it is there");
         fs::write(path.join(IDENTITY_NAME), "a node").expect("there is space");
         assert!(unsynced_names(&path).is_empty());
+
         // Linux cannot sync a directory in /proc.
         make_directory(Path::new("/proc/self")).expect("it is there");
     }

@@ -2,20 +2,21 @@
 //!
 //! ```text
 //!  0: first slot    4096: second slot    8192: end
-//!  slot: 0                   48    56            64     72     80             88            96              104
-//!        | stamp (KEVAHARD) | seq | incarnation | term | vote | commit index | durable seq | durable index | clean |
-//!        112          120             128       136         392
-//!        | sole voter | setting aside | removed | processes | zeros |
+//!  slot: 0                  48    56            64     72     80             88            96
+//!        | stamp (KEVAHARD) | seq | incarnation | term | vote | commit index | durable seq | durable index |
+//!        104     112          120             128       136         392
+//!        | clean | sole voter | setting aside | removed | processes | zeros |
 //! ```
 //!
-//! A change is written to the first slot and synced; from then on it is in effect. It is then copied to the second
-//! slot. The storage's next sync, which is due immediately, syncs that copy, always before the first slot is written
-//! again. So one intact copy is durable at every moment. Once both are durable, damage to one cannot undo a vote.
+//! A change is written to the first slot and synced; from then on it is in effect. It is then copied to the
+//! second slot. The storage's next sync, which is due immediately, syncs that copy, always before the first
+//! slot is written again. So one intact copy is durable at every moment. Once both are durable, damage to one
+//! cannot undo a vote.
 //!
 //! | field | meaning |
 //! |---|---|
 //! | owner (in the stamp) | the node ID of this working directory; every other file must carry the same |
-//! | `durable seq`, `durable index` | the segment and index up to which the log was durable when the slot was written |
+//! | `durable seq`, `durable index` | the segment and index up to which the log was durable at the time |
 //! | `sole voter` | 1 if no other node is certain to have what this node may lose |
 //! | `setting aside` | not 0 while the files are being [set aside](crate::storage::set_aside), or must be |
 //! | `processes` | the random IDs of the last processes that ran here, indexed by incarnation |
@@ -131,9 +132,13 @@ impl Slot {
 
     /// Whether this process may have run on the directory: it is recorded, or too old to be remembered.
     pub(crate) fn may_have_had(&self, process_id: ProcessId) -> bool {
+        if process_id.incarnation > self.incarnation {
+            return false;
+        }
+
         let is_old = process_id.incarnation.0 + (PROCESSES as u64) <= self.incarnation.0;
-        let known = self.processes[position(process_id.incarnation)];
-        process_id.incarnation <= self.incarnation && (is_old || [0, process_id.process].contains(&known))
+        let recorded = self.processes[position(process_id.incarnation)];
+        is_old || recorded == 0 || recorded == process_id.process
     }
 
     fn encode(&self) -> [u8; SLOT_BYTES] {
@@ -159,28 +164,32 @@ impl Slot {
     /// The content of a file with this slot in both copies.
     pub(crate) fn to_file(self) -> Vec<u8> {
         let mut file = vec![0; FILE_BYTES];
-        SLOT_OFFSETS.iter().for_each(|offset| put(&mut file, *offset, &self.encode()));
+        for offset in SLOT_OFFSETS {
+            put(&mut file, offset, &self.encode());
+        }
         file
     }
 
     /// Reads a slot, `None` when it is damaged.
     fn read<D: Directory>(file: &OpenFile<D>, offset: usize) -> Result<Option<Slot>, StorageError> {
         let block = file.read(offset, SLOT_BYTES);
+        let Some(owner) = read_stamp(block, MAGIC, file)? else { return Ok(None) };
+
         // Checks every counter. The vote is a node ID and may have any value.
-        let is_possible =
-            [48, 56, 64, 80, 88, 96, 120].iter().all(|field| u64_at(block, *field) <= COUNTER_MAX);
-        let Some(owner) = read_stamp(block, MAGIC, file)?.filter(|_| is_possible) else {
+        let counter_offsets = [48, 56, 64, 80, 88, 96, 120];
+        if counter_offsets.into_iter().any(|field| u64_at(block, field) > COUNTER_MAX) {
             return Ok(None);
+        }
+
+        let vote = match u64_at(block, 72) {
+            0 => None,
+            node => Some(NodeId(node)),
         };
         Ok(Some(Slot {
             owner,
             seq: u64_at(block, 48),
             incarnation: Incarnation(u64_at(block, 56)),
-            state: HardState {
-                term: Term(u64_at(block, 64)),
-                vote: Some(NodeId(u64_at(block, 72))).filter(|node| node.0 != 0),
-                commit_index: Index(u64_at(block, 80)),
-            },
+            state: HardState { term: Term(u64_at(block, 64)), vote, commit_index: Index(u64_at(block, 80)) },
             durable: DurableMark { segment_seq: u64_at(block, 88), index: Index(u64_at(block, 96)) },
             clean: u64_at(block, 104) != 0,
             // The field had another meaning in the previous format.
@@ -201,24 +210,28 @@ impl FoundSlots {
     /// Reads both copies and chooses the one to use.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when neither is intact, or the file has the wrong size: forgetting a vote would be
-    /// worse than not starting. [`StorageError::Refused`] when the file is from another version of Keva.
+    /// [`StorageError::Damaged`] when neither is intact, or the file has the wrong size: forgetting a vote
+    /// would be worse than not starting. [`StorageError::Refused`] when the file is from another version of
+    /// Keva.
     pub(crate) fn read<D: Directory>(file: &OpenFile<D>) -> Result<FoundSlots, StorageError> {
         let bytes = file.size();
         if bytes != FILE_BYTES {
             return Err(file.damaged(0, format!("it has {bytes} bytes instead of {FILE_BYTES}")));
         }
-        let [first, second] = SLOT_OFFSETS.map(|offset| Slot::read(file, offset));
-        let slots = [first?, second?];
-        let [first, second] = slots.map(|slot| slot.map_or(0, |slot| slot.seq));
-        let case = find_case(&HARD_STATE_CASES, [slots[0].is_some(), slots[1].is_some(), second > first]);
-        match case.decision.and_then(|chosen| Some((chosen, slots[chosen]?))) {
-            Some((chosen, slot)) => {
-                let damaged = slots.iter().position(Option::is_none);
-                Ok(FoundSlots { slot, chosen, damaged, case: case.name })
-            }
-            None => Err(file.damaged(0, "neither copy of term and vote can be read")),
+
+        let slots = [Slot::read(file, SLOT_OFFSETS[0])?, Slot::read(file, SLOT_OFFSETS[1])?];
+        let first_seq = slots[0].map_or(0, |slot| slot.seq);
+        let second_seq = slots[1].map_or(0, |slot| slot.seq);
+        let facts = [slots[0].is_some(), slots[1].is_some(), second_seq > first_seq];
+        let case = find_case(&HARD_STATE_CASES, facts);
+
+        if let Some(chosen) = case.decision
+            && let Some(slot) = slots[chosen]
+        {
+            let damaged = slots.iter().position(Option::is_none);
+            return Ok(FoundSlots { slot, chosen, damaged, case: case.name });
         }
+        Err(file.damaged(0, "neither copy of term and vote can be read"))
     }
 }
 
@@ -241,16 +254,17 @@ impl<D: Directory> HardStateFile<D> {
         let file = directory.try_open(HARD_STATE_NAME);
         let file = file.map_err(io_error("open", directory.path(HARD_STATE_NAME)))?;
         let FoundSlots { slot, chosen, case, .. } = FoundSlots::read(&file)?;
+
         let mut file = HardStateFile { file, slot, is_copy_dirty: false };
         file.restore(chosen)?;
         Ok((file, case))
     }
 
-    /// Writes the chosen copy over itself and then over the other one, durably. What was read may exist only in the
-    /// cache of a kernel that failed to write it.
+    /// Writes the chosen copy over itself and then over the other one, durably. What was read may exist only
+    /// in the cache of a kernel that failed to write it.
     ///
-    /// The chosen slot comes first. If the disk has it, writing the same bytes is harmless. If not, the other slot
-    /// still has the previous state, which is then the last one that was promised.
+    /// The chosen slot comes first. If the disk has it, writing the same bytes is harmless. If not, the other
+    /// slot still has the previous state, which is then the last one that was promised.
     fn restore(&mut self, chosen: usize) -> Result<(), StorageError> {
         for copy in [chosen, 1 - chosen] {
             self.file.write_at(SLOT_OFFSETS[copy], &self.slot.encode())?;
@@ -262,11 +276,13 @@ impl<D: Directory> HardStateFile<D> {
     /// Replaces the state, durably, and increments `seq`.
     pub(crate) fn replace(&mut self, slot: Slot) -> Result<(), StorageError> {
         self.sync_copy()?;
+
         let slot = Slot { seq: self.slot.seq + 1, ..slot };
         let block = slot.encode();
         self.file.write_at(SLOT_OFFSETS[0], &block)?;
         self.file.sync()?;
         self.slot = slot;
+
         self.file.write_at(SLOT_OFFSETS[1], &block)?;
         self.is_copy_dirty = true;
         Ok(())
@@ -278,13 +294,13 @@ impl<D: Directory> HardStateFile<D> {
     /// [`StorageError::Damaged`] when one does not.
     pub(crate) fn check_copies(&self) -> Result<(), StorageError> {
         let block = self.slot.encode();
-        match SLOT_OFFSETS.into_iter().find(|offset| self.file.read(*offset, SLOT_BYTES) != block) {
-            Some(offset) => {
+        for offset in SLOT_OFFSETS {
+            if self.file.read(offset, SLOT_BYTES) != block {
                 let detail = "one of the two copies of term and vote differs from what was written";
-                Err(self.file.damaged(offset, detail))
+                return Err(self.file.damaged(offset, detail));
             }
-            None => Ok(()),
         }
+        Ok(())
     }
 
     /// Makes the second copy durable.

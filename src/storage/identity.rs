@@ -1,5 +1,5 @@
-//! `keva.id`: the name of the node that owns this working directory. It is written at the first start and compared at
-//! every later one. Only a single node or a new node can be renamed.
+//! `keva.id`: the name of the node that owns this working directory. It is written at the first start and
+//! compared at every later one. Only a single node or a new node can be renamed.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -50,8 +50,9 @@ pub(crate) fn check_identity<D: Directory>(
 
 /// Like [`check_identity`], for a directory that is not open. A directory without a readable name passes.
 pub(crate) fn check_owner(working_directory: &Path, identity: &str) -> Result<(), StorageError> {
+    let Some(found) = owner(working_directory) else { return Ok(()) };
     let path = working_directory.join(IDENTITY_NAME);
-    owner(working_directory).map_or(Ok(()), |found| compare(&found, identity, &path.to_string_lossy()))
+    compare(&found, identity, &path.to_string_lossy())
 }
 
 fn compare(found: &str, identity: &str, path: &str) -> Result<(), StorageError> {
@@ -59,16 +60,19 @@ fn compare(found: &str, identity: &str, path: &str) -> Result<(), StorageError> 
         return Ok(());
     }
     Err(StorageError::Refused(format!(
-        "this working directory belongs to the node \"{found}\", but the configuration says \"{identity}\": give each node \
-         a directory of its own, or change the identity back ({path} was written at this node's first start)"
+        "this working directory belongs to the node \"{found}\", but the configuration says \"{identity}\": \
+         give each node a directory of its own, or change the identity back ({path} was written at this \
+         node's first start)"
     )))
 }
 
-/// The name of the node that owns the working directory, if it can be read. Opening the directory reports why not.
+/// The name of the node that owns the working directory, if it can be read. Opening the directory reports why
+/// not.
 #[must_use]
 pub fn owner(working_directory: &Path) -> Option<String> {
     let path = working_directory.join(IDENTITY_NAME);
-    parse(&read_small(&path).ok()?, &path.to_string_lossy()).ok()
+    let bytes = read_small(&path).ok()?;
+    parse(&bytes, &path.to_string_lossy()).ok()
 }
 
 /// Reads the name of the node that owns the directory.
@@ -88,13 +92,16 @@ fn parse(bytes: &[u8], path: &str) -> Result<String, StorageError> {
         StorageError::Refused(format!("{path} cannot be read: {detail}. Put the original file back"))
     };
     let text = std::str::from_utf8(bytes).map_err(|_| unreadable("it is not text"))?;
+
     let version: IdVersion = toml::from_str(text).map_err(|error| unreadable(error.message()))?;
     check_version(version.format_version, path)?;
+
     let file: IdFile = toml::from_str(text).map_err(|error| unreadable(error.message()))?;
     Ok(file.identity)
 }
 
-/// The file's text. A node name needs no escaping in TOML: see [`StorageOptions`](crate::storage::StorageOptions).
+/// The file's text. A node name needs no escaping in TOML: see
+/// [`StorageOptions`](crate::storage::StorageOptions).
 pub(crate) fn render(identity: &str) -> String {
     format!(
         "# Whose working directory this is. Keva wrote this.\n\
@@ -116,7 +123,8 @@ mod tests {
         }
     }
 
-    /// A directory of an earlier version is refused before anything else is read. The message says how to migrate.
+    /// A directory of an earlier version is refused before anything else is read. The message says how to
+    /// migrate.
     #[test]
     fn earlier_formats_are_named() {
         let error = parse(b"format_version = 1\ncluster_id = \"0\"\n", "keva.id").unwrap_err().to_string();

@@ -1,17 +1,21 @@
 //! The log, the snapshots and the hard state on disk.
 //!
 //! ```text
-//!  LogStorage ─┬─ HardStateFile     term, vote, start counter: two copies in one file
-//!              ├─ Log ── Segment    preallocated files of records; a record is an entry with a chained checksum
-//!              ├─ Snapshots         the newest snapshot, the draft of the next, and the file reserved for it
-//!              ├─ recovery, cases   the decisions after a crash, as tables
-//!              ├─ set_aside         moves a damaged log away, so that the other nodes can replace it
-//!              ├─ SpareFiles        preallocated files for future segments
-//!              ├─ Scrub             verifies all files periodically
-//!              └─ WriteBehind       queues changes for a helper (DiskThread), so that the event loop does not wait
-//!                   └─ Directory    a real one (DataDir, MappedFile), a simulated disk, or a DryRun
-//!  check ─── DryRun                 starts on an unused directory without changing it
-//!  salvage ─ DryRun                 the same, to save the data of a directory on which no node starts
+//!  log_storage/  LogStorage        owns the parts below; `open` builds it from the files
+//!  hard_state    ├─ HardStateFile  term, vote, start counter: two copies in one file
+//!  log/          ├─ Log
+//!                │  ├─ Segment     a preallocated file of records: entries with a chained checksum
+//!                │  └─ SpareFiles  preallocated files for future segments
+//!  snapshot/     ├─ Snapshots      the newest snapshot, the draft of the next, and the file reserved for it
+//!  scrub         ├─ Scrub          verifies all files periodically
+//!  disk/         └─ WriteBehind    queues changes for a DiskThread, so that the event loop does not wait
+//!                   └─ Directory   a real one (DataDir, MappedFile), a simulated disk, or a DryRun
+//!
+//!  recovery, cases   the decisions after a crash, as tables
+//!  set_aside         moves a damaged log away, so that the other nodes can replace it
+//!  identity          the name of the node that owns the directory
+//!  data_dir          the working directory on a real disk, and its lock
+//!  offline/          check, salvage, single_node: start on a DryRun, which changes no file
 //! ```
 //!
 //! # Files in the working directory
@@ -25,31 +29,35 @@
 //! | `snap-<index>-<term>.snap` | the newest snapshot: the state up to that entry |
 //! | `snapshot.tmp`, `snapshot-2.tmp` | the next snapshot, or the file reserved for it |
 //! | `damaged-<number>-*` | segments and snapshots that were set aside because of damage |
-//! | `spare-<number>.tmp` | a new or reused file for a future segment; the last one is the reserve for a full disk |
+//! | `spare-<number>.tmp` | a new or reused file for a future segment; the last is kept for a full disk |
 //! | other `*.tmp` | incomplete files |
 //!
 //! # Invariants
 //!
-//! - A file gets its final name only when it is complete and durable. The name is durable before anything relies on it.
+//! - A file gets its final name only when it is complete and durable. The name is durable before anything
+//!   relies on it.
 //! - The log is append-only. To truncate it, a new segment is started that invalidates the removed entries.
 //! - A segment is fully durable before the next one is created, so only the last one can have a torn tail.
-//! - All entries appended during one sync cost one write and one `fdatasync`. The hard state is written only when it
-//!   changes, and when a segment is started, so that the loss of a segment is noticed.
-//! - Changes to the log and the hard state reach the disk in the order of the calls, on whichever thread. What the
-//!   storage shows may not be durable yet: see [`begin_sync`](crate::raft::storage::Storage::begin_sync).
-//! - After the first failed write or sync, nothing more is written: the process stops, and recovers at its next start.
-//! - A snapshot has its name before any segment that it covers is removed. When a snapshot replaces the log, the first
-//!   segment of the new log invalidates the old one.
-//! - A reused file has its new name durably before it is overwritten, and its old content never passes as valid.
-//! - A full disk is detected before anything is promised: see [`reserve`](crate::raft::storage::Storage::reserve).
-//!   Writes that grow the data are refused while one whole segment is still free. Writes that shrink the data, and
-//!   entries that Raft needs, may use that segment. Hard state and snapshots have their own files. A node can start on
-//!   a full disk.
+//! - All entries appended during one sync cost one write and one `fdatasync`. The hard state is written only
+//!   when it changes, and when a segment is started, so that the loss of a segment is noticed.
+//! - Changes to the log and the hard state reach the disk in the order of the calls, on whichever thread.
+//!   What the storage shows may not be durable yet: see
+//!   [`begin_sync`](crate::raft::storage::Storage::begin_sync).
+//! - After the first failed write or sync, nothing more is written: the process stops, and recovers at its
+//!   next start.
+//! - A snapshot has its name before any segment that it covers is removed. When a snapshot replaces the log,
+//!   the first segment of the new log invalidates the old one.
+//! - A reused file has its new name durably before it is overwritten, and its old content never passes as
+//!   valid.
+//! - A full disk is detected before anything is promised: see
+//!   [`reserve`](crate::raft::storage::Storage::reserve). Writes that grow the data are refused while one
+//!   whole segment is still free. Writes that shrink the data, and entries that Raft needs, may use that
+//!   segment. Hard state and snapshots have their own files. A node can start on a full disk.
 //! - Data from the disk is verified at every start, at every read, and periodically by
 //!   [`maintain`](crate::raft::storage::NodeStorage::maintain). Damage ends the process.
-//! - A start never cuts off damaged data that was durable. In a cluster it sets log and snapshots aside and takes a new
-//!   node ID; that new node gets all data from the others. The only voter refuses to start, and so does a node whose
-//!   term and vote are lost.
+//! - A start never cuts off damaged data that was durable. In a cluster it sets log and snapshots aside and
+//!   takes a new node ID; that new node gets all data from the others. The only voter refuses to start, and
+//!   so does a node whose term and vote are lost.
 //! - An idle node writes nothing.
 //!
 //! # Limits

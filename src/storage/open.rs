@@ -21,7 +21,8 @@ use crate::storage::snapshot::format::{SnapshotFile, parse_snapshot_name};
 use crate::storage::snapshot::snapshots::{SNAPSHOT_TEMPORARIES, Snapshots};
 use crate::util::rng::Rng;
 
-/// Names of incomplete files, which are useless after a crash. Earlier versions used the last one for an oversized segment.
+/// Names of incomplete files, which are useless after a crash. Earlier versions used the last one for an
+/// oversized segment.
 const TEMPORARIES: [&str; 3] = [IDENTITY_TEMPORARY, HARD_STATE_TEMPORARY, "segment.tmp"];
 
 /// Whether a node may have created a file with this name.
@@ -39,12 +40,12 @@ fn is_temporary(name: &str) -> bool {
 }
 
 impl<D: Directory> LogStorage<D> {
-    /// Opens the storage in `directory`, creating or recovering it, and records the start. Everything that the storage
-    /// shows afterwards is durable.
+    /// Opens the storage in `directory`, creating or recovering it, and records the start. Everything that
+    /// the storage shows afterwards is durable.
     ///
     /// # Errors
-    /// [`StorageError::Refused`] when the files belong to another node or a newer Keva. [`StorageError::Damaged`] when
-    /// durable data is lost. [`StorageError::Io`] when the disk fails.
+    /// [`StorageError::Refused`] when the files belong to another node or a newer Keva.
+    /// [`StorageError::Damaged`] when durable data is lost. [`StorageError::Io`] when the disk fails.
     ///
     /// # Panics
     /// When `segment_bytes` is out of range.
@@ -56,7 +57,8 @@ impl<D: Directory> LogStorage<D> {
             .map_err(|error| with_advice(error, RESTORE_ADVICE))
     }
 
-    /// Opens the storage of a stopped node whose data no other node may have. Damage is an error; nothing is set aside.
+    /// Opens the storage of a stopped node whose data no other node may have. Damage is an error; nothing is
+    /// set aside.
     ///
     /// # Errors
     /// As [`LogStorage::open`], and when the directory holds nothing of a node.
@@ -74,59 +76,54 @@ impl<D: Directory> LogStorage<D> {
         LogStorage::open_files(directory, options, false)
     }
 
-    /// Implements [`LogStorage::open`], without the advice in its errors. With `may_set_aside`, a node that is not the
-    /// only voter sets damaged files aside and starts empty.
+    /// Implements [`LogStorage::open`], without the advice in its errors. With `may_set_aside`, a node that
+    /// is not the only voter sets damaged files aside and starts empty.
     fn open_files(
         directory: WriteBehind<D>,
         options: StorageOptions,
         may_set_aside: bool,
     ) -> Result<(LogStorage<D>, RecoveryReport), StorageError> {
         let StorageOptions { identity, segment_bytes, log_margin_bytes, mut rng } = options;
-        let whole =
+        let is_whole =
             segment_bytes.is_multiple_of(SEGMENT_HEADER_BYTES) && segment_bytes >= 2 * SEGMENT_HEADER_BYTES;
-        assert!(whole, "a segment is whole blocks, at least two, not {segment_bytes} bytes");
+        assert!(is_whole, "a segment is whole blocks, at least two, not {segment_bytes} bytes");
+
         let mut start = Startup::scan(directory)?;
         let decision = start.decide()?;
         start.report.first_start = decision == DirectoryDecision::Start;
         // A visible name may not be durable yet, if the last process ended between a rename and its sync.
         start.directory.sync_names()?;
-        if start.has(IDENTITY_NAME) {
-            check_identity(&start.directory, &identity)?;
-        } else {
-            create_identity(&start.directory, &identity)?;
-        }
-        let mut opened = None;
-        if start.has(HARD_STATE_NAME) {
-            let (file, case) = HardStateFile::open(&start.directory)?;
-            start.report.hard_state = Some(case).filter(|case| *case != "both slots");
-            opened = Some(file);
-        } else {
-            // An interrupted first start may have created a segment, with a node ID that was never recorded.
-            let Startup { directory, segments, .. } = &mut start;
-            segments.drain(..).try_for_each(|(_, file)| directory.remove(&file.name))?;
-        }
-        let number = NodeId(rng.range(1, u64::MAX));
-        let slot = opened.as_ref().map_or_else(|| Slot::new(number), |file| file.slot);
+        start.check_or_create_identity(&identity)?;
+        let mut hard_state_file = start.open_hard_state()?;
+
+        let new_node_id = NodeId(rng.range(1, u64::MAX));
+        let mut slot = match &hard_state_file {
+            Some(file) => file.slot,
+            None => Slot::new(new_node_id),
+        };
         start.report.clean = slot.clean;
         let incarnation = Incarnation(slot.incarnation.0 + 1);
         let process_id = ProcessId { incarnation, process: rng.range(1, u64::MAX) };
         let mut maker = SegmentMaker { owner: slot.owner, incarnation, segment_bytes, log_margin_bytes, rng };
-        let recovered = match start.interrupted_or_lost(&slot, decision) {
+
+        let mut recovered = match start.interrupted_or_lost(&slot, decision) {
             Some(damage) => Err(damage),
             None => start.recover(&mut maker, &slot),
         };
-        let recovered = match (recovered, &mut opened) {
-            (Err(damage @ StorageError::Damaged { .. }), Some(hard_state))
-                if may_set_aside && !slot.is_sole_voter =>
-            {
-                maker.owner = number;
-                start.set_aside(&mut maker, hard_state, &damage)?
-            }
-            (recovered, _) => recovered?,
-        };
-        let slot = opened.as_ref().map_or(slot, |file| file.slot);
-        let (log, snapshots, report) = start.settle(maker, recovered)?;
-        Ok((LogStorage::start(log, snapshots, opened, slot, process_id)?, report))
+        let may_start_over = may_set_aside && !slot.is_sole_voter;
+        if may_start_over
+            && let Err(damage @ StorageError::Damaged { .. }) = &recovered
+            && let Some(file) = &mut hard_state_file
+        {
+            maker.owner = new_node_id;
+            let empty_log = start.set_aside(&mut maker, file, damage)?;
+            recovered = Ok(empty_log);
+            slot = file.slot;
+        }
+
+        let (log, snapshots, report) = start.settle(maker, recovered?)?;
+        let storage = LogStorage::start(log, snapshots, hard_state_file, slot, process_id)?;
+        Ok((storage, report))
     }
 }
 
@@ -157,6 +154,7 @@ impl<D: Directory> Startup<D> {
             snapshots: Vec::new(),
             report: RecoveryReport::default(),
         };
+
         start.open_segments()?;
         for name in &start.names {
             if let Some(last) = parse_snapshot_name(name) {
@@ -178,16 +176,18 @@ impl<D: Directory> Startup<D> {
         ))
     }
 
-    /// Opens all readable segments, and records the error of the newest unreadable one. Only the newest segment stays
-    /// writable: recovery changes no other, and a long log must not need one file descriptor per segment, even at
-    /// startup.
+    /// Opens all readable segments, and records the error of the newest unreadable one. Only the newest
+    /// segment stays writable: recovery changes no other, and a long log must not need one file descriptor
+    /// per segment, even at startup.
     fn open_segments(&mut self) -> Result<(), StorageError> {
         let mut numbered = Vec::new();
         for name in &self.names {
             if let Some(seq) = parse_segment_name(name) {
-                numbered.push((seq.map_err(|()| self.not_ours(name))?, name));
+                let seq = seq.map_err(|()| self.not_ours(name))?;
+                numbered.push((seq, name));
             }
         }
+
         let newest = numbered.iter().map(|(seq, _)| *seq).max();
         for (seq, name) in numbered {
             match self.directory.open(name) {
@@ -210,12 +210,15 @@ impl<D: Directory> Startup<D> {
 
     /// Whether there is a snapshot, or more than an empty first segment.
     fn has_content(&self) -> bool {
+        if self.unreadable.is_some() || !self.snapshots.is_empty() {
+            return true;
+        }
         match self.segments.as_slice() {
-            _ if self.unreadable.is_some() || !self.snapshots.is_empty() => true,
             [] => false,
-            [(seq, file)] => {
-                let records = file.size().saturating_sub(SEGMENT_HEADER_BYTES);
-                *seq != 1 || file.read(file.size() - records, records).iter().any(|byte| *byte != 0)
+            [(1, file)] => {
+                let record_bytes = file.size().saturating_sub(SEGMENT_HEADER_BYTES);
+                let records = file.read(file.size() - record_bytes, record_bytes);
+                records.iter().any(|byte| *byte != 0)
             }
             _ => true,
         }
@@ -233,8 +236,33 @@ impl<D: Directory> Startup<D> {
         }
     }
 
-    /// Why the log cannot be recovered, if that is known already: all of it is gone, or the last process began to set
-    /// it aside.
+    fn check_or_create_identity(&self, identity: &str) -> Result<(), StorageError> {
+        if self.has(IDENTITY_NAME) {
+            check_identity(&self.directory, identity)
+        } else {
+            create_identity(&self.directory, identity)
+        }
+    }
+
+    /// Opens the hard state. `None` at a first start, which has no such file yet.
+    fn open_hard_state(&mut self) -> Result<Option<HardStateFile<D>>, StorageError> {
+        if !self.has(HARD_STATE_NAME) {
+            // An interrupted first start may have created a segment, with a node ID that was never recorded.
+            for (_, file) in self.segments.drain(..) {
+                self.directory.remove(&file.name)?;
+            }
+            return Ok(None);
+        }
+
+        let (file, case) = HardStateFile::open(&self.directory)?;
+        if case != "both slots" {
+            self.report.hard_state = Some(case);
+        }
+        Ok(Some(file))
+    }
+
+    /// Why the log cannot be recovered, if that is known already: all of it is gone, or the last process
+    /// began to set it aside.
     fn interrupted_or_lost(&self, slot: &Slot, decision: DirectoryDecision) -> Option<StorageError> {
         let detail = if slot.setting_aside != 0 {
             "the last start has begun to set the files aside".to_owned()
@@ -243,60 +271,80 @@ impl<D: Directory> Startup<D> {
         } else {
             return None;
         };
-        Some(damaged(&self.directory.path(&segment_name(slot.durable.segment_seq)), 0, detail))
+        let path = self.directory.path(&segment_name(slot.durable.segment_seq));
+        Some(damaged(&path, 0, detail))
     }
 
     /// Recovers snapshot and log, or creates the log's first segment.
     fn recover(&mut self, maker: &mut SegmentMaker, slot: &Slot) -> Result<RecoveredLog<D>, StorageError> {
-        let (segments, unreadable) = (std::mem::take(&mut self.segments), self.unreadable.take());
+        let segments = std::mem::take(&mut self.segments);
+        let unreadable = self.unreadable.take();
         if segments.is_empty() {
             if let Some((_, damage)) = unreadable {
                 return Err(damage);
             }
             // Use a new file: an empty segment from an interrupted first start is recognized by its zeros.
-            let mut none = SpareFiles::none(&self.directory, maker.segment_bytes);
-            return Ok(RecoveredLog::empty(maker.make_first(&mut none, 1)?));
+            let mut no_spares = SpareFiles::none(&self.directory, maker.segment_bytes);
+            let first = maker.make_first(&mut no_spares, 1)?;
+            return Ok(RecoveredLog::empty(first));
         }
+
         let found = read_headers(segments, maker.owner, &mut self.report)?;
-        let (lasts, begins) = (std::mem::take(&mut self.snapshots), found[0].header.base_index);
-        self.snapshot = find_snapshot(&self.directory, maker.owner, lasts, begins, &mut self.report)?;
+        let lasts = std::mem::take(&mut self.snapshots);
+        let log_begins = found[0].header.base_index;
+        self.snapshot = find_snapshot(&self.directory, maker.owner, lasts, log_begins, &mut self.report)?;
+
         if let Some((seq, damage)) = unreadable {
-            // No loss if a newer segment has invalidated its entries, and the snapshot covers everything before that one.
+            // No loss if a newer segment has invalidated its entries, and the snapshot covers everything
+            // before that one.
             let next = self.report.snapshot.unwrap_or_default().index.next();
-            if !found.iter().any(|it| it.header.seq > seq && it.header.base_index <= next) {
+            let is_replaced =
+                found.iter().any(|segment| segment.header.seq > seq && segment.header.base_index <= next);
+            if !is_replaced {
                 return Err(damage);
             }
             log::warn!("{damage}; no data is lost, because newer files replace this one. Check the disk");
         }
+
         recover_log(&self.directory, found, slot.durable, &mut self.report)
     }
 
-    /// Sets a damaged log aside and starts an empty one. It uses a spare file if there is one, because the disk may be
-    /// full.
+    /// Sets a damaged log aside and starts an empty one. It uses a spare file if there is one, because the
+    /// disk may be full.
     fn set_aside(
         &mut self,
         maker: &mut SegmentMaker,
         hard_state: &mut HardStateFile<D>,
         damage: &StorageError,
     ) -> Result<RecoveredLog<D>, StorageError> {
-        let reason = match hard_state.slot.setting_aside {
-            0 => damage.to_string(),
-            _ => String::from("the last run has found that this data is out of date or damaged"),
+        let reason = if hard_state.slot.setting_aside == 0 {
+            damage.to_string()
+        } else {
+            String::from("the last run has found that this data is out of date or damaged")
         };
-        let (done, newest) = set_aside(&self.directory, hard_state, maker.incarnation, reason)?;
-        self.report.set_aside = Some(done);
-        (self.snapshot, self.report.removed) = (None, Vec::new());
+        let (moved, newest_seq) = set_aside(&self.directory, hard_state, maker.incarnation, reason)?;
+        self.report.set_aside = Some(moved);
+        self.snapshot = None;
+        self.report.removed = Vec::new();
+
         let mut spare = self.open_spares(maker.segment_bytes)?;
-        Ok(RecoveredLog::empty(maker.make_first(&mut spare, newest + 1)?))
+        let first = maker.make_first(&mut spare, newest_seq + 1)?;
+        Ok(RecoveredLog::empty(first))
     }
 
-    /// Adopts the unused spare files of the last process, so that their space is still reserved if the disk is full.
+    /// Adopts the unused spare files of the last process, so that their space is still reserved if the disk
+    /// is full.
     fn open_spares(&self, segment_bytes: usize) -> Result<SpareFiles<D>, StorageError> {
         let mut spare = SpareFiles::none(&self.directory, segment_bytes);
         let names = self.directory.list()?;
-        let mut found: Vec<_> =
-            names.iter().filter_map(|name| Some((parse_spare_name(name)?, name))).collect();
+        let mut found = Vec::new();
+        for name in &names {
+            if let Some(number) = parse_spare_name(name) {
+                found.push((number, name));
+            }
+        }
         found.sort_unstable();
+
         for (number, name) in found {
             if self.directory.open_unread(name)?.size() == segment_bytes {
                 spare.keep(number);
@@ -313,16 +361,21 @@ impl<D: Directory> Startup<D> {
     ) -> Result<(Log<D>, Snapshots<D>, RecoveryReport), StorageError> {
         let spare = self.open_spares(maker.segment_bytes)?;
         self.remove_leftovers(&spare)?;
+
         let drafts = SNAPSHOT_TEMPORARIES.into_iter().filter(|name| self.has(name)).collect::<Vec<_>>();
         let Startup { directory, snapshot, mut report, .. } = self;
         let mut snapshots = Snapshots::new(spare.background.clone(), snapshot);
-        drafts.into_iter().try_for_each(|name| snapshots.keep(name))?;
-        let mut log = Log::new(maker, recovered, spare);
+        for name in drafts {
+            snapshots.keep(name)?;
+        }
+
+        let mut log = Log::new(maker, recovered.segments, recovered.term_index, spare);
         if let Some(snapshot) = snapshots.meta() {
             // A crash may have come between the publication of a snapshot and the compaction of the log.
             log.compact_to(snapshot, report.started_over.is_none())?;
         }
         directory.sync_names()?;
+
         report.segments = log.segments.len();
         report.entries = log.last_index().0 - log.start().index.0;
         Ok((log, snapshots, report))
@@ -330,8 +383,15 @@ impl<D: Directory> Startup<D> {
 
     /// Removes unneeded files. Call it only after all needed files have been found.
     fn remove_leftovers(&mut self, spare: &SpareFiles<D>) -> Result<(), StorageError> {
-        let present = self.directory.list()?.into_iter();
-        self.report.removed.extend(present.filter(|name| is_temporary(name) && !spare.has(name)));
-        self.report.removed.iter().try_for_each(|name| self.directory.remove(name))
+        for name in self.directory.list()? {
+            if is_temporary(&name) && !spare.has(&name) {
+                self.report.removed.push(name);
+            }
+        }
+
+        for name in &self.report.removed {
+            self.directory.remove(name)?;
+        }
+        Ok(())
     }
 }

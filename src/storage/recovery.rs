@@ -1,4 +1,5 @@
-//! Reads log and snapshots back after a stop or a crash. The decisions are the tables in [`cases`](crate::storage::cases).
+//! Reads log and snapshots back after a stop or a crash. The decisions are the tables in
+//! [`cases`](crate::storage::cases).
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -64,15 +65,18 @@ impl fmt::Display for RecoveryReport {
             let files = if *files == 1 { "1 file".to_owned() } else { format!("{files} files") };
             return write!(
                 f,
-                "{damage}. Log and snapshots are set aside ({files}, {prefix}*). The node gets all data again from the \
-                 other nodes. It does not vote before it has caught up, and then removes those files"
+                "{damage}. Log and snapshots are set aside ({files}, {prefix}*). The node gets all data \
+                 again from the other nodes. It does not vote before it has caught up, and then removes \
+                 those files"
             );
         }
+
         write!(f, "recovered {} entries in {} segments", self.entries, self.segments)?;
         if let Some(last) = self.snapshot {
             write!(f, " and a snapshot up to entry {}", last.index)?;
         }
         f.write_str(if self.clean { " after a clean stop" } else { " after a crash" })?;
+
         if let Some(torn) = &self.torn {
             write!(f, "; cut {} bytes of a torn tail at byte {} of {}", torn.bytes, torn.offset, torn.file)?;
         }
@@ -101,31 +105,38 @@ pub(crate) struct RecoveredLog<D: Directory> {
     pub(crate) term_index: TermIndex,
 }
 
-/// Reads the headers of the segment files, which come with the numbers in their names. Returns the valid segments in
-/// order: at least one.
+/// Reads the headers of the segment files, which come with the numbers in their names. Returns the valid
+/// segments in order: at least one.
 ///
 /// # Errors
-/// [`StorageError::Damaged`] when one cannot be read. [`StorageError::Refused`] when a file does not belong here.
+/// [`StorageError::Damaged`] when one cannot be read. [`StorageError::Refused`] when a file does not belong
+/// here.
 pub(crate) fn read_headers<D: Directory>(
     files: Vec<(u64, OpenFile<D>)>,
     owner: NodeId,
     report: &mut RecoveryReport,
 ) -> Result<Vec<Segment<D>>, StorageError> {
-    let (mut segments, mut misplaced) = (Vec::new(), None);
+    let mut segments = Vec::new();
+    let mut misplaced = None;
     for (seq, file) in files {
-        let segment = Segment::new(SegmentHeader::read(&file, owner)?, file);
+        let header = SegmentHeader::read(&file, owner)?;
+        let segment = Segment::new(header, file);
         if segment.header.seq == seq {
             segments.push(segment);
         } else {
             misplaced = Some(segment);
         }
     }
-    if let Some(Segment { header: SegmentHeader { seq, .. }, file, .. }) = misplaced {
+
+    if let Some(misplaced) = misplaced {
+        let seq = misplaced.header.seq;
         let is_there = segments.iter().any(|segment| segment.header.seq == seq);
-        return Err(file.misplaced(&format!("segment {seq}"), is_there, "seg-*.log"));
+        return Err(misplaced.file.misplaced(&format!("segment {seq}"), is_there, "seg-*.log"));
     }
+
     segments.sort_by_key(|segment| segment.header.seq);
-    let (mut live, mut void_from) = (Vec::new(), Index(u64::MAX));
+    let mut live = Vec::new();
+    let mut void_from = Index(u64::MAX);
     for segment in segments.into_iter().rev() {
         if segment.header.base_index >= void_from {
             report.removed.push(segment.file.name);
@@ -140,13 +151,13 @@ pub(crate) fn read_headers<D: Directory>(
 
 /// Reads the records of all segments, cuts off a torn tail, and makes the rest durable.
 ///
-/// The log must begin no later than directly after the newest snapshot, and must reach the durable mark of the hard
-/// state. The mark applies only to the segment that it names. For an older segment the successor tells where it ends,
-/// and it may have been truncated on purpose.
+/// The log must begin no later than directly after the newest snapshot, and must reach the durable mark of
+/// the hard state. The mark applies only to the segment that it names. For an older segment the successor
+/// tells where it ends, and it may have been truncated on purpose.
 ///
 /// # Errors
-/// [`StorageError::Damaged`] when durable data is missing; nothing on disk is changed then. [`StorageError::Refused`]
-/// when a record is from a newer Keva.
+/// [`StorageError::Damaged`] when durable data is missing; nothing on disk is changed then.
+/// [`StorageError::Refused`] when a record is from a newer Keva.
 pub(crate) fn recover_log<D: Directory>(
     directory: &WriteBehind<D>,
     found: Vec<Segment<D>>,
@@ -158,30 +169,34 @@ pub(crate) fn recover_log<D: Directory>(
         let missing = directory.path(&segment_name(durable.segment_seq));
         return Err(damaged(&missing, 0, "the file is missing, and hard-state says that the log was in it"));
     }
+
     let bases: Vec<Index> = found.iter().map(|segment| segment.header.base_index).collect();
     let covered = report.snapshot.unwrap_or_default().index;
     let mut log = RecoveredLog { segments: Vec::new(), term_index: TermIndex::default() };
     for (position, mut segment) in found.into_iter().enumerate() {
-        match log.check_chain(&segment) {
+        if let Err(damage) = log.check_chain(&segment) {
+            if segment.header.base_index > covered.next() {
+                return Err(damage);
+            }
             // The earlier segments were about to be removed, or are damaged. The snapshot covers them.
-            Err(_) if segment.header.base_index <= covered.next() => log.forget(report),
-            result => result?,
+            log.forget(report);
         }
         if log.segments.is_empty() {
             check_beginning(&segment, report.snapshot)?;
         }
+
         let successor = bases.get(position + 1).copied();
+        let is_covered = successor.is_some_and(|next| next <= covered.next());
         match log.read_segment(&mut segment, successor, durable, report) {
-            Err(StorageError::Damaged { .. }) if successor.is_some_and(|next| next <= covered.next()) => {
+            Ok(()) => log.segments.push(segment),
+            Err(StorageError::Damaged { .. }) if is_covered => {
                 log.forget(report);
                 report.removed.push(segment.file.name);
             }
-            result => {
-                result?;
-                log.segments.push(segment);
-            }
+            Err(error) => return Err(error),
         }
     }
+
     report.started_over = log.must_start_over(report.snapshot);
     Ok(log)
 }
@@ -206,6 +221,7 @@ impl<D: Directory> RecoveredLog<D> {
         if header.chain_crc == before.last_crc && header.base_term == base_term {
             return Ok(());
         }
+
         let detail = format!("it does not continue {}", segment_name(before.header.seq));
         Err(segment.file.damaged(0, detail))
     }
@@ -222,6 +238,7 @@ impl<D: Directory> RecoveredLog<D> {
         if durable.segment_seq == segment.header.seq {
             synced_upto = synced_upto.max(durable.index);
         }
+
         settle_tail(segment, successor, synced_upto, report)?;
         if successor.is_some() {
             segment.seal();
@@ -229,8 +246,8 @@ impl<D: Directory> RecoveredLog<D> {
         Ok(())
     }
 
-    /// Reads records up to the successor's first index, or until the chain breaks. Returns the highest `synced upto`
-    /// among them.
+    /// Reads records up to the successor's first index, or until the chain breaks. Returns the highest
+    /// `synced upto` among them.
     fn read_records(
         &mut self,
         segment: &mut Segment<D>,
@@ -249,11 +266,12 @@ impl<D: Directory> RecoveredLog<D> {
                     )));
                 }
             };
+
             last_term = record.entry.term();
             self.term_index.push(record.entry.id(), record.entry.kind());
             synced_upto = synced_upto.max(record.synced_upto);
-            let (crc, entry_bytes) = (record.crc, record.entry.bytes().len());
-            segment.accept(crc, entry_bytes);
+            let entry_bytes = record.entry.bytes().len();
+            segment.accept(record.crc, entry_bytes);
         }
         Ok(synced_upto)
     }
@@ -264,7 +282,7 @@ impl<D: Directory> RecoveredLog<D> {
         let end = self.segments.last().map_or(last.index, |segment| segment.next_index().prev());
         let term = self.term_index.term(last.index).unwrap_or(self.segments[0].header.base_term);
         let case = find_case(&LOG_CASES, [snapshot.is_some(), true, end >= last.index, term == last.term]);
-        (case.decision == Decision::GiveUp).then_some(case.name)
+        if case.decision == Decision::GiveUp { Some(case.name) } else { None }
     }
 }
 
@@ -274,25 +292,29 @@ fn check_beginning<D: Directory>(first: &Segment<D>, snapshot: Option<EntryId>) 
     let start = EntryId::new(first.header.base_term, base.prev());
     let last = snapshot.unwrap_or_default();
     let reaches_back = start.index < last.index || start == last;
+
     // The last two facts do not affect whether the log is damaged.
     let case = find_case(&LOG_CASES, [snapshot.is_some(), reaches_back, true, true]);
     if case.decision != Decision::Damaged {
         return Ok(());
     }
+
     let detail = match snapshot {
         Some(last) => format!(
-            "the log begins with entry {base} after {start}, but the newest snapshot, {}, ends with {last}: a newer \
-             snapshot or older segments are missing",
+            "the log begins with entry {base} after {start}, but the newest snapshot, {}, ends with {last}: \
+             a newer snapshot or older segments are missing",
             snapshot_name(last)
         ),
         None => format!(
-            "the log begins with entry {base}, but entry 1 is needed: older segments or a snapshot are missing"
+            "the log begins with entry {base}, but entry 1 is needed: older segments or a snapshot are \
+             missing"
         ),
     };
     Err(damaged(&first.file.path, 0, detail))
 }
 
-/// Classifies the end of the records, and repairs a torn tail. Entries up to `synced_upto` are known to have been durable.
+/// Classifies the end of the records, and repairs a torn tail. Entries up to `synced_upto` are known to have
+/// been durable.
 fn settle_tail<D: Directory>(
     segment: &mut Segment<D>,
     successor: Option<Index>,
@@ -302,6 +324,7 @@ fn settle_tail<D: Directory>(
     let next = segment.next_index();
     let leftover = if successor.is_none() { segment.leftover() } else { Leftover::default() };
     let durable = synced_upto.max(leftover.synced_upto);
+
     let facts = [successor.is_some(), successor == Some(next), durable >= next, leftover.bytes == 0];
     match find_case(&TAIL_CASES, facts).decision {
         Decision::Keep => {}
@@ -316,6 +339,7 @@ fn settle_tail<D: Directory>(
             return Err(segment.file.damaged(segment.end, detail));
         }
     }
+
     if successor.is_none() {
         report.rewritten_bytes = segment.rewrite_from(durable.next())?;
         if leftover.bytes > 0 || report.rewritten_bytes > 0 {
@@ -325,8 +349,8 @@ fn settle_tail<D: Directory>(
     Ok(())
 }
 
-/// Chooses among the snapshots with these last entries. The others are marked for removal: older ones, and a damaged
-/// newest one that the log can replace. `log_begins` is the index of the log's first entry.
+/// Chooses among the snapshots with these last entries. The others are marked for removal: older ones, and a
+/// damaged newest one that the log can replace. `log_begins` is the index of the log's first entry.
 ///
 /// # Errors
 /// [`StorageError::Damaged`] when the newest snapshot is damaged and the log cannot replace it.
@@ -339,7 +363,8 @@ pub(crate) fn find_snapshot<D: Directory>(
     report: &mut RecoveryReport,
 ) -> Result<Option<SnapshotFile<D>>, StorageError> {
     lasts.sort_by_key(|last| Reverse((last.index, last.term)));
-    let (mut newest, mut damage) = (None, None);
+    let mut newest = None;
+    let mut damage = None;
     for last in &lasts {
         let file = directory.open(&snapshot_name(*last));
         match file.and_then(|file| SnapshotFile::open(file, *last, owner, &lasts)) {
@@ -347,18 +372,26 @@ pub(crate) fn find_snapshot<D: Directory>(
                 newest = Some(file);
                 break;
             }
-            Err(error @ StorageError::Damaged { .. }) => drop(damage.get_or_insert(error)),
+            Err(error @ StorageError::Damaged { .. }) => {
+                damage.get_or_insert(error);
+            }
             Err(error) => return Err(error),
         }
     }
+
     let snapshot = newest.as_ref().map(|file| file.meta.last);
     let last = snapshot.unwrap_or_default();
     let case = find_case(&SNAPSHOT_CASES, [damage.is_none(), log_begins <= last.index.next()]);
-    if let (Decision::Damaged, Some(error)) = (case.decision, damage) {
+    if case.decision == Decision::Damaged
+        && let Some(error) = damage
+    {
         return Err(error);
     }
+
     report.snapshot = snapshot;
-    report.snapshot_case = Some(case.name).filter(|case| *case != "sound");
+    if case.name != "sound" {
+        report.snapshot_case = Some(case.name);
+    }
     report.removed.extend(lasts.into_iter().filter(|other| *other != last).map(snapshot_name));
     Ok(newest)
 }

@@ -1,12 +1,12 @@
 //! Verifies all files periodically, to find damage while the other nodes can still repair it.
 //!
-//! One pass reads the segments, oldest first, up to the last durable record, and checks each header and each record.
-//! Then it checks the chunks of the newest snapshot and both copies of the hard state. Then it pauses. Nothing is
-//! written.
+//! One pass reads the segments, oldest first, up to the last durable record, and checks each header and each
+//! record. Then it checks the chunks of the newest snapshot and both copies of the hard state. Then it
+//! pauses. Nothing is written.
 //!
-//! Cached pages are read from the cache. So a pass finds corruption in memory, and corruption on the disk once the page
-//! has left the cache. Until then every reader sees the intact cached data. The next start reads all files again before
-//! the node sends anything.
+//! Cached pages are read from the cache. So a pass finds corruption in memory, and corruption on the disk
+//! once the page has left the cache. Until then every reader sees the intact cached data. The next start
+//! reads all files again before the node sends anything.
 
 use crate::raft::storage::StorageError;
 use crate::raft::types::{EntryId, Index};
@@ -18,8 +18,8 @@ use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader}
 use crate::storage::snapshot::format::chunk_bytes;
 use crate::storage::snapshot::snapshots::Snapshots;
 
-/// Rounds of maintenance between two scrubs of all files. The rounds are [`MAINTENANCE_PAUSE_MS`](crate::limits::MAINTENANCE_PAUSE_MS) apart, so this is ten
-/// minutes.
+/// Rounds of maintenance between two scrubs of all files. The rounds are
+/// [`MAINTENANCE_PAUSE_MS`](crate::limits::MAINTENANCE_PAUSE_MS) apart, so this is ten minutes.
 pub const SCRUB_PAUSE_CALLS: u32 = 600;
 
 /// The position of the pass.
@@ -54,15 +54,16 @@ impl Scrub {
         while left > 0 {
             let used = match *self {
                 Scrub::Log { next } => self.read_record(log, next)?,
-                Scrub::Snapshot { last, offset } => match self.read_chunk(snapshots, last, offset)? {
-                    0 => {
+                Scrub::Snapshot { last, offset } => {
+                    let used = self.read_chunk(snapshots, last, offset)?;
+                    if used == 0 {
                         *self = Scrub::Rest { calls: SCRUB_PAUSE_CALLS };
                         return hard_state.check_copies();
                     }
-                    used => used,
-                },
+                    used
+                }
                 Scrub::Rest { calls } => {
-                    *self = calls.checked_sub(1).map_or(Scrub::start(), |calls| Scrub::Rest { calls });
+                    *self = if calls == 0 { Scrub::start() } else { Scrub::Rest { calls: calls - 1 } };
                     return Ok(());
                 }
             };
@@ -76,21 +77,26 @@ impl Scrub {
         let next = next.max(log.start().index.next());
         let after = log.segments.partition_point(|segment| segment.header.base_index <= next);
         let segment = &log.segments[after - 1];
-        let (header, mut used) = (segment.header, 0);
-        if header.base_index == next {
-            if !SegmentHeader::read(&segment.file, log.maker.owner).is_ok_and(|found| found == header) {
+
+        let mut used = 0;
+        if segment.header.base_index == next {
+            let found = SegmentHeader::read(&segment.file, log.maker.owner);
+            if !found.is_ok_and(|header| header == segment.header) {
                 return Err(segment.file.damaged(0, "its header differs from what was written"));
             }
             used = SEGMENT_HEADER_BYTES;
         }
+
         // What is not synced yet may not even be written.
         let end = segment.next_index().min(log.durable_mark().index.next());
         if next >= end {
             *self = Scrub::Snapshot { last: EntryId::default(), offset: 0 };
             return Ok(used);
         }
+
         match segment.record(next) {
-            // The checksum covers the offset, and nothing else was written there in the current use of the file.
+            // The checksum covers the offset, and nothing else was written there in the current use of the
+            // file.
             Probe::Valid(record) if record.entry.index() == next => {
                 *self = Scrub::Log { next: next.next() };
                 Ok(used + record_bytes(record.entry.bytes().len()))
@@ -103,8 +109,8 @@ impl Scrub {
         }
     }
 
-    /// Checks one chunk of the newest snapshot, restarting if the snapshot was replaced. Returns the bytes read, 0 at
-    /// the end.
+    /// Checks one chunk of the newest snapshot, restarting if the snapshot was replaced. Returns the bytes
+    /// read, 0 at the end.
     fn read_chunk<D: Directory>(
         &mut self,
         snapshots: &Snapshots<D>,
@@ -116,6 +122,7 @@ impl Scrub {
         if offset >= meta.bytes {
             return Ok(0);
         }
+
         let len = chunk_bytes(offset, meta.bytes);
         snapshots.read(offset, len)?;
         *self = Scrub::Snapshot { last: meta.last, offset: offset + len as u64 };
@@ -125,6 +132,9 @@ impl Scrub {
 
 /// The last record of the damaged run that starts at `first`. `end` is the index after the last record.
 fn last_damaged<D: Directory>(segment: &Segment<D>, first: Index, end: Index) -> Index {
-    let rest = (first.0 + 1..end.0).map(Index);
-    rest.take_while(|index| !matches!(segment.record(*index), Probe::Valid(_))).last().unwrap_or(first)
+    let mut last = first;
+    while last.next() < end && !matches!(segment.record(last.next()), Probe::Valid(_)) {
+        last = last.next();
+    }
+    last
 }

@@ -1,12 +1,14 @@
-//! Sets unusable files aside: a damaged log or snapshot, or all data of a working directory that is an outdated copy.
-//! The node restarts as a new node that has promised nothing, and gets all data from the others.
+//! Sets unusable files aside: a damaged log or snapshot, or all data of a working directory that is an
+//! outdated copy. The node restarts as a new node that has promised nothing, and gets all data from the
+//! others.
 //!
-//! All segments and snapshots are renamed to `damaged-<number>-<old name>`. So nothing that the disk still holds is
-//! deleted before the cluster has replaced it.
+//! All segments and snapshots are renamed to `damaged-<number>-<old name>`. So nothing that the disk still
+//! holds is deleted before the cluster has replaced it.
 //!
 //! The steps are ordered so that a crash at any point leaves a node that knows its state:
 //!
-//! 1. The hard state records durably that the move has begun, and its number. The old node ID is never used again.
+//! 1. The hard state records durably that the move has begun, and its number. The old node ID is never used
+//!    again.
 //! 2. Files from an earlier move are removed.
 //! 3. The files are renamed, and the names are synced.
 //! 4. The first segment of an empty log is created, with a number that no segment had before.
@@ -38,7 +40,10 @@ pub struct SetAside {
 /// The number and the original name of a file that was set aside. `None` for other files.
 pub(crate) fn parse_set_aside_name(name: &str) -> Option<(u64, &str)> {
     let (number, old) = name.strip_prefix(PREFIX)?.split_once('-')?;
-    Some((number.parse().ok()?, old)).filter(|(_, old)| belongs_to_the_log(old))
+    if !belongs_to_the_log(old) {
+        return None;
+    }
+    Some((number.parse().ok()?, old))
 }
 
 /// Whether a file is a segment or a snapshot. Files whose names only resemble those are left alone.
@@ -51,7 +56,8 @@ pub(crate) fn set_aside_names(names: &[String]) -> Vec<String> {
     names.iter().filter(|name| parse_set_aside_name(name).is_some()).cloned().collect()
 }
 
-/// Sets all segments and snapshots aside, or resumes doing so. Returns a report, and the highest segment number ever used.
+/// Sets all segments and snapshots aside, or resumes doing so. Returns a report, and the highest segment
+/// number ever used.
 ///
 /// # Errors
 /// When the disk fails. The next start resumes the move.
@@ -63,6 +69,7 @@ pub(crate) fn set_aside<D: Directory>(
 ) -> Result<(SetAside, u64), StorageError> {
     let names = directory.list()?;
     announce(hard_state, &names, incarnation)?;
+
     let number = hard_state.slot.setting_aside;
     for name in &names {
         match parse_set_aside_name(name) {
@@ -74,10 +81,10 @@ pub(crate) fn set_aside<D: Directory>(
         }
     }
     directory.sync_names()?;
-    let names = directory.list()?;
-    let done =
-        SetAside { damage, prefix: format!("{PREFIX}{number}-"), files: set_aside_names(&names).len() };
-    Ok((done, hard_state.slot.durable.segment_seq))
+
+    let files = set_aside_names(&directory.list()?).len();
+    let report = SetAside { damage, prefix: format!("{PREFIX}{number}-"), files };
+    Ok((report, hard_state.slot.durable.segment_seq))
 }
 
 /// Records durably that the files are being moved.
@@ -87,12 +94,11 @@ fn announce<D: Directory>(
     incarnation: Incarnation,
 ) -> Result<(), StorageError> {
     let slot = hard_state.slot;
-    let old_names = names.iter().map(|name| parse_set_aside_name(name).map_or(name.as_str(), |(_, old)| old));
-    let newest = old_names.filter_map(|name| parse_segment_name(name)?.ok()).max().unwrap_or_default();
-    let segment_seq = newest.max(slot.durable.segment_seq);
+    let segment_seq = newest_segment(names).max(slot.durable.segment_seq);
     if slot.setting_aside != 0 && slot.durable.segment_seq == segment_seq {
         return Ok(());
     }
+
     hard_state.replace(Slot {
         durable: DurableMark { segment_seq, index: Index(0) },
         clean: false,
@@ -100,6 +106,21 @@ fn announce<D: Directory>(
         ..slot
     })?;
     hard_state.sync_copy()
+}
+
+/// The highest number of a segment, even of one that was set aside. 0 if there is none.
+fn newest_segment(names: &[String]) -> u64 {
+    let mut newest: u64 = 0;
+    for name in names {
+        let original = match parse_set_aside_name(name) {
+            Some((_, original)) => original,
+            None => name.as_str(),
+        };
+        if let Some(Ok(seq)) = parse_segment_name(original) {
+            newest = newest.max(seq);
+        }
+    }
+    newest
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What the storage needs from the operating system: a directory, a helper that changes it, and errors that name the file.
+//! What the storage needs from the operating system: a directory, a helper that changes it, and errors that
+//! name the file.
 
 use std::fmt::Display;
 use std::io;
@@ -8,8 +9,8 @@ use std::time::Duration;
 use crate::raft::storage::{DiskSpace, StorageError, Wake, is_full};
 use crate::storage::disk::region::{Region, Writer};
 
-/// A flat directory. Creating, renaming and removing are durable only after [`Directory::sync`]; before it, a crash
-/// may keep any of them and lose any other.
+/// A flat directory. Creating, renaming and removing are durable only after [`Directory::sync`]; before it, a
+/// crash may keep any of them and lose any other.
 pub trait Directory: Clone + 'static {
     /// The reading side of a file.
     type Region: Region;
@@ -26,10 +27,12 @@ pub trait Directory: Clone + 'static {
     /// When a system call fails.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Creates a file of `size` bytes that reads as zeros, with all its space allocated. An existing file is emptied first.
+    /// Creates a file of `size` bytes that reads as zeros, with all its space allocated. An existing file is
+    /// emptied first.
     ///
     /// # Errors
-    /// When a system call fails; [`io::ErrorKind::StorageFull`] when there is no space. No file has the name then.
+    /// When a system call fails; [`io::ErrorKind::StorageFull`] when there is no space. No file has the name
+    /// then.
     fn create(&mut self, name: &str, size: usize) -> io::Result<Self::Region>;
 
     /// Opens an existing file for reading and writing. A file is open at most once.
@@ -39,7 +42,8 @@ pub trait Directory: Clone + 'static {
     /// [`Unreadable`](crate::storage::disk::region).
     fn open(&mut self, name: &str) -> io::Result<Self::Region>;
 
-    /// Like [`Directory::open`], for a file that will be overwritten: its content is not read and need not be readable.
+    /// Like [`Directory::open`], for a file that will be overwritten: its content is not read and need not be
+    /// readable.
     ///
     /// # Errors
     /// When the file is missing.
@@ -47,7 +51,8 @@ pub trait Directory: Clone + 'static {
         self.open(name)
     }
 
-    /// Whether the files are only read to salvage their data. Then the previous format version is accepted too.
+    /// Whether the files are only read to salvage their data. Then the previous format version is accepted
+    /// too.
     fn is_salvage(&self) -> bool {
         false
     }
@@ -64,11 +69,12 @@ pub trait Directory: Clone + 'static {
     /// When a system call fails.
     fn remove(&mut self, name: &str) -> io::Result<()>;
 
-    /// Grows or shrinks a file that is not open. New bytes read as zeros and are allocated; removed bytes are freed.
-    /// The change is not durable until the file is synced.
+    /// Grows or shrinks a file that is not open. New bytes read as zeros and are allocated; removed bytes are
+    /// freed. The change is not durable until the file is synced.
     ///
     /// # Errors
-    /// When a system call fails; [`io::ErrorKind::StorageFull`] when there is no space. The file is unchanged then.
+    /// When a system call fails; [`io::ErrorKind::StorageFull`] when there is no space. The file is unchanged
+    /// then.
     fn resize(&mut self, name: &str, size: usize) -> io::Result<()>;
 
     /// Makes all names durable.
@@ -93,7 +99,8 @@ pub trait Directory: Clone + 'static {
     /// After [`Region::seal`].
     fn writer(region: &Self::Region) -> Self::Writer;
 
-    /// Makes bytes that were written through [`Directory::writer`] visible to reads. A real file does that by itself.
+    /// Makes bytes that were written through [`Directory::writer`] visible to reads. A real file does that by
+    /// itself.
     fn show(_region: &mut Self::Region, _offset: usize, _bytes: &[u8]) {}
 
     /// Starts a helper that executes changes to this directory.
@@ -108,8 +115,8 @@ pub trait Helper<D: Directory> {
     /// Starts a batch. The previous one must have finished.
     fn begin(&mut self, batch: Vec<DiskChange<D>>);
 
-    /// The result of the batch, or `None` while it runs: whether all checks passed, or the error of the change that
-    /// failed. No change after a failed one is executed.
+    /// The result of the batch, or `None` while it runs: whether all checks passed, or the error of the
+    /// change that failed. No change after a failed one is executed.
     fn poll(&mut self) -> Option<io::Result<bool>>;
 
     /// Waits for the result of the batch.
@@ -149,12 +156,16 @@ impl<D: Directory> DiskChange<D> {
                 DiskChange::Write(file, offset, bytes) => file.write_at(*offset, bytes)?,
                 DiskChange::Sync(file) => file.sync()?,
                 DiskChange::Fill(file, size) => match file.fill(*size) {
+                    Ok(()) => {}
                     // Not fatal: the file is only a spare.
                     Err(error) if is_full(&error) => checks_passed = false,
-                    result => result?,
+                    Err(error) => return Err(error),
                 },
                 DiskChange::Check(file, offset, len, crc) => {
-                    checks_passed &= file.check(*offset, *len, *crc)?;
+                    let is_intact = file.check(*offset, *len, *crc)?;
+                    if !is_intact {
+                        checks_passed = false;
+                    }
                 }
                 DiskChange::Rename(from, to) => directory.rename(from, to)?,
                 DiskChange::Remove(name) => directory.remove(name)?,

@@ -1,4 +1,5 @@
-//! A helper: a thread that writes and syncs files. It has no state, and executes one batch of changes at a time.
+//! A helper: a thread that writes and syncs files. It has no state, and executes one batch of changes at a
+//! time.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
@@ -11,8 +12,8 @@ use crate::storage::disk::directory::{Directory, DiskChange, Helper};
 pub(crate) struct DiskThread<D: Directory> {
     /// `None` only during `drop`.
     batches: Option<Sender<Vec<DiskChange<D>>>>,
-    /// For each batch: `false` if bytes that were read back had a wrong checksum, or if there was no space to fill a
-    /// file.
+    /// For each batch: `false` if bytes that were read back had a wrong checksum, or if there was no space to
+    /// fill a file.
     results: Receiver<io::Result<bool>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -25,22 +26,30 @@ where
     ///
     /// # Errors
     /// When a system call fails.
-    pub(crate) fn start(mut directory: D, wake: Wake) -> io::Result<DiskThread<D>> {
-        let (batches, inbox) = channel::<Vec<DiskChange<D>>>();
+    pub(crate) fn start(directory: D, wake: Wake) -> io::Result<DiskThread<D>> {
+        let (batches, inbox) = channel();
         let (outbox, results) = channel();
-        let work = move || {
-            for batch in inbox {
-                let result = DiskChange::execute(&batch, &mut directory);
-                // Close the files before the result is reported.
-                drop(batch);
-                if outbox.send(result).is_err() {
-                    return;
-                }
-                wake();
-            }
-        };
+        let work = move || execute_batches(directory, inbox, outbox, wake);
         let thread = std::thread::Builder::new().name("disk".into()).spawn(work)?;
         Ok(DiskThread { batches: Some(batches), results, thread: Some(thread) })
+    }
+}
+
+/// The thread's work. It ends when the handle is dropped.
+fn execute_batches<D: Directory>(
+    mut directory: D,
+    inbox: Receiver<Vec<DiskChange<D>>>,
+    outbox: Sender<io::Result<bool>>,
+    wake: Wake,
+) {
+    for batch in inbox {
+        let result = DiskChange::execute(&batch, &mut directory);
+        // Close the files before the result is reported.
+        drop(batch);
+        if outbox.send(result).is_err() {
+            return;
+        }
+        wake();
     }
 }
 
@@ -86,15 +95,18 @@ mod tests {
     fn the_result_is_there_when_the_event_loop_is_woken() {
         let scratch = tempfile::tempdir().expect("there is space");
         let directory = DataDir::open(scratch.path()).expect("it is new");
-        let [woken, looked] = [(); 2].map(|()| Arc::new(Barrier::new(2)));
+        let woken = Arc::new(Barrier::new(2));
+        let looked = Arc::new(Barrier::new(2));
         let wake = {
-            let (woken, looked) = (Arc::clone(&woken), Arc::clone(&looked));
+            let woken = Arc::clone(&woken);
+            let looked = Arc::clone(&looked);
             move || {
                 woken.wait();
                 looked.wait();
             }
         };
         let mut thread = DiskThread::start(directory, Arc::new(wake)).expect("a thread");
+
         thread.begin(Vec::new());
         woken.wait();
         let result = thread.poll();

@@ -132,7 +132,10 @@ impl<D: Directory> Directory for DryRun<D> {
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
-        self.0.borrow_mut().files.remove(name).map(drop).ok_or_else(|| not_found(name))
+        match self.0.borrow_mut().files.remove(name) {
+            Some(_) => Ok(()),
+            None => Err(not_found(name)),
+        }
     }
 
     /// A start never resizes a file.

@@ -1,15 +1,17 @@
 //! A file of fixed size as the log sees it: read in place, written by offset, and synced.
 //!
-//! [`Region`] is the boundary to the operating system. Everything above it (records, segments, recovery) runs unchanged
-//! on a simulated disk. [`MappedFile`] is the real implementation. It writes with `pwrite`, syncs with `fdatasync`, and
-//! reads through a read-only memory map. Writing through the map would turn a full or failing disk into a signal. On
-//! file systems that cache large pages, it would also write a mebibyte for every small record.
+//! [`Region`] is the boundary to the operating system. Everything above it (records, segments, recovery) runs
+//! unchanged on a simulated disk. [`MappedFile`] is the real implementation. It writes with `pwrite`, syncs
+//! with `fdatasync`, and reads through a read-only memory map. Writing through the map would turn a full or
+//! failing disk into a signal. On file systems that cache large pages, it would also write a mebibyte for
+//! every small record.
 //!
 //! A read-only map still raises SIGBUS in two cases:
 //! - Another process shortens the file. The lock on the working directory prevents that.
-//! - A sector cannot be read. So [`MappedFile::open`] reads the whole file once with `pread`, and [`Writer::check`]
-//!   reads what was just written: a bad sector is then an error that names the file. If a sector fails later, the
-//!   process ends with a message ([`watch_for_bus_errors`]), and the next start names the file.
+//! - A sector cannot be read. So [`MappedFile::open`] reads the whole file once with `pread`, and
+//!   [`Writer::check`] reads what was just written: a bad sector is then an error that names the file. If a
+//!   sector fails later, the process ends with a message ([`watch_for_bus_errors`]), and the next start names
+//!   the file.
 
 use std::fs::File;
 use std::io;
@@ -52,14 +54,15 @@ pub trait Region {
     /// Hints that the bytes read so far are not needed soon. They stay readable.
     fn release(&self) {}
 
-    /// Declares that no write follows, so the resources for writing can be released. Everything must be synced.
+    /// Declares that no write follows, so the resources for writing can be released. Everything must be
+    /// synced.
     fn seal(&mut self);
 }
 
 /// The writing side of a file. Another thread may use it while the [`Region`] is read.
 ///
-/// Writes are durable after [`Writer::sync`]. Nothing is guaranteed between two syncs: after a crash each block may
-/// hold its old or its new bytes, in any combination.
+/// Writes are durable after [`Writer::sync`]. Nothing is guaranteed between two syncs: after a crash each
+/// block may hold its old or its new bytes, in any combination.
 pub trait Writer {
     /// Writes at `offset`, inside the file.
     ///
@@ -79,25 +82,26 @@ pub trait Writer {
     /// When a system call fails.
     fn check(&self, offset: usize, len: usize, crc: u32) -> io::Result<bool>;
 
-    /// Writes `size` zeros, page by page. After a large write Linux caches the file in large folios. Every small append
-    /// would then be accounted, and on some paths written, as a whole folio.
+    /// Writes `size` zeros, page by page. After a large write Linux caches the file in large folios. Every
+    /// small append would then be accounted, and on some paths written, as a whole folio.
     ///
     /// # Errors
     /// When a system call fails.
     fn fill(&self, size: usize) -> io::Result<()> {
         let zeros = [0; PAGE_BYTES];
-        (0..size).step_by(PAGE_BYTES).try_for_each(|offset| {
+        for offset in (0..size).step_by(PAGE_BYTES) {
             let len = PAGE_BYTES.min(size - offset);
-            self.write_at(offset, &zeros[..len])
-        })
+            self.write_at(offset, &zeros[..len])?;
+        }
+        Ok(())
     }
 }
 
 /// A real file: positioned writes, reads through a read-only map.
 #[derive(Debug)]
 pub struct MappedFile {
-    /// Open from before the first write until the last sync, because the kernel reports a failed write-back once per
-    /// open file. `None` once sealed: a long log must not hold a descriptor per segment.
+    /// Open from before the first write until the last sync, because the kernel reports a failed write-back
+    /// once per open file. `None` once sealed: a long log must not hold a descriptor per segment.
     file: Option<Arc<File>>,
     /// `None` for an empty file, which cannot be mapped.
     map: Option<MmapRaw>,
@@ -125,16 +129,18 @@ impl Unreadable {
     pub(crate) fn damage(error: &io::Error) -> Option<&Unreadable> {
         let unreadable: &Unreadable = error.get_ref()?.downcast_ref()?;
         let errno = Errno::from_raw_os_error(unreadable.source.raw_os_error()?);
-        matches!(errno, Errno::IO | Errno::NODATA | Errno::BADMSG | Errno::UCLEAN).then_some(unreadable)
+        let is_lost = matches!(errno, Errno::IO | Errno::NODATA | Errno::BADMSG | Errno::UCLEAN);
+        if is_lost { Some(unreadable) } else { None }
     }
 }
 
 /// The message of the signal handler: one write, no allocation.
 const BUS_ERROR: &[u8] =
-    b"keva: a file in the working directory could not be read (SIGBUS): the disk has failed, or another program has \
-     shortened the file. The node stops. Start it again to see which file it is\n";
+    b"keva: a file in the working directory could not be read (SIGBUS): the disk has failed, or another \
+      program has shortened the file. The node stops. Start it again to see which file it is\n";
 
-/// Makes the process print a message and abort when a mapped file cannot be read (SIGBUS). Call it once, at startup.
+/// Makes the process print a message and abort when a mapped file cannot be read (SIGBUS). Call it once, at
+/// startup.
 ///
 /// # Errors
 /// When the handler cannot be installed.
@@ -144,8 +150,8 @@ const BUS_ERROR: &[u8] =
 )]
 pub fn watch_for_bus_errors() -> io::Result<()> {
     let report = || {
-        // SAFETY: descriptor 2 is open as long as the process lives, because Keva never closes it. If something else
-        // has closed it, poll and write fail, which is harmless.
+        // SAFETY: descriptor 2 is open as long as the process lives, because Keva never closes it. If
+        // something else has closed it, poll and write fail, which is harmless.
         let stderr = unsafe { BorrowedFd::borrow_raw(2) };
         // A blocked stderr must not keep alive a process that holds the directory's lock.
         let mut waiting = [PollFd::from_borrowed_fd(stderr, PollFlags::OUT)];
@@ -155,9 +161,10 @@ pub fn watch_for_bus_errors() -> io::Result<()> {
         }
         low_level::abort();
     };
-    // SAFETY: a handler may call only async-signal-safe functions. This one calls poll and write directly, without
-    // locks or heap memory, and then abort, which POSIX lists as async-signal-safe. It never returns to the interrupted
-    // code.
+
+    // SAFETY: a handler may call only async-signal-safe functions. This one calls poll and write directly,
+    // without locks or heap memory, and then abort, which POSIX lists as async-signal-safe. It never returns
+    // to the interrupted code.
     unsafe { low_level::register(SIGBUS, report) }.map(drop)
 }
 
@@ -178,11 +185,7 @@ impl MappedFile {
     /// When it cannot be mapped.
     pub fn map(file: File) -> io::Result<MappedFile> {
         let size = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
-        let map = || MmapOptions::new().len(size).map_raw_read_only(&file);
-        // Map twice, to check that as much address space again is free: memory and log grow until the next snapshot.
-        // Where address space is scarce, a new file should fail, which can wait, and not an allocation, which ends the
-        // process.
-        let map = if size == 0 { None } else { Some((map()?, map()?).0) };
+        let map = if size == 0 { None } else { Some(map_with_headroom(&file, size)?) };
         Ok(MappedFile { file: Some(Arc::new(file)), map, size })
     }
 
@@ -193,6 +196,16 @@ impl MappedFile {
     pub(crate) fn file(&self) -> &Arc<File> {
         self.file.as_ref().expect("a sealed file is neither written nor synced")
     }
+}
+
+/// Maps the file twice, to check that as much address space again is free: memory and log grow until the next
+/// snapshot. Where address space is scarce, a new file should fail, which can wait, and not an allocation,
+/// which ends the process.
+fn map_with_headroom(file: &File, size: usize) -> io::Result<MmapRaw> {
+    let map = MmapOptions::new().len(size).map_raw_read_only(file)?;
+    let headroom = MmapOptions::new().len(size).map_raw_read_only(file)?;
+    drop(headroom);
+    Ok(map)
 }
 
 /// Reads a range with `pread`, which reports a bad sector as an error and not as a signal.
@@ -216,14 +229,16 @@ impl Writer for Arc<File> {
     }
 
     fn check(&self, offset: usize, len: usize, crc: u32) -> io::Result<bool> {
-        // Drop the cached pages, so that the bytes come from the disk as far as the system allows. For `fadvise`, a
-        // length of 0 would mean the rest of the file.
+        // Drop the cached pages, so that the bytes come from the disk as far as the system allows. For
+        // `fadvise`, a length of 0 would mean the rest of the file.
         let Some(bytes) = NonZeroU64::new(len as u64) else { return Ok(true) };
         rustix::fs::fadvise(self, offset as u64, Some(bytes), Advice::DontNeed)?;
+
         let mut found = 0;
         match read_through(self, offset, len, |chunk| found = crc32c::crc32c_append(found, chunk)) {
+            Ok(()) => Ok(found == crc),
             Err(error) if Unreadable::damage(&error).is_some() => Ok(false),
-            result => result.map(|()| found == crc),
+            Err(error) => Err(error),
         }
     }
 }
@@ -240,19 +255,23 @@ impl Region for MappedFile {
     fn read(&self, offset: usize, len: usize) -> &[u8] {
         let is_inside = offset.checked_add(len).is_some_and(|end| end <= self.size);
         assert!(is_inside, "only what is in the file can be read");
+
         let Some(map) = &self.map else { return &[] };
-        // SAFETY: the range is inside the map, which is as long as the file. The slice is sound only while its bytes
-        // neither change nor vanish.
-        // - Change: this process writes through `OpenFile::write_at`, which borrows the file mutably, so no slice is
-        //   alive. While a helper executes that write, `OpenFile::read` serves its bytes from memory and only the rest
-        //   from here. The exclusive lock on the working directory keeps other processes out.
+        // SAFETY: the range is inside the map, which is as long as the file. The slice is sound only while
+        // its bytes neither change nor vanish.
+        // - Change: this process writes through `OpenFile::write_at`, which borrows the file mutably, so no
+        //   slice is alive. While a helper executes that write, `OpenFile::read` serves its bytes from memory
+        //   and only the rest from here. The exclusive lock on the working directory keeps other processes
+        //   out.
         // - Vanish: no file is shortened while it is open.
         unsafe { std::slice::from_raw_parts(map.as_ptr().add(offset), len) }
     }
 
     fn will_read(&self, offset: usize, len: usize) {
         let len = len.min(self.size.saturating_sub(offset));
-        if let Some(map) = self.map.as_ref().filter(|_| len > 0) {
+        if len > 0
+            && let Some(map) = &self.map
+        {
             // Only a hint, so errors are ignored.
             let _ = map.advise_range(memmap2::Advice::WillNeed, offset, len);
         }
@@ -262,7 +281,8 @@ impl Region for MappedFile {
     #[allow(unsafe_code, reason = "the same advice would change a private map; see the SAFETY comment")]
     fn release(&self) {
         if let Some(map) = &self.map {
-            // SAFETY: the map is shared and read-only, so the next read finds the same bytes of the file: see madvise(2).
+            // SAFETY: the map is shared and read-only, so the next read finds the same bytes of the file: see
+            // madvise(2).
             let _ = unsafe { map.unchecked_advise(memmap2::UncheckedAdvice::DontNeed) };
         }
     }

@@ -1,12 +1,13 @@
-//! The stamp: the first bytes of every binary block on disk. It gives the block's type, format version and owner.
+//! The stamp: the first bytes of every binary block on disk. It gives the block's type, format version and
+//! owner.
 //!
 //! ```text
 //!  0       8     12        14           16     24      48
 //!  | magic | crc | version | reader min | node | zeros | what the block is about ...
 //! ```
 //!
-//! All numbers are little-endian. `crc` is CRC-32C over the rest of the block. The offsets of `magic`, `crc` and the
-//! versions never change, so that an old Keva can report that a file is too new for it.
+//! All numbers are little-endian. `crc` is CRC-32C over the rest of the block. The offsets of `magic`, `crc`
+//! and the versions never change, so that an old Keva can report that a file is too new for it.
 
 use crate::raft::storage::StorageError;
 use crate::raft::types::NodeId;
@@ -16,8 +17,9 @@ use crate::util::bytes::{u16_at, u32_at, u64_at};
 
 /// The version of the formats in this directory that this Keva writes, and the newest that it reads.
 pub(crate) const FORMAT_VERSION: u16 = 2;
-/// The previous version. No node starts on it, but its data can be saved: see [`salvage`](mod@crate::storage::offline::salvage).
-/// Its stamp has `cluster id | node | directory` after the versions, with 16, 8 and 8 bytes.
+/// The previous version. No node starts on it, but its data can be saved: see
+/// [`salvage`](mod@crate::storage::offline::salvage). Its stamp has `cluster id | node | directory` after the
+/// versions, with 16, 8 and 8 bytes.
 pub(crate) const OLD_FORMAT_VERSION: u16 = 1;
 
 pub(crate) fn put(block: &mut [u8], at: usize, bytes: &[u8]) {
@@ -51,6 +53,7 @@ pub(crate) fn read_stamp<D: Directory>(
     if block[..8] != magic || crc32c::crc32c(&block[12..]) != u32_at(block, 8) {
         return Ok(None);
     }
+
     let version = version_of(block);
     if version == OLD_FORMAT_VERSION && file.is_salvage() {
         return Ok(Some(NodeId(u64_at(block, 40))));
@@ -62,7 +65,10 @@ pub(crate) fn read_stamp<D: Directory>(
 /// The owner of a file of any type that begins with a stamped block of `bytes`.
 pub(crate) fn owner_of<D: Directory>(file: &OpenFile<D>, bytes: usize) -> Option<NodeId> {
     let block = file.read(0, bytes.min(file.size()));
-    let magic = block.first_chunk::<8>().filter(|_| block.len() == bytes)?;
+    if block.len() < bytes {
+        return None;
+    }
+    let magic = block.first_chunk::<8>()?;
     read_stamp(block, *magic, file).ok()?
 }
 
@@ -76,15 +82,20 @@ pub(crate) fn read_header<D: Directory>(
     magic: [u8; 8],
     owner: NodeId,
 ) -> Result<Option<&[u8]>, StorageError> {
-    let (path, block) = (&file.path, file.read(0, bytes.min(file.size())));
-    let found = if block.len() < bytes { None } else { read_stamp(block, magic, file)? };
-    match found {
-        Some(found) if found != owner => Err(StorageError::Refused(format!(
-            "{path} belongs to another working directory (node ID {found}; this one has {owner}): put the original file \
-             back. Never mix files of different working directories"
-        ))),
-        found => Ok(found.map(|_| block)),
+    let block = file.read(0, bytes.min(file.size()));
+    if block.len() < bytes {
+        return Ok(None);
     }
+
+    let Some(found) = read_stamp(block, magic, file)? else { return Ok(None) };
+    if found != owner {
+        let path = &file.path;
+        return Err(StorageError::Refused(format!(
+            "{path} belongs to another working directory (node ID {found}; this one has {owner}): put the \
+             original file back. Never mix files of different working directories"
+        )));
+    }
+    Ok(Some(block))
 }
 
 /// Refuses a file of another version of Keva.
@@ -92,13 +103,15 @@ pub(crate) fn check_version(version: u16, path: &str) -> Result<(), StorageError
     if version == FORMAT_VERSION {
         return Ok(());
     }
+
     let advice = if version > FORMAT_VERSION {
         String::from("start a newer Keva")
     } else {
         let directory = path.rsplit_once('/').map_or(".", |(directory, _)| directory);
         format!(
-            "save its keys with `keva backup --working-directory {directory} saved`, and create a new directory from them \
-             with `keva restore --working-directory NEW saved`; `keva help disks` has the steps for several hosts"
+            "save its keys with `keva backup --working-directory {directory} saved`, and create a new \
+             directory from them with `keva restore --working-directory NEW saved`; `keva help disks` has \
+             the steps for several hosts"
         )
     };
     Err(StorageError::Refused(format!(
@@ -125,6 +138,6 @@ pub(crate) fn with_advice(error: StorageError, advice: &str) -> StorageError {
 }
 
 /// The advice when a node has lost data that it promised to keep, and cannot repair that itself.
-pub(crate) const RESTORE_ADVICE: &str = "This node promised to keep the lost data and must not run without it: \
-    put the undamaged file back. Or, if the rest of the cluster works, empty the working directory: the node gets all \
-    data from the other nodes, and then votes again.";
+pub(crate) const RESTORE_ADVICE: &str = "This node promised to keep the lost data and must not run without \
+    it: put the undamaged file back. Or, if the rest of the cluster works, empty the working directory: the \
+    node gets all data from the other nodes, and then votes again.";

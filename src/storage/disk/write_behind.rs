@@ -1,12 +1,12 @@
 //! A directory whose changes a helper thread executes, so that the event loop does not wait for the disk.
 //!
-//! Changes to files and names are queued, and passed to the helper in batches (`WriteBehind::begin`). The helper
-//! executes them one by one, in exactly the order of the calls. So a crash leaves the disk as if there were no queue and
-//! the crash had happened a little earlier. Recovery therefore needs no extra cases for the queue. Anything that relies
-//! on durability waits for the end of its batch (`WriteBehind::is_busy`).
+//! Changes to files and names are queued, and passed to the helper in batches (`WriteBehind::begin`). The
+//! helper executes them one by one, in exactly the order of the calls. So a crash leaves the disk as if there
+//! were no queue and the crash had happened a little earlier. Recovery therefore needs no extra cases for the
+//! queue. Anything that relies on durability waits for the end of its batch (`WriteBehind::is_busy`).
 //!
-//! Reads do not wait: queued writes are read from memory. A file is created or opened immediately, unless a queued change
-//! affects the same name. Listing the files and resizing a file wait for all queued changes.
+//! Reads do not wait: queued writes are read from memory. A file is created or opened immediately, unless a
+//! queued change affects the same name. Listing the files and resizing a file wait for all queued changes.
 //!
 //! Until `WriteBehind::start_helper` is called, every change is executed immediately.
 
@@ -21,8 +21,8 @@ use crate::raft::storage::{DiskSpace, StorageError, Wake};
 use crate::storage::disk::directory::{Directory, DiskChange, Helper, damaged, io_error};
 use crate::storage::disk::region::{Region, Unreadable};
 
-/// Most bytes of writes that are queued while the disk is busy. Above this, the node blocks, so that a hanging disk cannot
-/// fill the memory.
+/// Most bytes of writes that are queued while the disk is busy. Above this, the node blocks, so that a
+/// hanging disk cannot fill the memory.
 pub const DISK_QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// The files of a working directory: see the module documentation. Errors name the action and the file.
@@ -34,10 +34,24 @@ pub(crate) struct OpenFile<D: Directory> {
     pub(crate) path: String,
     region: D::Region,
     queue: Rc<RefCell<Queue<D>>>,
-    /// Writes that may not be executed yet, oldest first: batch number, offset and bytes.
-    written: Vec<(u64, usize, Arc<Vec<u8>>)>,
+    /// Writes that may not be executed yet, oldest first.
+    written: Vec<QueuedWrite>,
     /// No write follows.
     is_sealed: bool,
+}
+
+/// A write whose bytes are read from memory until the helper has executed it.
+struct QueuedWrite {
+    /// The number of its batch.
+    batch: u64,
+    offset: usize,
+    bytes: Arc<Vec<u8>>,
+}
+
+impl QueuedWrite {
+    fn end(&self) -> usize {
+        self.offset + self.bytes.len()
+    }
 }
 
 struct Queue<D: Directory> {
@@ -49,7 +63,8 @@ struct Queue<D: Directory> {
     bytes: usize,
     /// The number of the next batch, starting at 1.
     next: u64,
-    /// The file names in the renames and removals of the batch that the helper is executing. `None`: no batch is running.
+    /// The file names in the renames and removals of the batch that the helper is executing. `None`: no batch
+    /// is running.
     in_flight: Option<Vec<String>>,
     /// The next result of [`WriteBehind::take_mismatch`].
     has_mismatch: bool,
@@ -59,20 +74,29 @@ impl<D: Directory> Queue<D> {
     fn change(&mut self, change: DiskChange<D>) -> io::Result<()> {
         if self.helper.is_none() {
             let checks_passed = DiskChange::execute(&[change], &mut self.directory)?;
-            self.has_mismatch |= !checks_passed;
+            self.note_checks(checks_passed);
             return Ok(());
         }
+
         if let DiskChange::Write(_, _, bytes) = &change {
             self.bytes += bytes.len();
         }
         self.changes.push(change);
+
         // A stalled disk must not fill the memory. The node blocks instead, and the other nodes take over.
-        if self.bytes > DISK_QUEUE_BYTES_MAX { self.settle() } else { Ok(()) }
+        if self.bytes > DISK_QUEUE_BYTES_MAX {
+            self.settle()?;
+        }
+        Ok(())
     }
 
     fn begin(&mut self) -> io::Result<()> {
         assert!(self.in_flight.is_none(), "one batch at a time");
-        let Some(helper) = self.helper.as_mut().filter(|_| !self.changes.is_empty()) else { return Ok(()) };
+        let Some(helper) = &mut self.helper else { return Ok(()) };
+        if self.changes.is_empty() {
+            return Ok(());
+        }
+
         let batch = std::mem::take(&mut self.changes);
         self.bytes = 0;
         self.in_flight = Some(batch.iter().flat_map(DiskChange::names).cloned().collect());
@@ -82,20 +106,27 @@ impl<D: Directory> Queue<D> {
     }
 
     fn is_busy(&mut self) -> io::Result<bool> {
-        let Some(helper) = self.helper.as_mut().filter(|_| self.in_flight.is_some()) else {
+        if self.in_flight.is_none() {
             return Ok(false);
-        };
+        }
+        let Some(helper) = &mut self.helper else { return Ok(false) };
         let Some(result) = helper.poll() else { return Ok(true) };
+
         self.in_flight = None;
-        self.has_mismatch |= !result?;
+        let checks_passed = result?;
+        self.note_checks(checks_passed);
         Ok(false)
     }
 
     /// Waits until all changes are executed.
     fn settle(&mut self) -> io::Result<()> {
         while self.in_flight.is_some() || !self.changes.is_empty() {
-            if let Some(helper) = self.helper.as_mut().filter(|_| self.in_flight.take().is_some()) {
-                self.has_mismatch |= !helper.wait()?;
+            if self.in_flight.is_some()
+                && let Some(helper) = &mut self.helper
+            {
+                self.in_flight = None;
+                let checks_passed = helper.wait()?;
+                self.note_checks(checks_passed);
             }
             self.begin()?;
         }
@@ -104,7 +135,22 @@ impl<D: Directory> Queue<D> {
 
     /// The number of the last finished batch.
     fn done(&self) -> u64 {
-        self.next - 1 - u64::from(self.in_flight.is_some())
+        let last_begun = self.next - 1;
+        if self.in_flight.is_some() { last_begun - 1 } else { last_begun }
+    }
+
+    /// Remembers a failed check for [`WriteBehind::take_mismatch`].
+    fn note_checks(&mut self, checks_passed: bool) {
+        if !checks_passed {
+            self.has_mismatch = true;
+        }
+    }
+
+    /// Whether a rename or a removal that affects this name is queued or running.
+    fn affects(&self, name: &str) -> bool {
+        let in_flight = self.in_flight.iter().flatten();
+        let queued = self.changes.iter().flat_map(DiskChange::names);
+        in_flight.chain(queued).any(|other| other == name)
     }
 }
 
@@ -122,8 +168,8 @@ impl<D: Directory> WriteBehind<D> {
         })))
     }
 
-    /// The same directory with a separate queue, so that neither queue waits for the other's work. The new queue has no
-    /// helper until `start_helper` is called on it.
+    /// The same directory with a separate queue, so that neither queue waits for the other's work. The new
+    /// queue has no helper until `start_helper` is called on it.
     pub(crate) fn with_own_helper(&self) -> WriteBehind<D> {
         WriteBehind::new(self.0.borrow().directory.clone())
     }
@@ -175,10 +221,10 @@ impl<D: Directory> WriteBehind<D> {
         action: impl FnOnce(&mut D) -> io::Result<D::Region>,
     ) -> io::Result<OpenFile<D>> {
         let mut queue = self.0.borrow_mut();
-        let in_flight = queue.in_flight.iter().flatten();
-        if in_flight.chain(queue.changes.iter().flat_map(DiskChange::names)).any(|other| other == name) {
+        if queue.affects(name) {
             queue.settle()?;
         }
+
         Ok(OpenFile {
             region: action(&mut queue.directory)?,
             name: name.to_owned(),
@@ -217,7 +263,8 @@ impl<D: Directory> WriteBehind<D> {
         resized.map_err(io_error("resize", queue.directory.path(name)))
     }
 
-    /// Syncs the file, gives it its final name, and syncs the name. So the final name never refers to a half-written file.
+    /// Syncs the file, gives it its final name, and syncs the name. So the final name never refers to a
+    /// half-written file.
     pub(crate) fn publish(&self, file: &mut OpenFile<D>, name: &str) -> Result<(), StorageError> {
         file.sync()?;
         self.commit_name(file, name)
@@ -260,7 +307,8 @@ impl<D: Directory> WriteBehind<D> {
         self.with_queue(Queue::begin)
     }
 
-    /// Whether the helper is still executing its batch. An error means that a change failed, and no later one was executed.
+    /// Whether the helper is still executing its batch. An error means that a change failed, and no later one
+    /// was executed.
     pub(crate) fn is_busy(&self) -> Result<bool, StorageError> {
         self.with_queue(Queue::is_busy)
     }
@@ -276,7 +324,8 @@ impl<D: Directory> WriteBehind<D> {
         result.map_err(|error| io_error("write to the files in", self.path(""))(error))
     }
 
-    /// Whether, since the last call, an [`OpenFile::check`] has failed or an [`OpenFile::fill`] has found the disk full.
+    /// Whether, since the last call, an [`OpenFile::check`] has failed or an [`OpenFile::fill`] has found the
+    /// disk full.
     pub(crate) fn take_mismatch(&self) -> bool {
         std::mem::take(&mut self.0.borrow_mut().has_mismatch)
     }
@@ -308,16 +357,12 @@ impl<D: Directory> OpenFile<D> {
     /// The bytes at `offset`, as they were written last.
     pub(crate) fn read(&self, offset: usize, len: usize) -> &[u8] {
         let end = offset + len;
-        let is_in =
-            |(_, start, bytes): &&(u64, usize, Arc<Vec<u8>>)| *start < end && offset < start + bytes.len();
-        match self.written.iter().rev().find(is_in) {
-            Some((_, start, bytes)) => {
-                let is_whole = *start <= offset && end <= start + bytes.len();
-                assert!(is_whole, "a read of queued bytes stays within one write");
-                &bytes[offset - start..end - start]
-            }
-            None => self.region.read(offset, len),
-        }
+        let overlapping = self.written.iter().rfind(|write| write.offset < end && offset < write.end());
+        let Some(write) = overlapping else { return self.region.read(offset, len) };
+
+        let is_whole = write.offset <= offset && end <= write.end();
+        assert!(is_whole, "a read of queued bytes stays within one write");
+        &write.bytes[offset - write.offset..end - write.offset]
     }
 
     /// See [`Directory::is_salvage`].
@@ -345,11 +390,13 @@ impl<D: Directory> OpenFile<D> {
     pub(crate) fn write_owned(&mut self, offset: usize, bytes: Vec<u8>) -> Result<(), StorageError> {
         assert!(!self.is_sealed && offset + bytes.len() <= self.size(), "a write stays in an open file");
         self.free_written_buffers();
+
         let bytes = Arc::new(bytes);
         self.change("write", |file| DiskChange::Write(file, offset, Arc::clone(&bytes)))?;
+
         let queue = self.queue.borrow();
         if queue.helper.is_some() {
-            self.written.push((queue.next, offset, bytes));
+            self.written.push(QueuedWrite { batch: queue.next, offset, bytes });
         } else {
             // `show` makes the written bytes visible to reads. For a real file it does nothing.
             D::show(&mut self.region, offset, &bytes);
@@ -382,8 +429,8 @@ impl<D: Directory> OpenFile<D> {
         changed.map_err(io_error(action, &self.path))
     }
 
-    /// Declares that no write follows. The resources that writing needs are released now if all writes have finished,
-    /// and otherwise by a later call of `free_written_buffers`.
+    /// Declares that no write follows. The resources that writing needs are released now if all writes have
+    /// finished, and otherwise by a later call of `free_written_buffers`.
     pub(crate) fn seal(&mut self) {
         self.is_sealed = true;
         self.free_written_buffers();
@@ -392,20 +439,21 @@ impl<D: Directory> OpenFile<D> {
     /// Frees the buffers of the writes that the helper has finished.
     pub(crate) fn free_written_buffers(&mut self) {
         let done = self.queue.borrow().done();
-        let finished = self.written.partition_point(|(batch, ..)| *batch <= done);
-        for (_, offset, bytes) in self.written.drain(..finished) {
-            D::show(&mut self.region, offset, &bytes);
+        let finished = self.written.partition_point(|write| write.batch <= done);
+        for write in self.written.drain(..finished) {
+            D::show(&mut self.region, write.offset, &write.bytes);
         }
+
         if self.is_sealed && self.written.is_empty() {
             self.region.seal();
         }
     }
 
-    /// The error for a file that has the header of another file. `what` describes that other file, and `names` is the
-    /// pattern of such file names, for example `seg-*.log`.
+    /// The error for a file that has the header of another file. `what` describes that other file, and
+    /// `names` is the pattern of such file names, for example `seg-*.log`.
     ///
-    /// `is_there`: the other file exists under its own name, so the disk has written a block to the wrong file.
-    /// Otherwise this file was renamed.
+    /// `is_there`: the other file exists under its own name, so the disk has written a block to the wrong
+    /// file. Otherwise this file was renamed.
     pub(crate) fn misplaced(&self, what: &str, is_there: bool, names: &str) -> StorageError {
         if is_there {
             let detail = format!("it has the header of {what}: the disk wrote that block to the wrong file");

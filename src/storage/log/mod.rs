@@ -1,7 +1,7 @@
 //! The log: its segments in order, and how a new segment is started.
 //!
-//! In memory there is one `u32` per entry and one pair per run of equal terms; the entries themselves are read from
-//! the segments' memory maps.
+//! In memory there is one `u32` per entry and one pair per run of equal terms; the entries themselves are
+//! read from the segments' memory maps.
 
 pub(crate) mod record;
 pub(crate) mod segment;
@@ -17,7 +17,6 @@ use crate::storage::log::record::{Probe, Salt, record_bytes};
 use crate::storage::log::segment::{Segment, SegmentHeader, segment_name};
 use crate::storage::log::spare::{NewFile, SpareFiles};
 use crate::storage::log::term_index::TermIndex;
-use crate::storage::recovery::RecoveredLog;
 use crate::util::rng::Rng;
 
 /// The settings for creating segments.
@@ -47,8 +46,8 @@ struct SegmentStart {
 
 /// The entries on disk.
 ///
-/// Invariants: `segments` is never empty, and the last one takes the appends. Only the last may be without records.
-/// Base indexes increase. Every segment but the last is durable to its last record.
+/// Invariants: `segments` is never empty, and the last one takes the appends. Only the last may be without
+/// records. Base indexes increase. Every segment but the last is durable to its last record.
 #[derive(Debug)]
 pub(crate) struct Log<D: Directory> {
     pub(crate) maker: SegmentMaker,
@@ -70,7 +69,6 @@ impl SegmentMaker {
         entry_bytes: usize,
     ) -> Result<Segment<D>, StorageError> {
         let NewFile { mut file, stale_end } = spare.take(entry_bytes)?;
-        let size = |bytes: usize| u32::try_from(bytes).expect("entries are far smaller than 4 GiB");
         let header = SegmentHeader {
             seq: start.seq,
             incarnation: self.incarnation,
@@ -79,9 +77,10 @@ impl SegmentMaker {
             valid_from: start.valid_from,
             salt: Salt::new(start.seq, self.rng.next_u64()),
             chain_crc: start.chain_crc,
-            size: size(file.size()),
-            stale_end: size(stale_end),
+            size: header_field(file.size()),
+            stale_end: header_field(stale_end),
         };
+
         file.write_at(0, &header.encode(self.owner))?;
         spare.directory.publish(&mut file, &segment_name(start.seq))?;
         Ok(Segment::new(header, file))
@@ -98,10 +97,19 @@ impl SegmentMaker {
     }
 }
 
+/// A size or an offset as a segment's header stores it.
+fn header_field(bytes: usize) -> u32 {
+    u32::try_from(bytes).expect("entries are far smaller than 4 GiB")
+}
+
 impl<D: Directory> Log<D> {
     /// Builds the log from the recovered segments, which are all durable, and the spare files.
-    pub(crate) fn new(maker: SegmentMaker, recovered: RecoveredLog<D>, spare: SpareFiles<D>) -> Log<D> {
-        let RecoveredLog { segments, term_index } = recovered;
+    pub(crate) fn new(
+        maker: SegmentMaker,
+        segments: Vec<Segment<D>>,
+        term_index: TermIndex,
+        spare: SpareFiles<D>,
+    ) -> Log<D> {
         let mut log = Log { maker, segments, term_index, durable_index: Index(0), spare };
         log.durable_index = log.last_index();
         log
@@ -119,10 +127,14 @@ impl<D: Directory> Log<D> {
 
     /// Disk space of the entries after `covered`, in bytes.
     pub(crate) fn bytes_after(&self, covered: Index) -> u64 {
-        let sealed = self.segments.iter().rev().skip(1);
-        let sealed = sealed.take_while(|segment| segment.next_index() > covered.next());
-        let sealed = sealed.map(|segment| segment.bytes_after(covered, true) as u64);
-        sealed.sum::<u64>() + self.active().bytes_after(covered, false) as u64
+        let mut bytes = self.active().bytes_after(covered, false) as u64;
+        for sealed in self.segments.iter().rev().skip(1) {
+            if sealed.next_index() <= covered.next() {
+                break;
+            }
+            bytes += sealed.bytes_after(covered, true) as u64;
+        }
+        bytes
     }
 
     /// Whether the log has this entry, or begins directly after it.
@@ -179,9 +191,8 @@ impl<D: Directory> Log<D> {
     /// The segment that holds `index`.
     fn segment_of(&self, index: Index) -> &Segment<D> {
         let after = self.segments.partition_point(|segment| segment.header.base_index <= index);
-        let segment = after.checked_sub(1).map(|position| &self.segments[position]);
-        let holds = index <= self.last_index();
-        segment.filter(|_| holds).unwrap_or_else(|| panic!("entry {index} is not in the log"))
+        assert!(after > 0 && index <= self.last_index(), "entry {index} is not in the log");
+        &self.segments[after - 1]
     }
 
     /// Adds an entry after the last one.
@@ -189,18 +200,24 @@ impl<D: Directory> Log<D> {
         assert_eq!(entry.index(), self.last_index().next(), "appends leave no gap");
         let last_term = self.term(self.last_index()).expect("the last term is known");
         assert!(entry.term() >= last_term, "terms never go back: {} after term {last_term}", entry.id());
+
         if record_bytes(entry.bytes().len()) > self.active().free_bytes() {
             let last = EntryId::new(last_term, self.last_index());
             self.begin_segment(last, self.active().last_crc, entry.bytes().len())?;
         }
+
         let synced_upto = self.durable_index;
         self.active_mut().push(entry, synced_upto);
         self.term_index.push(entry.id(), entry.kind());
-        if self.active().has_much_unwritten() { self.active_mut().write() } else { Ok(()) }
+
+        if self.active().has_much_unwritten() {
+            self.active_mut().write()?;
+        }
+        Ok(())
     }
 
-    /// Queues one write and one sync for everything appended. The entries are durable once the helper has executed
-    /// them.
+    /// Queues one write and one sync for everything appended. The entries are durable once the helper has
+    /// executed them.
     pub(crate) fn sync(&mut self) -> Result<(), StorageError> {
         if self.is_dirty() {
             let active = self.active_mut();
@@ -211,24 +228,29 @@ impl<D: Directory> Log<D> {
         Ok(())
     }
 
-    /// Frees the buffers of writes that the helper has finished. The newest segments may still have pending writes.
+    /// Frees the buffers of writes that the helper has finished. The newest segments may still have pending
+    /// writes.
     pub(crate) fn free_written_buffers(&mut self) {
-        self.segments.iter_mut().for_each(|segment| segment.file.free_written_buffers());
+        for segment in &mut self.segments {
+            segment.file.free_written_buffers();
+        }
     }
 
-    /// Removes every entry after `last_kept`, durably. Nothing is overwritten: a new segment invalidates them. So after
-    /// a crash either all of them exist or none, and no earlier entry is touched.
+    /// Removes every entry after `last_kept`, durably. Nothing is overwritten: a new segment invalidates
+    /// them. So after a crash either all of them exist or none, and no earlier entry is touched.
     pub(crate) fn truncate_suffix(&mut self, last_kept: Index) -> Result<(), StorageError> {
         assert!(last_kept >= self.start().index, "what is removed was in the log");
         if last_kept >= self.last_index() {
             return Ok(());
         }
-        // The new segment's header stores the checksum of the last kept record. That record must be intact, so it is
-        // written to the file first, then read and checked.
+
+        // The new segment's header stores the checksum of the last kept record. That record must be intact,
+        // so it is written to the file first, then read and checked.
         self.sync()?;
         let chain_crc = self.chain_crc(last_kept)?;
         let last_term = self.term(last_kept).expect("kept entries have a term");
         self.begin_segment(EntryId::new(last_term, last_kept), chain_crc, 0)?;
+
         self.term_index.truncate(last_kept);
         self.durable_index = last_kept;
         Ok(())
@@ -239,6 +261,7 @@ impl<D: Directory> Log<D> {
         if last_kept == self.start().index {
             return Ok(self.segments[0].header.chain_crc);
         }
+
         let segment = self.segment_of(last_kept);
         match segment.record(last_kept) {
             Probe::Valid(record) if record.entry.index() == last_kept => Ok(record.crc),
@@ -249,8 +272,8 @@ impl<D: Directory> Log<D> {
         }
     }
 
-    /// Starts a segment after `last`, large enough for an entry of `entry_bytes`. All older entries are made durable
-    /// first; those after `last` are then forgotten.
+    /// Starts a segment after `last`, large enough for an entry of `entry_bytes`. All older entries are made
+    /// durable first; those after `last` are then forgotten.
     fn begin_segment(
         &mut self,
         last: EntryId,
@@ -261,13 +284,18 @@ impl<D: Directory> Log<D> {
         let seq = self.active().header.seq + 1;
         let start = SegmentStart { seq, last, chain_crc, valid_from: last.index.next() };
         let segment = self.maker.make(&mut self.spare, start, entry_bytes)?;
+
         for older in &mut self.segments {
             older.forget_after(last.index);
         }
         self.active_mut().seal();
-        // Release the mapped pages of the sealed segment. Do it again for the one before, which may have been read
-        // since it was sealed.
-        self.segments.iter().rev().take(2).for_each(|segment| segment.file.release());
+
+        // Release the mapped pages of the sealed segment. Do it again for the one before, which may have been
+        // read since it was sealed.
+        for sealed in self.segments.iter().rev().take(2) {
+            sealed.file.release();
+        }
+
         while let Some(empty) = self.segments.pop_if(|segment| segment.is_empty()) {
             // Not synced: if the file reappears after a crash, the new segment invalidates it.
             self.spare.directory.remove(&empty.file.name)?;
@@ -276,20 +304,21 @@ impl<D: Directory> Log<D> {
         Ok(())
     }
 
-    /// Compacts the log to the newest snapshot. If the log lacks the snapshot's last entry, a new log replaces it. The
-    /// files of the dropped segments go to [`SpareFiles::retire`].
+    /// Compacts the log to the newest snapshot. If the log lacks the snapshot's last entry, a new log
+    /// replaces it. The files of the dropped segments go to [`SpareFiles::retire`].
     pub(crate) fn compact_to(&mut self, snapshot: SnapshotMeta, has_last: bool) -> Result<(), StorageError> {
-        let old =
+        let dropped =
             if has_last { self.remove_covered(snapshot.last.index) } else { self.start_over(snapshot.last)? };
-        self.spare.retire(old, snapshot.bytes)
+        self.spare.retire(dropped, snapshot.bytes)
     }
 
-    /// Starts a new log after `last`, durably, and returns the old segments. They are invalid as soon as the new
-    /// segment has its name, so they need not be durable, and none of them can come back.
+    /// Starts a new log after `last`, durably, and returns the old segments. They are invalid as soon as the
+    /// new segment has its name, so they need not be durable, and none of them can come back.
     fn start_over(&mut self, last: EntryId) -> Result<Vec<Segment<D>>, StorageError> {
         let seq = self.active().header.seq + 1;
         let start = SegmentStart { seq, last, chain_crc: 0, valid_from: Index(0) };
         let segment = self.maker.make(&mut self.spare, start, 0)?;
+
         self.term_index = TermIndex::default();
         self.durable_index = last.index;
         Ok(std::mem::replace(&mut self.segments, vec![segment]))
@@ -305,10 +334,14 @@ impl<D: Directory> Log<D> {
             if is_covered && margin >= self.maker.log_margin_bytes {
                 break;
             }
-            // A covered file counts with its unused space: repeated truncation leaves many files that are almost empty.
-            margin += if is_covered { segment.file.size() } else { segment.bytes_up_to(covered) } as u64;
+
+            // A covered file counts with its unused space: repeated truncation leaves many files that are
+            // almost empty.
+            let kept_bytes = if is_covered { segment.file.size() } else { segment.bytes_up_to(covered) };
+            margin += kept_bytes as u64;
             first_kept = before;
         }
+
         let first = self.segments[first_kept].header.base_index;
         self.term_index.forget_before(first);
         self.segments.drain(..first_kept).collect()

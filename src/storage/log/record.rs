@@ -5,22 +5,21 @@
 //!  | record crc | prev crc | synced upto | entry: 32-byte header, then its payload | zeros |
 //! ```
 //!
-//! All numbers are little-endian. The entry has the same bytes as on the wire, with its own checksum over header and
-//! payload.
+//! All numbers are little-endian. The entry has the same bytes as on the wire, with its own checksum over
+//! header and payload.
 //!
-//! - `record crc` is CRC-32C over the segment's salt, the record's offset in the file, the next two fields and the
-//!   entry's header. That header contains the entry's checksum, so the payload is covered without a second pass. Salt
-//!   and offset ensure that bytes from another file, from a previous use of this file or from another offset never pass
-//!   as a record, whatever a client puts into its values.
-//! - `prev crc` is the record crc of the previous record, in this segment or the one before. A hole or a changed order
-//!   breaks this chain.
-//! - `synced upto` is the last index known to be durable when the record was written. Damage at or below the highest
-//!   such index is data loss, not a torn write.
+//! - `record crc` is CRC-32C over the segment's salt, the record's offset in the file, the next two fields
+//!   and the entry's header. That header contains the entry's checksum, so the payload is covered without a
+//!   second pass. Salt and offset ensure that bytes from another file, from a previous use of this file or
+//!   from another offset never pass as a record, whatever a client puts into its values.
+//! - `prev crc` is the record crc of the previous record, in this segment or the one before. A hole or a
+//!   changed order breaks this chain.
+//! - `synced upto` is the last index known to be durable when the record was written. Damage at or below the
+//!   highest such index is data loss, not a torn write.
 
 use crate::limits::COUNTER_MAX;
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entry, EntryError};
 use crate::raft::types::Index;
-
 use crate::util::bytes::{u32_at, u64_at};
 
 /// Records begin at multiples of this.
@@ -33,9 +32,9 @@ pub(crate) const RECORD_PREFIX_BYTES: usize = 16;
 pub(crate) struct Salt(pub(crate) u64);
 
 impl Salt {
-    /// The salt of segment `seq`. Segment numbers are never reused, so it is unique in the directory even if the random
-    /// half is poor: no record from a file's previous use can pass as current. The random half keeps client values from
-    /// passing as records.
+    /// The salt of segment `seq`. Segment numbers are never reused, so it is unique in the directory even if
+    /// the random half is poor: no record from a file's previous use can pass as current. The random half
+    /// keeps client values from passing as records.
     pub(crate) fn new(seq: u64, random: u64) -> Salt {
         Salt((random << 32) | (seq & u64::from(u32::MAX)))
     }
@@ -87,6 +86,7 @@ pub(crate) fn encode_record(
 ) -> u32 {
     let crc = record_crc(salt, offset, prev_crc, synced_upto.0, entry.bytes());
     let end = out.len() + record_bytes(entry.bytes().len());
+
     out.extend_from_slice(&crc.to_le_bytes());
     out.extend_from_slice(&prev_crc.to_le_bytes());
     out.extend_from_slice(&synced_upto.0.to_le_bytes());
@@ -95,29 +95,42 @@ pub(crate) fn encode_record(
     crc
 }
 
-/// Checks only the prefix and entry header of the record at `offset`; an interrupted write can leave just these.
-/// Returns the prefix, and the rest of `bytes`.
+/// Checks only the prefix and entry header of the record at `offset`; an interrupted write can leave just
+/// these. Returns the prefix, and the rest of `bytes`.
 fn begun_record(salt: Salt, offset: usize, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (prefix, rest) = bytes.split_at_checked(RECORD_PREFIX_BYTES)?;
-    let is_sound = rest.len() >= ENTRY_HEADER_BYTES
-        && record_crc(salt, offset, u32_at(prefix, 4), u64_at(prefix, 8), rest) == u32_at(prefix, 0);
-    is_sound.then_some((prefix, rest))
+    if rest.len() < ENTRY_HEADER_BYTES {
+        return None;
+    }
+
+    let prev_crc = u32_at(prefix, 4);
+    let synced_upto = u64_at(prefix, 8);
+    if record_crc(salt, offset, prev_crc, synced_upto, rest) != u32_at(prefix, 0) {
+        return None;
+    }
+    Some((prefix, rest))
 }
 
 /// The full size of the record that begins at `offset`, if its beginning is intact.
 pub(crate) fn begun_record_bytes(salt: Salt, offset: usize, bytes: &[u8]) -> Option<usize> {
     let (_, rest) = begun_record(salt, offset, bytes)?;
-    // The entry's length, which the record's checksum covers.
-    Some(record_bytes(ENTRY_HEADER_BYTES.saturating_add(u32_at(rest, 4) as usize)))
+    // The record's checksum covers this length.
+    let payload_bytes = u32_at(rest, 4) as usize;
+    Some(record_bytes(ENTRY_HEADER_BYTES.saturating_add(payload_bytes)))
 }
 
-/// Looks for a record at `offset` of its segment. `bytes` is the rest of the segment from there. No length is trusted
-/// before it is checked against `bytes`.
+/// Looks for a record at `offset` of its segment. `bytes` is the rest of the segment from there. No length is
+/// trusted before it is checked against `bytes`.
 pub(crate) fn probe_record(salt: Salt, offset: usize, bytes: &[u8]) -> Probe<'_> {
     let Some((prefix, rest)) = begun_record(salt, offset, bytes) else { return Probe::Invalid };
-    let (crc, prev_crc, synced_upto) = (u32_at(prefix, 0), u32_at(prefix, 4), u64_at(prefix, 8));
+    let crc = u32_at(prefix, 0);
+    let prev_crc = u32_at(prefix, 4);
+    let synced_upto = u64_at(prefix, 8);
+    if synced_upto > COUNTER_MAX {
+        return Probe::Invalid;
+    }
+
     match Entry::decode(rest) {
-        _ if synced_upto > COUNTER_MAX => Probe::Invalid,
         Ok(entry) => Probe::Valid(Record { crc, prev_crc, synced_upto: Index(synced_upto), entry }),
         Err(EntryError::Unknown) => Probe::Newer,
         Err(_) => Probe::Invalid,
@@ -141,12 +154,13 @@ mod tests {
     #[test]
     fn a_record_round_trips() {
         let bytes = sample(b"hello");
-        assert_eq!((bytes.len(), record_bytes(32 + 5)), (64, 64));
+        assert_eq!(bytes.len(), 64);
+        assert_eq!(record_bytes(32 + 5), 64);
+
         let Probe::Valid(record) = probe_record(Salt(99), 4096, &bytes) else { panic!("no record") };
-        assert_eq!(
-            (record.prev_crc, record.synced_upto, record.entry.payload()),
-            (5, Index(6), b"hello".as_slice())
-        );
+        assert_eq!(record.prev_crc, 5);
+        assert_eq!(record.synced_upto, Index(6));
+        assert_eq!(record.entry.payload(), b"hello".as_slice());
     }
 
     /// A record is valid only at its own offset and with its own salt. Zeros are never a record.
@@ -158,14 +172,15 @@ mod tests {
         assert!(matches!(probe_record(Salt(0), 0, &[0; 128]), Probe::Invalid), "zeros");
     }
 
-    /// Two segments of a directory never have the same salt, even if a machine started from an image draws the same
-    /// random numbers again. Two segments with the same number almost never do.
+    /// Two segments of a directory never have the same salt, even if a machine started from an image draws
+    /// the same random numbers again. Two segments with the same number almost never do.
     #[test]
     fn salts_are_never_used_twice() {
         let salts = [(7, 1), (8, 1), (9, 1), (7, 2)].map(|(seq, random)| Salt::new(seq, random).0);
         for (position, salt) in salts.iter().enumerate() {
             assert!(!salts[..position].contains(salt), "{salts:?}");
         }
+
         let sample = sample(b"hello");
         let crcs = salts.map(|salt| record_crc(Salt(salt), 4096, 5, 6, &sample[RECORD_PREFIX_BYTES..]));
         assert!(crcs[0] != crcs[1] && crcs[1] != crcs[2] && crcs[0] != crcs[2], "{crcs:?}");
@@ -177,10 +192,12 @@ mod tests {
         let mut bytes = sample(b"hello, world, and much more");
         let whole = bytes.len();
         assert_eq!(begun_record_bytes(Salt(99), 4096, &bytes), Some(whole));
+
         bytes[RECORD_PREFIX_BYTES + ENTRY_HEADER_BYTES..].fill(9);
         assert_eq!(begun_record_bytes(Salt(99), 4096, &bytes), Some(whole));
         assert_eq!(begun_record_bytes(Salt(98), 4096, &bytes), None);
         assert_eq!(begun_record_bytes(Salt(99), 4096, &bytes[..40]), None);
+
         bytes[RECORD_PREFIX_BYTES] ^= 1;
         assert_eq!(begun_record_bytes(Salt(99), 4096, &bytes), None);
     }
@@ -195,6 +212,7 @@ mod tests {
             damaged[bit / 8] ^= 1 << (bit % 8);
             assert!(matches!(probe_record(Salt(99), 4096, &damaged), Probe::Invalid), "bit {bit}");
         }
+
         for cut in 0..used {
             assert!(matches!(probe_record(Salt(99), 4096, &bytes[..cut]), Probe::Invalid), "cut at {cut}");
         }

@@ -12,19 +12,19 @@
 //! - `stamp` gives the file's type, its format version and its owner (a node ID).
 //! - `salt` is a random number that is mixed into the checksum of every record in this segment.
 //! - `seq` orders the segments and is never reused.
-//! - `base index` is the index of the first record. `base term` and `chain crc` are the term and the record crc of the
-//!   entry before it.
-//! - `valid from` removes entries: everything at or above it in older segments is invalid. It equals the base index, or
-//!   is 0 when the log restarts after a snapshot.
+//! - `base index` is the index of the first record. `base term` and `chain crc` are the term and the record
+//!   crc of the entry before it.
+//! - `valid from` removes entries: everything at or above it in older segments is invalid. It equals the base
+//!   index, or is 0 when the log restarts after a snapshot.
 //!
 //! A segment is fully durable before its successor is created.
 //!
-//! The file of an old segment is reused as it is, because zeroing it would cost as much as writing the log. Up to
-//! `stale end` it holds bytes from its previous use. They never pass as records, because no two segments have the same
-//! salt. In a new file, `stale end` is 0.
+//! The file of an old segment is reused as it is, because zeroing it would cost as much as writing the log.
+//! Up to `stale end` it holds bytes from its previous use. They never pass as records, because no two
+//! segments have the same salt. In a new file, `stale end` is 0.
 //!
-//! Recovery must know how far the current use of the file has written. Before `stale end`, only a record whose checksum
-//! matches this segment's salt counts as written. After `stale end`, any non-zero byte counts.
+//! Recovery must know how far the current use of the file has written. Before `stale end`, only a record
+//! whose checksum matches this segment's salt counts as written. After `stale end`, any non-zero byte counts.
 
 use crate::limits::{COUNTER_MAX, LOG_BUFFER_BYTES_MAX};
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entry};
@@ -102,8 +102,10 @@ pub(crate) fn segment_name(seq: u64) -> String {
 /// The number in a segment's file name: `None` for other files, an error for a name that only resembles one.
 pub(crate) fn parse_segment_name(name: &str) -> Option<Result<u64, ()>> {
     let digits = name.strip_prefix(NAME_PREFIX)?.strip_suffix(NAME_SUFFIX)?;
-    let seq = digits.parse().map_err(|_| ());
-    Some(seq.and_then(|seq| if segment_name(seq) == name { Ok(seq) } else { Err(()) }))
+    match digits.parse() {
+        Ok(seq) if segment_name(seq) == name => Some(Ok(seq)),
+        _ => Some(Err(())),
+    }
 }
 
 impl SegmentHeader {
@@ -125,8 +127,8 @@ impl SegmentHeader {
     /// Reads the header of a whole segment file.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when the header is damaged. [`StorageError::Refused`] when the file belongs to another
-    /// node or a newer Keva.
+    /// [`StorageError::Damaged`] when the header is damaged. [`StorageError::Refused`] when the file belongs
+    /// to another node or a newer Keva.
     pub(crate) fn read<D: Directory>(
         file: &OpenFile<D>,
         owner: NodeId,
@@ -135,6 +137,7 @@ impl SegmentHeader {
         let Some(block) = read_header(file, SEGMENT_HEADER_BYTES, MAGIC, owner)? else {
             return Err(damaged());
         };
+
         let header = SegmentHeader {
             seq: u64_at(block, 48),
             incarnation: Incarnation(u64_at(block, 56)),
@@ -146,13 +149,14 @@ impl SegmentHeader {
             size: u32_at(block, 100),
             stale_end: u32_at(block, 104),
         };
+
         let counts = [header.seq, header.incarnation.0, header.base_index.0, header.base_term.0];
-        let sound = header.base_index.0 > 0
+        let is_sound = header.base_index.0 > 0
             && counts.into_iter().all(|number| number <= COUNTER_MAX)
             && (header.valid_from == header.base_index || header.valid_from == Index(0))
             && header.size as usize == file.size()
             && header.stale_end <= header.size;
-        if sound { Ok(header) } else { Err(damaged()) }
+        if is_sound { Ok(header) } else { Err(damaged()) }
     }
 }
 
@@ -194,14 +198,13 @@ impl<D: Directory> Segment<D> {
 
     /// Looks for the record that continues the log at the end. For recovery.
     pub(crate) fn probe_next(&self) -> Probe<'_> {
-        match self.probe(self.end) {
-            Probe::Valid(record)
-                if record.prev_crc != self.last_crc || record.entry.index() != self.next_index() =>
-            {
-                Probe::Invalid
-            }
-            other => other,
+        let probe = self.probe(self.end);
+        if let Probe::Valid(record) = probe
+            && (record.prev_crc != self.last_crc || record.entry.index() != self.next_index())
+        {
+            return Probe::Invalid;
         }
+        probe
     }
 
     /// Registers the next record: one that was pushed, or that [`Segment::probe_next`] found.
@@ -217,19 +220,27 @@ impl<D: Directory> Segment<D> {
         probe_record(self.header.salt, offset, rest)
     }
 
-    /// Scans the bytes after the last record. Every aligned offset is probed, because lengths after damage cannot be
-    /// trusted.
+    /// Scans the bytes after the last record. Every aligned offset is probed, because lengths after damage
+    /// cannot be trusted.
     pub(crate) fn leftover(&self) -> Leftover {
         let size = self.file.size();
         let stale_end = self.end.max(self.header.stale_end as usize);
+        let mut leftover = Leftover::default();
+
+        // After the stale end, any byte that is not zero is from the current use.
         let blank = self.file.read(stale_end, size - stale_end);
-        let used = blank.iter().rposition(|byte| *byte != 0).map(|last| stale_end + last + 1);
-        let mut leftover = Leftover { bytes: used.unwrap_or(self.end) - self.end, ..Leftover::default() };
+        let mut scan_end = stale_end;
+        if let Some(last_used) = blank.iter().rposition(|byte| *byte != 0) {
+            scan_end = stale_end + last_used + 1;
+            leftover.bytes = scan_end - self.end;
+        }
+
         let rest = self.file.read(self.end, size - self.end);
         if let Some(bytes) = begun_record_bytes(self.header.salt, self.end, rest) {
             leftover.bytes = leftover.bytes.max(bytes.min(rest.len()));
         }
-        for offset in (self.end..used.unwrap_or(stale_end)).step_by(RECORD_ALIGN_BYTES) {
+
+        for offset in (self.end..scan_end).step_by(RECORD_ALIGN_BYTES) {
             let distance = offset - self.end;
             match self.probe(offset) {
                 // A record after the damage continues the log, so its index is at least the next one.
@@ -241,6 +252,7 @@ impl<D: Directory> Segment<D> {
                 Probe::Valid(_) | Probe::Invalid => {}
             }
         }
+
         leftover.bytes = leftover.bytes.min(rest.len());
         leftover
     }
@@ -254,8 +266,9 @@ impl<D: Directory> Segment<D> {
         Ok(())
     }
 
-    /// Rewrites all records from `index` to the end, and returns their size in bytes. They may have been read from the
-    /// page cache after the kernel failed to write them to the disk. A sync covers them only if they are written again.
+    /// Rewrites all records from `index` to the end, and returns their size in bytes. They may have been read
+    /// from the page cache after the kernel failed to write them to the disk. A sync covers them only if they
+    /// are written again.
     pub(crate) fn rewrite_from(&mut self, index: Index) -> Result<usize, StorageError> {
         let start = self.find_offset(index).unwrap_or(self.end);
         for (offset, len) in chunks(start, self.end) {
@@ -265,7 +278,8 @@ impl<D: Directory> Segment<D> {
         Ok(self.end - start)
     }
 
-    /// The offset of the record of `index`, or of the first record if `index` is before it. `None` when there is none yet.
+    /// The offset of the record of `index`, or of the first record if `index` is before it. `None` when there
+    /// is none yet.
     fn find_offset(&self, index: Index) -> Option<usize> {
         let position = usize::try_from(index.0.saturating_sub(self.header.base_index.0)).ok()?;
         self.offsets.get(position).map(|units| *units as usize * RECORD_ALIGN_BYTES)
@@ -283,8 +297,11 @@ impl<D: Directory> Segment<D> {
 
     /// The encoded entry at `index`, followed by the padding of its record. No checksum is verified.
     pub(crate) fn entry_bytes(&self, index: Index) -> &[u8] {
-        let (offset, end) = (self.offset(index), self.end_of(index));
-        let (start, written) = (offset + RECORD_PREFIX_BYTES, self.end - self.unwritten.len());
+        let offset = self.offset(index);
+        let start = offset + RECORD_PREFIX_BYTES;
+        let end = self.end_of(index);
+        let written = self.end - self.unwritten.len();
+
         if offset < written {
             self.file.read(start, end - start)
         } else {
@@ -297,8 +314,8 @@ impl<D: Directory> Segment<D> {
         self.end_of(last) - SEGMENT_HEADER_BYTES
     }
 
-    /// Disk space of the entries after the index `covered`, in bytes. A sealed segment takes no more records, so its whole
-    /// file counts if all its entries are after `covered`.
+    /// Disk space of the entries after the index `covered`, in bytes. A sealed segment takes no more records,
+    /// so its whole file counts if all its entries are after `covered`.
     pub(crate) fn bytes_after(&self, covered: Index, is_sealed: bool) -> usize {
         if is_sealed && self.header.base_index > covered {
             return self.file.size();
@@ -312,7 +329,8 @@ impl<D: Directory> Segment<D> {
         probe_record(self.header.salt, offset, self.file.read(offset, self.end_of(index) - offset))
     }
 
-    /// Forgets the entries after `last_kept`. The disk is not changed, and no record may follow in this segment.
+    /// Forgets the entries after `last_kept`. The disk is not changed, and no record may follow in this
+    /// segment.
     pub(crate) fn forget_after(&mut self, last_kept: Index) {
         assert!(self.unwritten.is_empty(), "entries are removed from synced segments only");
         self.end = self.end_of(last_kept);
@@ -322,10 +340,12 @@ impl<D: Directory> Segment<D> {
 
     /// Writes the buffered records to the file.
     pub(crate) fn write(&mut self) -> Result<(), StorageError> {
-        /// Growing a buffer copies it, so the next one has capacity for a batch this many times as large as the last.
+        /// Growing a buffer copies it, so the next one has capacity for a batch this many times as large as
+        /// the last.
         const HEADROOM: usize = 4;
         /// The limit is checked after a record is added, so the buffer can exceed it by its last record.
         const CAPACITY_MAX: usize = LOG_BUFFER_BYTES_MAX + LOG_BUFFER_BYTES_MAX / 8;
+
         let next = Vec::with_capacity((HEADROOM * self.unwritten.len()).min(CAPACITY_MAX));
         let records = std::mem::replace(&mut self.unwritten, next);
         self.file.write_owned(self.end - records.len(), records)
@@ -347,7 +367,8 @@ impl<D: Directory> Segment<D> {
 
 /// The size of a segment for an entry of `entry_bytes`: `usual`, or more if the entry needs it.
 pub(crate) fn segment_size_for(entry_bytes: usize, usual: usize) -> usize {
-    usual.max((SEGMENT_HEADER_BYTES + record_bytes(entry_bytes)).next_multiple_of(SEGMENT_HEADER_BYTES))
+    let needed = SEGMENT_HEADER_BYTES + record_bytes(entry_bytes);
+    usual.max(needed.next_multiple_of(SEGMENT_HEADER_BYTES))
 }
 
 const _: () =

@@ -1,19 +1,19 @@
-//! Preallocated files for future segments. With them a full segment has its successor immediately, and a full disk is
-//! detected before anything is promised.
+//! Preallocated files for future segments. With them a full segment has its successor immediately, and a full
+//! disk is detected before anything is promised.
 //!
-//! At least one file of the usual size is always ready, if the disk has space. The last one is the reserve: an entry
-//! that grows the data is refused if no spare file would be left after it. So there is always space for entries that
-//! shrink the data, for those of a new leader, and for truncating the log.
+//! At least one file of the usual size is always ready, if the disk has space. The last one is the reserve:
+//! an entry that grows the data is refused if no spare file would be left after it. So there is always space
+//! for entries that shrink the data, for those of a new leader, and for truncating the log.
 //!
-//! Creating a file only allocates its space; a helper then fills it with zeros. The first write to an allocated but
-//! unwritten block makes the file system update its metadata, which doubles the time of a sync. An unfilled file still
-//! works.
+//! Creating a file only allocates its space; a helper then fills it with zeros. The first write to an
+//! allocated but unwritten block makes the file system update its metadata, which doubles the time of a sync.
+//! An unfilled file still works.
 //!
-//! Segments that leave the log become spare files, as many as the log is likely to need until the next snapshot. They
-//! are not filled, which would double the bytes that the log writes: their blocks are written already, and their old
-//! content never passes as valid (see [`segment`](crate::storage::log::segment)). The oldest segment leaves first, so a
-//! crash leaves the end of the old log before the new one. Recovery then finds a log that begins earlier, or files that
-//! the new log has invalidated.
+//! Segments that leave the log become spare files, as many as the log is likely to need until the next
+//! snapshot. They are not filled, which would double the bytes that the log writes: their blocks are written
+//! already, and their old content never passes as valid (see [`segment`](crate::storage::log::segment)). The
+//! oldest segment leaves first, so a crash leaves the end of the old log before the new one. Recovery then
+//! finds a log that begins earlier, or files that the new log has invalidated.
 
 use std::collections::VecDeque;
 
@@ -24,8 +24,8 @@ use crate::storage::disk::directory::Directory;
 use crate::storage::disk::write_behind::{OpenFile, WriteBehind};
 use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name, segment_size_for};
 
-/// At least this many compacted segment files are kept for reuse. With much data, the node keeps as many as the log needs
-/// until the next snapshot.
+/// At least this many compacted segment files are kept for reuse. With much data, the node keeps as many as
+/// the log needs until the next snapshot.
 pub const REUSED_SEGMENTS_MIN: usize = 3;
 /// While the disk is full, only one in this many calls that need space tries to allocate it again.
 pub const RESERVE_TRIES_APART: u32 = 100;
@@ -39,10 +39,11 @@ fn spare_name(number: u64) -> String {
     format!("{NAME_PREFIX}{number}{NAME_SUFFIX}")
 }
 
-/// The number in the name of a spare file. `None` for other files, including those whose names only resemble one.
+/// The number in the name of a spare file. `None` for other files, including those whose names only resemble
+/// one.
 pub(crate) fn parse_spare_name(name: &str) -> Option<u64> {
     let number = name.strip_prefix(NAME_PREFIX)?.strip_suffix(NAME_SUFFIX)?.parse().ok()?;
-    (spare_name(number) == name).then_some(number)
+    if spare_name(number) == name { Some(number) } else { None }
 }
 
 /// The spare files: those of the usual size, and at most one larger file for a large entry.
@@ -59,8 +60,8 @@ pub(crate) struct SpareFiles<D: Directory> {
     files_max: usize,
     /// The number in the name of the next file.
     next: u64,
-    /// The name and size of the larger file, if there is one.
-    large: Option<(String, usize)>,
+    /// The larger file, if there is one.
+    large: Option<LargeFile>,
     /// Set while the disk is believed to be full.
     no_space: Option<NoSpace>,
 }
@@ -69,6 +70,13 @@ pub(crate) struct SpareFiles<D: Directory> {
 struct SpareFile {
     name: String,
     stage: SpareStage,
+}
+
+/// A file for an entry that does not fit in a usual segment.
+#[derive(Debug)]
+struct LargeFile {
+    name: String,
+    size: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -126,8 +134,9 @@ impl<D: Directory> SpareFiles<D> {
     }
 
     fn next_name(&mut self) -> String {
+        let name = spare_name(self.next);
         self.next += 1;
-        spare_name(self.next - 1)
+        name
     }
 
     /// Adopts a file from the last process. Its name is durable.
@@ -136,9 +145,9 @@ impl<D: Directory> SpareFiles<D> {
         self.files.push_back(SpareFile { name: spare_name(number), stage: SpareStage::Used });
     }
 
-    /// Takes the files of segments that a snapshot of `snapshot_bytes` has replaced, oldest first, and removes those
-    /// that are not needed. The next snapshot is due when the log has grown to a fraction of that size, and the log
-    /// keeps growing while it is written. That determines how many files to keep.
+    /// Takes the files of segments that a snapshot of `snapshot_bytes` has replaced, oldest first, and
+    /// removes those that are not needed. The next snapshot is due when the log has grown to a fraction of
+    /// that size, and the log keeps growing while it is written. That determines how many files to keep.
     pub(crate) fn retire(&mut self, old: Vec<Segment<D>>, snapshot_bytes: u64) -> Result<(), StorageError> {
         let log_bytes = snapshot_bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE;
         let segments = usize::try_from(log_bytes.div_ceil(self.usual as u64)).unwrap_or(usize::MAX);
@@ -146,6 +155,7 @@ impl<D: Directory> SpareFiles<D> {
         if old.is_empty() && self.files.len() <= self.files_max {
             return Ok(());
         }
+
         for segment in old {
             let name = segment_name(segment.header.seq);
             if segment.file.size() == self.usual && self.files.len() < self.files_max {
@@ -157,12 +167,14 @@ impl<D: Directory> SpareFiles<D> {
             }
         }
         self.shorten(self.files_max)?;
+
         // After a crash, a reused file must not reappear with its old name and new content.
         self.directory.sync_names()?;
+
         // A full disk may have space now.
         self.try_again();
-        if self.files.len() >= FILES_WHEN_NOT_FULL {
-            self.no_space = self.no_space.filter(|no_space| no_space.size > self.usual);
+        if self.files.len() >= FILES_WHEN_NOT_FULL && self.is_full() {
+            self.no_space = None;
         }
         Ok(())
     }
@@ -178,8 +190,9 @@ impl<D: Directory> SpareFiles<D> {
         Ok(had_more)
     }
 
-    /// Ensures that entries of `bytes` in total can be appended when the active segment has `free_bytes` bytes left. With 0
-    /// `bytes`, ensures that a segment can be started. For growth, one spare file must be left afterwards.
+    /// Ensures that entries of `bytes` in total can be appended when the active segment has `free_bytes`
+    /// bytes left. With 0 `bytes`, ensures that a segment can be started. For growth, one spare file must be
+    /// left afterwards.
     ///
     /// # Errors
     /// When the disk fails. A full disk is not an error.
@@ -189,15 +202,23 @@ impl<D: Directory> SpareFiles<D> {
         bytes: usize,
         purpose: Purpose,
     ) -> Result<bool, StorageError> {
-        let needed = if bytes == 0 { 0 } else { records_bytes_most(bytes) };
-        let fits = bytes > 0 && needed <= free_bytes;
-        let is_large = !fits && needed > self.usual - SEGMENT_HEADER_BYTES;
         let is_growth = purpose == Purpose::Growth;
         if is_growth && self.is_full() && !self.has_files(FILES_WHEN_NOT_FULL)? {
             return Ok(false);
         }
-        let files = usize::from(is_growth) + usize::from(!fits && !is_large);
-        Ok(self.has_files(files)? && (!is_large || self.has_large(needed)?))
+
+        let needed = if bytes == 0 { 0 } else { records_bytes_most(bytes) };
+        let fits = bytes > 0 && needed <= free_bytes;
+        let is_large = !fits && needed > self.usual - SEGMENT_HEADER_BYTES;
+
+        let mut usual_files = if fits || is_large { 0 } else { 1 };
+        if is_growth {
+            usual_files += 1;
+        }
+        if !self.has_files(usual_files)? {
+            return Ok(false);
+        }
+        if is_large { self.has_large(needed) } else { Ok(true) }
     }
 
     /// Creates usual files until there are `count`. Returns `false` if the disk is full.
@@ -215,35 +236,45 @@ impl<D: Directory> SpareFiles<D> {
     /// Creates a file for `needed` bytes of records, unless one exists. Returns `false` if the disk is full.
     fn has_large(&mut self, needed: usize) -> Result<bool, StorageError> {
         let size = (SEGMENT_HEADER_BYTES + needed).next_multiple_of(SEGMENT_HEADER_BYTES);
-        if self.large.as_ref().is_some_and(|(_, large)| *large >= size) {
+        if self.large.as_ref().is_some_and(|large| large.size >= size) {
             return Ok(true);
         }
+
         let name = self.next_name();
         // The existing file may be all that a full disk has, so it is kept until the larger one exists.
         if !self.try_to_create(&name, size)? {
             return Ok(false);
         }
+
         self.remove_large()?;
-        self.large = Some((name, size));
+        self.large = Some(LargeFile { name, size });
         Ok(true)
     }
 
     fn remove_large(&mut self) -> Result<(), StorageError> {
-        self.large.take().map_or(Ok(()), |(name, _)| self.directory.remove(&name))
+        if let Some(large) = self.large.take() {
+            self.directory.remove(&large.name)?;
+        }
+        Ok(())
     }
 
     /// Creates a file. Returns `false` if the disk is full, or was recently.
     fn try_to_create(&mut self, name: &str, size: usize) -> Result<bool, StorageError> {
-        if let Some(no_space) = self.no_space.as_mut().filter(|no_space| size >= no_space.size) {
+        if let Some(no_space) = &mut self.no_space
+            && size >= no_space.size
+        {
             no_space.calls += 1;
             if no_space.calls < RESERVE_TRIES_APART {
                 return Ok(false);
             }
             no_space.calls = 0;
         }
+
         match self.directory.create(name, size) {
             Ok(_) => {
-                self.no_space = self.no_space.filter(|no_space| no_space.size > size);
+                if self.no_space.is_some_and(|no_space| no_space.size <= size) {
+                    self.no_space = None;
+                }
                 Ok(true)
             }
             Err(error) if error.is_disk_full() => {
@@ -262,21 +293,26 @@ impl<D: Directory> SpareFiles<D> {
         }
     }
 
-    /// Periodic work: removes an unused large file, and creates the spare file if it is missing. On a full disk it
-    /// tries to create a second one, to see whether there is space again.
+    /// Periodic work: removes an unused large file, and creates the spare file if it is missing. On a full
+    /// disk it tries to create a second one, to see whether there is space again.
     ///
     /// # Errors
     /// When the disk fails. A full disk is not an error.
     pub(crate) fn maintain(&mut self) -> Result<(), StorageError> {
         self.remove_large()?;
-        self.no_space = self.no_space.filter(|no_space| no_space.size <= self.usual);
+        // A failure to create a large file is forgotten with that file.
+        if !self.is_full() {
+            self.no_space = None;
+        }
+
         self.try_again();
         let files = if self.is_full() { FILES_WHEN_NOT_FULL } else { 1 };
-        self.has_files(files).map(drop)
+        self.has_files(files)?;
+        Ok(())
     }
 
-    /// Handles the end of the helper's batch. Returns whether that batch filled a file. `has_space` is false if filling
-    /// failed: the file system does not reserve the space that it allocates, and is full.
+    /// Handles the end of the helper's batch. Returns whether that batch filled a file. `has_space` is false
+    /// if filling failed: the file system does not reserve the space that it allocates, and is full.
     ///
     /// # Errors
     /// When the disk fails.
@@ -284,6 +320,7 @@ impl<D: Directory> SpareFiles<D> {
         let Some(position) = self.files.iter().position(|file| file.stage == SpareStage::Filling) else {
             return Ok(false);
         };
+
         self.files[position].stage = SpareStage::Filled;
         if !has_space && let Some(file) = self.files.remove(position) {
             self.background.remove(&file.name)?;
@@ -303,6 +340,7 @@ impl<D: Directory> SpareFiles<D> {
         let Some(file) = self.files.iter_mut().find(|file| file.stage == SpareStage::Allocated) else {
             return Ok(());
         };
+
         let mut open = self.background.open_unread(&file.name)?;
         open.fill()?;
         open.sync()?;
@@ -310,37 +348,45 @@ impl<D: Directory> SpareFiles<D> {
         self.background.begin()
     }
 
-    /// Takes a file, under its temporary name, for a segment that can hold an entry of `entry_bytes`. Creates one if
-    /// there is none.
+    /// Takes a file, under its temporary name, for a segment that can hold an entry of `entry_bytes`. Creates
+    /// one if there is none.
     ///
     /// # Errors
     /// When the disk fails or is full.
     pub(crate) fn take(&mut self, entry_bytes: usize) -> Result<NewFile<D>, StorageError> {
         let size = segment_size_for(entry_bytes, self.usual);
         // The large file was created for the coming entries, so all of them fit.
-        if let Some((name, _)) = self.large.take_if(|(_, large)| *large >= size) {
-            return Ok(NewFile { file: self.directory.open_unread(&name)?, stale_end: 0 });
+        if let Some(large) = self.large.take_if(|large| large.size >= size) {
+            return Ok(NewFile { file: self.directory.open_unread(&large.name)?, stale_end: 0 });
         }
         if size == self.usual && !self.files.is_empty() {
-            // Creating another file is faster than waiting for the helper, unless the disk is full.
-            if self.files.iter().all(|file| file.stage == SpareStage::Filling) {
-                self.has_files(self.files.len() + 1)?;
-            }
-            let ready = self.files.iter().position(|file| file.stage != SpareStage::Filling);
-            let SpareFile { name, stage } = self.files.remove(ready.unwrap_or(0)).expect("there is one");
-            if stage == SpareStage::Filling {
-                self.background.settle()?;
-            }
-            let stale_end = if stage == SpareStage::Used { size } else { 0 };
-            return Ok(NewFile { file: self.directory.open_unread(&name)?, stale_end });
+            return self.take_usual();
         }
+
         let name = self.next_name();
         Ok(NewFile { file: self.directory.create(&name, size)?, stale_end: 0 })
     }
+
+    /// Takes a file of the usual size. There must be one.
+    fn take_usual(&mut self) -> Result<NewFile<D>, StorageError> {
+        // Creating another file is faster than waiting for the helper, unless the disk is full.
+        if self.files.iter().all(|file| file.stage == SpareStage::Filling) {
+            self.has_files(self.files.len() + 1)?;
+        }
+
+        let ready = self.files.iter().position(|file| file.stage != SpareStage::Filling);
+        let SpareFile { name, stage } = self.files.remove(ready.unwrap_or(0)).expect("there is one");
+        if stage == SpareStage::Filling {
+            self.background.settle()?;
+        }
+
+        let stale_end = if stage == SpareStage::Used { self.usual } else { 0 };
+        Ok(NewFile { file: self.directory.open_unread(&name)?, stale_end })
+    }
 }
 
-/// An upper bound for the size of the records of entries with `bytes` in total. Small entries come in batches, and none
-/// is smaller than its header. A total above the limit for a batch is a single entry.
+/// An upper bound for the size of the records of entries with `bytes` in total. Small entries come in
+/// batches, and none is smaller than its header. A total above the limit for a batch is a single entry.
 fn records_bytes_most(bytes: usize) -> usize {
     bytes + bytes.min(APPEND_ENTRIES_BYTES_MAX) + 2 * ENTRY_HEADER_BYTES
 }
@@ -363,6 +409,7 @@ mod tests {
                 }
             }
         }
+
         // For a single entry, the size of the payload without the header is enough.
         for payload in [1, 15, 16, 17, 100, 1 << 20] {
             assert!(record_bytes(ENTRY_HEADER_BYTES + payload) <= records_bytes_most(payload), "{payload}");

@@ -1,5 +1,5 @@
-//! An in-memory index of the log: the term of each entry, and the positions of the configuration entries. Terms change
-//! rarely and are stored as runs, so a log of millions of entries needs only a few.
+//! An in-memory index of the log: the term of each entry, and the positions of the configuration entries.
+//! Terms change rarely and are stored as runs, so a log of millions of entries needs only a few.
 
 use crate::raft::entry::EntryKind;
 use crate::raft::types::{EntryId, Index, Term};
@@ -19,7 +19,9 @@ impl TermIndex {
         if self.firsts.last().is_none_or(|first| first.term != id.term) {
             self.firsts.push(id);
         }
-        self.configurations.extend((kind == EntryKind::Configuration).then_some(id.index));
+        if kind == EntryKind::Configuration {
+            self.configurations.push(id.index);
+        }
     }
 
     /// Forgets every entry after `last_kept`.
@@ -39,7 +41,8 @@ impl TermIndex {
     /// The term at `index`, which must not be after the last entry.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
         let after = self.firsts.partition_point(|first| first.index <= index);
-        Some(self.firsts[after.checked_sub(1)?].term)
+        let run = after.checked_sub(1)?;
+        Some(self.firsts[run].term)
     }
 }
 
@@ -47,22 +50,26 @@ impl TermIndex {
 mod tests {
     use super::*;
 
+    /// The terms of the entries 4 to 9.
+    fn terms(runs: &TermIndex) -> Vec<Option<u64>> {
+        (4..=9).map(|index| runs.term(Index(index)).map(|term| term.0)).collect()
+    }
+
     #[test]
     fn a_term_is_found_by_its_run() {
         let mut runs = TermIndex::default();
         for (index, term) in [(5, 1), (6, 1), (7, 3), (8, 3), (9, 4)] {
             runs.push(EntryId::new(Term(term), Index(index)), EntryKind::Command);
         }
-        let terms = |runs: &TermIndex| {
-            (4..=9).map(|index| runs.term(Index(index)).map(|term| term.0)).collect::<Vec<_>>()
-        };
         assert_eq!(terms(&runs), [None, Some(1), Some(1), Some(3), Some(3), Some(4)]);
+
         let mut later = runs.clone();
         later.forget_before(Index(8));
         assert_eq!(terms(&later), [None, None, None, Some(3), Some(3), Some(4)]);
         assert_eq!(later.firsts.len(), 2, "one run is forgotten");
         later.forget_before(Index(3));
         assert_eq!(later.firsts.len(), 2);
+
         runs.truncate(Index(7));
         runs.push(EntryId::new(Term(9), Index(8)), EntryKind::Command);
         assert_eq!(terms(&runs), [None, Some(1), Some(1), Some(3), Some(9), Some(9)]);

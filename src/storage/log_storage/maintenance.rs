@@ -47,11 +47,16 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
     fn maintain(&mut self, has_all: bool) -> Result<(), StorageError> {
         self.try_write(|storage| {
             storage.log.spare.maintain()?;
-            storage.log.segments.iter().for_each(|segment| segment.file.release());
-            storage.snapshots.release();
-            if has_all {
-                storage.is_freeing |= storage.remove_set_aside()?;
+
+            for segment in &storage.log.segments {
+                segment.file.release();
             }
+            storage.snapshots.release();
+
+            if has_all && storage.remove_set_aside()? {
+                storage.is_freeing = true;
+            }
+
             let LogStorage { scrub, log, snapshots, hard_state_file, .. } = storage;
             scrub.advance(log, snapshots, hard_state_file, SCRUB_BYTES_PER_SECOND)
         })
@@ -63,12 +68,14 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 }
 
 impl<D: Directory> LogStorage<D> {
-    /// Removes the files that were set aside, and returns whether there were any. Called when the node has caught up,
-    /// or when a full disk prevents that. The second case is safe too: only a leader sends it data, so the cluster
-    /// works and has every committed entry.
+    /// Removes the files that were set aside, and returns whether there were any. Called when the node has
+    /// caught up, or when a full disk prevents that. The second case is safe too: only a leader sends it
+    /// data, so the cluster works and has every committed entry.
     pub(super) fn remove_set_aside(&mut self) -> Result<bool, StorageError> {
         let had_some = self.has_set_aside();
-        self.set_aside.drain(..).try_for_each(|name| self.background.remove(&name))?;
+        for name in self.set_aside.drain(..) {
+            self.background.remove(&name)?;
+        }
         Ok(had_some)
     }
 }

@@ -1,5 +1,6 @@
 //! A node's storage as a whole: working directory, hard state, log and snapshots.
 
+mod drafts;
 mod maintenance;
 
 use std::time::Duration;
@@ -16,7 +17,6 @@ use crate::storage::hard_state::{HARD_STATE_NAME, HardStateFile, Slot};
 use crate::storage::log::Log;
 use crate::storage::scrub::Scrub;
 use crate::storage::set_aside::set_aside_names;
-use crate::storage::snapshot::draft::DraftStage;
 use crate::storage::snapshot::snapshots::Snapshots;
 use crate::util::rng::Rng;
 
@@ -25,28 +25,29 @@ use crate::util::rng::Rng;
 pub struct StorageOptions {
     /// The node's name: letters, digits, dots, dashes and underscores.
     pub identity: String,
-    /// The normal size of a segment (one file of the log) in bytes: [`SEGMENT_BYTES`](crate::limits::SEGMENT_BYTES),
-    /// less in tests. A multiple of 4096, at least 8192.
+    /// The normal size of a segment (one file of the log) in bytes:
+    /// [`SEGMENT_BYTES`](crate::limits::SEGMENT_BYTES), less in tests. A multiple of 4096, at least 8192.
     pub segment_bytes: usize,
-    /// Bytes of entries that stay in the log although the newest snapshot covers them, for peers that lag a little:
-    /// [`LOG_MARGIN_BYTES`](crate::limits::LOG_MARGIN_BYTES), less in tests. Only whole segments are removed, so more
-    /// may stay.
+    /// Bytes of entries that stay in the log although the newest snapshot covers them, for peers that lag a
+    /// little: [`LOG_MARGIN_BYTES`](crate::limits::LOG_MARGIN_BYTES), less in tests. Only whole segments are
+    /// removed, so more may stay.
     pub log_margin_bytes: u64,
-    /// For node IDs, and for the salt that each segment mixes into its checksums. In production the operating system
-    /// seeds it: with a repeated salt, removed entries in a reused file could seem valid again.
+    /// For node IDs, and for the salt that each segment mixes into its checksums. In production the operating
+    /// system seeds it: with a repeated salt, removed entries in a reused file could seem valid again.
     pub rng: Rng,
 }
 
 /// Hard state and log of one node, on the files of a directory.
 ///
-/// A change of the hard state is durable before any later entry is written. So the log never has an entry of a term
-/// that the hard state does not know. A stored term without entries is harmless, but an entry without its stored term
-/// is not.
+/// A change of the hard state is durable before any later entry is written. So the log never has an entry of
+/// a term that the hard state does not know. A stored term without entries is harmless, but an entry without
+/// its stored term is not.
 #[derive(Debug)]
 pub struct LogStorage<D: Directory> {
     /// The working directory. Its helper writes the log and the hard state.
     directory: WriteBehind<D>,
-    /// The same directory with its own helper, for work that must not delay the log: snapshots, filling and removing files.
+    /// The same directory with its own helper, for work that must not delay the log: snapshots, filling and
+    /// removing files.
     background: WriteBehind<D>,
     log: Log<D>,
     snapshots: Snapshots<D>,
@@ -59,8 +60,8 @@ pub struct LogStorage<D: Directory> {
     scrub: Scrub,
     /// Names of the files that were set aside.
     set_aside: Vec<String>,
-    /// This node's last own snapshot did not fit on the disk. Writes that grow the data are refused then: they would
-    /// use up the remaining space, and no snapshot could ever free any.
+    /// This node's last own snapshot did not fit on the disk. Writes that grow the data are refused then:
+    /// they would use up the remaining space, and no snapshot could ever free any.
     own_snapshot_failed: bool,
     /// The leader's snapshot did not fit on the disk. The leader retries, unless it can send entries instead.
     received_snapshot_failed: bool,
@@ -75,8 +76,8 @@ pub struct LogStorage<D: Directory> {
 }
 
 impl<D: Directory> LogStorage<D> {
-    /// Records the start in the hard state, durably. This also completes the setting aside of a damaged log. `slot` is
-    /// the record in the hard state file.
+    /// Records the start in the hard state, durably. This also completes the setting aside of a damaged log.
+    /// `slot` is the record in the hard state file.
     pub(crate) fn start(
         log: Log<D>,
         snapshots: Snapshots<D>,
@@ -87,14 +88,16 @@ impl<D: Directory> LogStorage<D> {
         let owner = log.maker.owner;
         // The term and the vote of the old node ID were set aside with its files.
         let slot = if slot.owner == owner { slot } else { Slot { seq: slot.seq, ..Slot::new(owner) } };
-        let (term, last_term) =
-            (slot.state.term, log.term(log.last_index()).expect("the last term is known"));
+
+        let term = slot.state.term;
+        let last_term = log.term(log.last_index()).expect("the last term is known");
         if last_term > term {
-            // The hard state is durable before any entry of its term is written. So this file is an older copy, and a
-            // vote may be lost.
+            // The hard state is durable before any entry of its term is written. So this file is an older
+            // copy, and a vote may be lost.
             let detail = format!("it has term {term}, but the log has an entry of term {last_term}");
             return Err(damaged(&log.spare.directory.path(HARD_STATE_NAME), 0, detail));
         }
+
         let names = log.spare.directory.list()?;
         let slot =
             Slot { durable: log.durable_mark(), clean: false, setting_aside: 0, ..slot.started(process_id) };
@@ -106,6 +109,7 @@ impl<D: Directory> LogStorage<D> {
             }
             None => HardStateFile::create(&log.spare.directory, slot)?,
         };
+
         Ok(LogStorage {
             directory: log.spare.directory.clone(),
             background: log.spare.background.clone(),
@@ -131,8 +135,8 @@ impl<D: Directory> LogStorage<D> {
         self.hard_state_file.slot.process_id()
     }
 
-    /// The node ID of the working directory. It was chosen at random when the directory was created or its files were
-    /// set aside.
+    /// The node ID of the working directory. It was chosen at random when the directory was created or its
+    /// files were set aside.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
         self.log.maker.owner
@@ -144,7 +148,8 @@ impl<D: Directory> LogStorage<D> {
         !self.set_aside.is_empty()
     }
 
-    /// Stops cleanly: makes everything durable and records that. The next start then knows that every entry was durable.
+    /// Stops cleanly: makes everything durable and records that. The next start then knows that every entry
+    /// was durable.
     ///
     /// # Errors
     /// When the disk fails.
@@ -171,13 +176,17 @@ impl<D: Directory> LogStorage<D> {
 
     /// Adds advice for the operator to an error of a running node.
     fn add_advice(&self, error: StorageError) -> StorageError {
-        let hard_state = self.directory.path(HARD_STATE_NAME);
-        match &error {
-            StorageError::Damaged { file, .. } if *file == hard_state => {
-                with_advice(error, HARD_STATE_ADVICE)
-            }
-            _ => with_advice(error, if self.is_sole_voter() { RESTORE_ADVICE } else { RESTART_ADVICE }),
-        }
+        let hard_state_path = self.directory.path(HARD_STATE_NAME);
+        let is_in_hard_state =
+            matches!(&error, StorageError::Damaged { file, .. } if *file == hard_state_path);
+        let advice = if is_in_hard_state {
+            HARD_STATE_ADVICE
+        } else if self.is_sole_voter() {
+            RESTORE_ADVICE
+        } else {
+            RESTART_ADVICE
+        };
+        with_advice(error, advice)
     }
 
     fn is_sole_voter(&self) -> bool {
@@ -192,10 +201,13 @@ impl<D: Directory> LogStorage<D> {
         Ok(())
     }
 
-    /// Makes the next sync record a new segment in the hard state. Otherwise the loss of that file would go unnoticed.
+    /// Makes the next sync record a new segment in the hard state. Otherwise the loss of that file would go
+    /// unnoticed.
     fn note_new_segment(&mut self) {
         let noted = self.hard_state_file.slot.durable.segment_seq;
-        self.hard_state_dirty |= self.log.durable_mark().segment_seq != noted;
+        if self.log.durable_mark().segment_seq != noted {
+            self.hard_state_dirty = true;
+        }
     }
 
     /// Waits for both helpers.
@@ -205,96 +217,27 @@ impl<D: Directory> LogStorage<D> {
         self.directory.settle()
     }
 
-    /// Whether the background helper is busy. If it is idle, this handles its last result and gives it the queued changes.
+    /// Whether the background helper is busy. If it is idle, this handles its last result and gives it the
+    /// queued changes.
     fn is_background_busy(&mut self) -> Result<bool, StorageError> {
         if self.background.is_busy()? {
             return Ok(true);
         }
+
         let checks_passed = !self.background.take_mismatch();
-        // A mismatch has two meanings. After a batch that filled a spare file, the disk is full. After any other batch,
-        // the snapshot was not read back as it was written.
-        if !self.log.spare.on_filled(checks_passed)? && !checks_passed {
+        // A mismatch has two meanings. After a batch that filled a spare file, the disk is full. After any
+        // other batch, the snapshot was not read back as it was written.
+        let has_filled = self.log.spare.on_filled(checks_passed)?;
+        if !has_filled && !checks_passed {
             self.snapshots.is_corrupt = true;
         }
+
         self.background.begin()?;
         self.background.is_busy()
     }
 
-    fn try_to_begin_draft(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
-        // If the log lacks the snapshot's last entry, it will restart after that entry, in a new file. Reserve that file
-        // first, so that the draft (the unfinished snapshot file) does not fail at the end for lack of space.
-        self.log.spare.try_again();
-        let has_space = self.log.has(last) || self.log.reserve(0, Purpose::Essential)?;
-        Ok(has_space && self.snapshots.begin(last, bytes)?)
-    }
-
-    /// Frees all space that can be freed, and tries again to begin the draft (the unfinished snapshot file).
-    fn begin_draft_on_full_disk(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
-        if self.is_freeing || self.background.has_changes() {
-            self.settle()?;
-            if self.try_to_begin_draft(last, bytes)? {
-                return Ok(true);
-            }
-        }
-        let is_freed = self.snapshots.release_draft(bytes)?
-            | self.snapshots.remove_corrupt()?
-            | self.log.spare.shorten(1)?
-            | self.remove_set_aside()?;
-        if !is_freed {
-            return Ok(false);
-        }
-        self.settle()?;
-        self.try_to_begin_draft(last, bytes)
-    }
-
-    /// Completes a draft whose rename is already queued: that cannot be undone.
-    fn finish_rename(&mut self) -> Result<(), StorageError> {
-        if self.snapshots.is_at(DraftStage::Name) {
-            self.background.settle()?;
-            self.advance_finish(None)?;
-        }
-        Ok(())
-    }
-
-    /// Begins the next stage of finishing the draft. `expected` is set only for a snapshot from the leader.
-    fn advance_finish(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
-        let owner = self.log.maker.owner;
-        if expected.is_some() && self.snapshots.is_at(DraftStage::Header) {
-            // The hard state must know the snapshot's term first. The spare file for the new log must be durable too,
-            // in case the disk is full at the next start.
-            self.write_hard_state()?;
-            self.directory.sync_names()?;
-            self.directory.settle()?;
-        }
-        let progress = self.snapshots.advance_finish(owner, expected)?;
-        if let SnapshotProgress::Done(meta) = progress {
-            self.install(meta, expected.is_some())?;
-        }
-        Ok(progress)
-    }
-
-    /// Compacts or replaces the log after a new snapshot.
-    fn install(&mut self, meta: SnapshotMeta, is_received: bool) -> Result<(), StorageError> {
-        assert!(
-            meta.last.term <= self.hard_state.term,
-            "a snapshot of a term that the hard state does not know"
-        );
-        let keeps_log = self.log.has(meta.last);
-        assert!(keeps_log || is_received, "the node's own snapshot covers entries of its own log");
-        let commit_index = self.hard_state.commit_index;
-        assert!(
-            keeps_log || meta.last.index > commit_index,
-            "entry {commit_index} is committed and must stay"
-        );
-        self.write_hard_state()?;
-        self.log.compact_to(meta, keeps_log)?;
-        self.is_freeing = true;
-        self.note_new_segment();
-        Ok(())
-    }
-
-    /// Changes the storage's own fields in the slot (the record in the hard state file), durably. A pending change of
-    /// the hard state is written first.
+    /// Changes the storage's own fields in the slot (the record in the hard state file), durably. A pending
+    /// change of the hard state is written first.
     fn change_slot(&mut self, change: impl FnOnce(&mut Slot)) -> Result<(), StorageError> {
         self.try_write(|storage| {
             storage.write_hard_state()?;
@@ -331,11 +274,13 @@ impl<D: Directory> Storage for LogStorage<D> {
     fn start_over(&mut self, reason: String) -> StorageError {
         if self.is_sole_voter() {
             return StorageError::Refused(format!(
-                "{reason}. This directory is from when the node was the only voter. It may hold data that no other node \
-                 has, so it is left unchanged. If the other nodes work without it, move it away and start the node \
-                 again: it gets all data from them. Otherwise put the newest directory back"
+                "{reason}. This directory is from when the node was the only voter. It may hold data that no \
+                 other node has, so it is left unchanged. If the other nodes work without it, move it away \
+                 and start the node again: it gets all data from them. Otherwise put the newest directory \
+                 back"
             ));
         }
+
         match self.change_slot(|slot| slot.setting_aside = slot.incarnation.0) {
             Ok(()) => StorageError::StartOver(format!(
                 "{reason}. This directory is set aside, and the node gets all data from the other nodes"
@@ -356,11 +301,15 @@ impl<D: Directory> Storage for LogStorage<D> {
             if storage.log.reserve(bytes, purpose)? {
                 return Ok(true);
             }
-            // There is no space. The entry may be too large for the spare files, so remove all but one to free their space.
-            let is_freeing = storage.log.spare.shorten(1)? | storage.is_freeing;
+
+            // There is no space. The entry may be too large for the spare files, so remove all but one to
+            // free their space.
+            let has_removed_spares = storage.log.spare.shorten(1)?;
+            let is_freeing = has_removed_spares || storage.is_freeing;
             if !is_freeing && !storage.remove_set_aside()? {
                 return Ok(false);
             }
+
             storage.settle()?;
             storage.log.spare.try_again();
             storage.log.reserve(bytes, purpose)
@@ -380,19 +329,7 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn begin_snapshot(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
-        self.try_write(|storage| {
-            storage.finish_rename()?;
-            let begun =
-                storage.try_to_begin_draft(last, bytes)? || storage.begin_draft_on_full_disk(last, bytes)?;
-            if !begun {
-                storage.snapshots.drop_draft()?;
-            }
-            // The node's own snapshot covers entries of its own log.
-            let is_own = storage.log.has(last);
-            storage.own_snapshot_failed = !begun && (is_own || storage.own_snapshot_failed);
-            storage.received_snapshot_failed = !begun && !is_own;
-            Ok(begun)
-        })
+        self.try_write(|storage| storage.begin_draft(last, bytes))
     }
 
     fn snapshot_draft(&self) -> Option<SnapshotDraft> {
@@ -405,7 +342,8 @@ impl<D: Directory> Storage for LogStorage<D> {
             // Collect earlier verification results first: they belong to this draft too.
             storage.is_background_busy()?;
             storage.snapshots.append(bytes)?;
-            storage.is_background_busy().map(drop)
+            storage.is_background_busy()?;
+            Ok(())
         })
     }
 
@@ -414,23 +352,7 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn finish_snapshot(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
-        self.try_write(|storage| {
-            while !storage.is_background_busy()? {
-                if storage.snapshots.is_corrupt {
-                    storage.snapshots.drop_corrupt();
-                    return Ok(SnapshotProgress::Damaged);
-                }
-                let progress = storage.advance_finish(expected)?;
-                if progress != SnapshotProgress::More {
-                    return Ok(progress);
-                }
-                if expected.is_some() {
-                    // The leader's snapshot replaces everything, so it is finished in one call.
-                    storage.background.settle()?;
-                }
-            }
-            Ok(SnapshotProgress::More)
-        })
+        self.try_write(|storage| storage.finish_draft(expected))
     }
 
     fn drop_snapshot_draft(&mut self) -> Result<(), StorageError> {
@@ -461,6 +383,7 @@ impl<D: Directory> Storage for LogStorage<D> {
             entry.term() <= self.hard_state.term,
             "an entry of a term that the hard state does not know yet"
         );
+
         self.usage.log_bytes += entry.bytes().len() as u64;
         self.try_write(|storage| {
             storage.write_hard_state()?;
@@ -493,9 +416,9 @@ impl<D: Directory> Storage for LogStorage<D> {
     fn begin_sync(&mut self) -> Result<(), StorageError> {
         self.sync_began = Some(self.directory.elapsed());
         self.try_write(|storage| {
-            // The hard state file holds two copies of its record. Sync the second copy that an earlier turn wrote. A
-            // copy written now waits for the next sync, so that it does not delay the acknowledgements that wait for
-            // this one.
+            // The hard state file holds two copies of its record. Sync the second copy that an earlier turn
+            // wrote. A copy written now waits for the next sync, so that it does not delay the
+            // acknowledgements that wait for this one.
             storage.hard_state_file.sync_copy()?;
             storage.write_hard_state()?;
             storage.log.sync()?;
@@ -508,6 +431,7 @@ impl<D: Directory> Storage for LogStorage<D> {
         if self.try_write(|storage| storage.directory.is_busy())? {
             return Ok(true);
         }
+
         self.usage.syncs.observe(self.directory.elapsed().saturating_sub(sync_began));
         self.sync_began = None;
         self.log.free_written_buffers();
@@ -517,8 +441,10 @@ impl<D: Directory> Storage for LogStorage<D> {
     fn sync(&mut self) -> Result<(), StorageError> {
         self.try_write(|storage| storage.directory.settle())?;
         self.is_syncing()?;
+
         self.begin_sync()?;
         self.try_write(|storage| storage.directory.settle())?;
-        self.is_syncing().map(drop)
+        self.is_syncing()?;
+        Ok(())
     }
 }

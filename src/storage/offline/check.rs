@@ -1,13 +1,14 @@
-//! `keva check`: reads a whole working directory and reports whether a node can start on it. It changes nothing.
+//! `keva check`: reads a whole working directory and reports whether a node can start on it. It changes
+//! nothing.
 //!
-//! First each file is checked alone, so that all damage is found and not only the first. Then the real startup code
-//! runs as a dry run, so that the verdict is the one that a start would reach.
+//! First each file is checked alone, so that all damage is found and not only the first. Then the real
+//! startup code runs as a dry run, so that the verdict is the one that a start would reach.
 
 use std::fmt;
 use std::path::Path;
 
 use crate::raft::entry::EntryKind;
-use crate::raft::storage::{NodeStorage, SnapshotMeta, Storage, StorageError, snapshot_id};
+use crate::raft::storage::{NodeStorage, Storage, StorageError, snapshot_id};
 use crate::raft::types::{Index, NodeId};
 use crate::storage::data_dir::DataDir;
 use crate::storage::disk::directory::{Directory, io_error};
@@ -67,8 +68,8 @@ impl fmt::Display for CheckReport {
 /// Checks the working directory at `path`; with `verbose` the report lists every record.
 ///
 /// # Errors
-/// [`StorageError::Refused`] when a node runs there, or the directory has no files of Keva. [`StorageError::Io`] when a
-/// system call fails. Damage is not an error: it is in the report.
+/// [`StorageError::Refused`] when a node runs there, or the directory has no files of Keva.
+/// [`StorageError::Io`] when a system call fails. Damage is not an error: it is in the report.
 pub fn check(path: &Path, verbose: bool) -> Result<CheckReport, StorageError> {
     check_files(DataDir::open_to_read(path)?, verbose)
 }
@@ -85,6 +86,7 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
     if !names.iter().any(is_ours) {
         return Err(no_files(&directory.path("")));
     }
+
     let mut report = CheckReport::default();
     let identity = match read_identity(&directory) {
         Ok(identity) => identity,
@@ -96,6 +98,7 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
         }
     };
     report.facts.push(format!("{IDENTITY_NAME}: node \"{identity}\""));
+
     let mut check = Check { directory, names, owner: NodeId(0), is_sole_voter: false, verbose, report };
     if !check.hard_state() {
         check.report.outcome =
@@ -104,6 +107,7 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
     }
     check.snapshots();
     check.segments();
+
     let Check { names, is_sole_voter, mut report, .. } = check;
     for name in names.iter().filter(|name| parse_set_aside_name(name).is_some()) {
         report.facts.push(format!("{name}: set aside because of damage; removed once the node votes again"));
@@ -134,34 +138,37 @@ struct Check<D: Directory> {
 }
 
 impl<D: Directory> Check<D> {
-    /// Checks both copies of the hard state. One bad copy is not a problem: a power cut during a write leaves that.
+    /// Checks both copies of the hard state. One bad copy is not a problem: a power cut during a write leaves
+    /// that.
     ///
-    /// Returns whether the other files can be checked. They must carry the node ID from the hard state. Before the
-    /// first start is complete there is no ID, and nothing to compare.
+    /// Returns whether the other files can be checked. They must carry the node ID from the hard state.
+    /// Before the first start is complete there is no ID, and nothing to compare.
     fn hard_state(&mut self) -> bool {
         if !self.names.iter().any(|name| name == HARD_STATE_NAME) {
             return !self.names.iter().any(|name| is_log_name(name));
         }
+
         let file = self.directory.try_open(HARD_STATE_NAME);
         let file = file.map_err(io_error("read", self.directory.path(HARD_STATE_NAME)));
-        match file.and_then(|file| FoundSlots::read(&file)) {
-            Ok(FoundSlots { slot, damaged, .. }) => {
-                (self.owner, self.is_sole_voter) = (slot.owner, slot.is_sole_voter);
-                self.report.facts.push(format!("{HARD_STATE_NAME}: {}", describe_slot(&slot)));
-                if let Some(damaged) = damaged {
-                    self.report.facts.push(format!(
-                        "{HARD_STATE_NAME}: the {} of the two copies is damaged, by an interrupted write or by the disk; \
-                         the other copy is used, and the next start rewrites both",
-                        ["first", "second"][damaged]
-                    ));
-                }
-                true
-            }
+        let FoundSlots { slot, damaged, .. } = match file.and_then(|file| FoundSlots::read(&file)) {
+            Ok(found) => found,
             Err(error) => {
                 self.report.add_problem(error.to_string());
-                false
+                return false;
             }
+        };
+
+        self.owner = slot.owner;
+        self.is_sole_voter = slot.is_sole_voter;
+        self.report.facts.push(format!("{HARD_STATE_NAME}: {}", describe_slot(&slot)));
+        if let Some(position) = damaged {
+            let copy = if position == 0 { "first" } else { "second" };
+            self.report.facts.push(format!(
+                "{HARD_STATE_NAME}: the {copy} of the two copies is damaged, by an interrupted write or by \
+                 the disk; the other copy is used, and the next start rewrites both"
+            ));
         }
+        true
     }
 
     /// Checks all snapshots. A damaged one is a problem even if an older one and the log can replace it.
@@ -170,7 +177,8 @@ impl<D: Directory> Check<D> {
             let Some(Ok(last)) = parse_snapshot_name(name) else { continue };
             let file = self.directory.open(name);
             match file.and_then(|file| SnapshotFile::open(file, last, self.owner, &[])) {
-                Ok(SnapshotFile { meta: SnapshotMeta { bytes, .. }, .. }) => {
+                Ok(snapshot) => {
+                    let bytes = snapshot.meta.bytes;
                     let fact = format!("{name}: everything up to entry {}, {bytes} bytes", last.index);
                     self.report.facts.push(fact);
                 }
@@ -184,11 +192,7 @@ impl<D: Directory> Check<D> {
         let mut segments = Vec::new();
         for name in &self.names {
             let Some(Ok(seq)) = parse_segment_name(name) else { continue };
-            let read = self.directory.open(name).and_then(|mut file| {
-                file.seal();
-                Ok(Segment::new(SegmentHeader::read(&file, self.owner)?, file))
-            });
-            match read {
+            match self.open_segment(name) {
                 Ok(segment) if segment.header.seq == seq => segments.push(segment),
                 Ok(Segment { header, file, .. }) => {
                     let problem = format!("{} is segment {}, under a wrong name", file.path, header.seq);
@@ -197,6 +201,7 @@ impl<D: Directory> Check<D> {
                 Err(error) => self.report.add_problem(error.to_string()),
             }
         }
+
         segments.sort_by_key(|segment| segment.header.seq);
         let mut rest = segments.as_mut_slice();
         while let Some((segment, later)) = rest.split_first_mut() {
@@ -206,7 +211,15 @@ impl<D: Directory> Check<D> {
         }
     }
 
-    /// Checks the records of one segment. Those from `void_from` on do not matter: a later segment has invalidated them.
+    fn open_segment(&self, name: &str) -> Result<Segment<D>, StorageError> {
+        let mut file = self.directory.open(name)?;
+        file.seal();
+        let header = SegmentHeader::read(&file, self.owner)?;
+        Ok(Segment::new(header, file))
+    }
+
+    /// Checks the records of one segment. Those from `void_from` on do not matter: a later segment has
+    /// invalidated them.
     fn records(&mut self, segment: &mut Segment<D>, void_from: Option<Index>) {
         let mut lines = Vec::new();
         let mut durable = Index(0);
@@ -221,19 +234,22 @@ impl<D: Directory> Check<D> {
                 ));
             }
             durable = durable.max(record.synced_upto);
-            let (crc, entry_bytes) = (record.crc, record.entry.bytes().len());
-            segment.accept(crc, entry_bytes);
+            let entry_bytes = record.entry.bytes().len();
+            segment.accept(record.crc, entry_bytes);
         }
+
         let leftover = segment.leftover();
         let next = segment.next_index();
         self.report.facts.push(describe_segment(segment, leftover.bytes));
         self.report.facts.append(&mut lines);
+
         let last = match void_from {
             Some(void_from) => void_from.0.saturating_sub(1),
             None => durable.max(leftover.synced_upto).0,
         };
         if next.0 <= last {
-            let (path, end) = (&segment.file.path, segment.end);
+            let path = &segment.file.path;
+            let end = segment.end;
             self.report.add_problem(format!(
                 "{path} is damaged at byte {end}: the entries {next} to {last} cannot be read any more"
             ));
@@ -242,12 +258,15 @@ impl<D: Directory> Check<D> {
 }
 
 fn describe_slot(slot: &Slot) -> String {
-    let vote = slot.state.vote.map_or("no vote".into(), |node| format!("vote for {node}"));
+    let vote = match slot.state.vote {
+        Some(node) => format!("vote for {node}"),
+        None => String::from("no vote"),
+    };
     let voters = if slot.is_sole_voter { "the only voter" } else { "not the only voter" };
     let stop = if slot.clean { "last stop clean" } else { "no clean stop" };
     format!(
-        "node ID {}, term {}, {vote}, {voters}; log durable up to entry {} and committed up to {} when this was written; \
-         started {} times, {stop}",
+        "node ID {}, term {}, {vote}, {voters}; log durable up to entry {} and committed up to {} when this \
+         was written; started {} times, {stop}",
         slot.owner, slot.state.term, slot.durable.index, slot.state.commit_index, slot.incarnation
     )
 }
@@ -260,15 +279,20 @@ fn kind_name(kind: EntryKind) -> &'static str {
     }
 }
 
-fn describe_segment<D: Directory>(segment: &Segment<D>, used: usize) -> String {
+fn describe_segment<D: Directory>(segment: &Segment<D>, leftover_bytes: usize) -> String {
     let entries = if segment.is_empty() {
         format!("no entries yet, the first will be {}", segment.next_index())
     } else {
         format!("entries {} to {}", segment.header.base_index, segment.next_index().prev())
     };
-    let leftover =
-        if used == 0 { String::new() } else { format!(", {used} bytes after them that are no entry") };
-    let (name, size) = (segment_name(segment.header.seq), segment.file.size());
+    let leftover = if leftover_bytes == 0 {
+        String::new()
+    } else {
+        format!(", {leftover_bytes} bytes after them that are no entry")
+    };
+
+    let name = segment_name(segment.header.seq);
+    let size = segment.file.size();
     format!("{name}: {entries}, {} of {size} bytes used{leftover}", segment.end)
 }
 
@@ -281,23 +305,25 @@ fn try_start<D: Directory>(
     match LogStorage::open_without_repair(dry_run, Rng::new(0)) {
         Ok((storage, recovery)) => {
             describe_log(&storage, &recovery, report);
-            report.outcome = match report.is_sound() {
-                _ if storage.is_removed() => {
-                    "no node starts on it: the cluster has removed this node, or continued without this data"
-                }
-                true => "a node can be started on it",
-                false => "a node can be started on it anyway: it does not need the damaged files",
-            }
-            .into();
+            let outcome = if storage.is_removed() {
+                "no node starts on it: the cluster has removed this node, or continued without this data"
+            } else if report.is_sound() {
+                "a node can be started on it"
+            } else {
+                "a node can be started on it anyway: it does not need the damaged files"
+            };
+            report.outcome = outcome.to_owned();
         }
         Err(error) => {
-            report.outcome = match &error {
-                StorageError::Damaged { file, .. } if !is_sole_voter && !file.ends_with(HARD_STATE_NAME) => {
-                    "a start sets log and snapshots aside and gets the data from the other nodes"
-                }
-                _ => "a node refuses to start on it",
-            }
-            .into();
+            let is_log_damaged =
+                matches!(&error, StorageError::Damaged { file, .. } if !file.ends_with(HARD_STATE_NAME));
+            let outcome = if is_log_damaged && !is_sole_voter {
+                "a start sets log and snapshots aside and gets the data from the other nodes"
+            } else {
+                "a node refuses to start on it"
+            };
+            report.outcome = outcome.to_owned();
+
             let problem = error.to_string();
             report.problems.retain(|known| *known != problem);
             report.problems.insert(0, problem);
@@ -308,17 +334,18 @@ fn try_start<D: Directory>(
 
 fn describe_log<D: Directory>(storage: &LogStorage<D>, recovery: &RecoveryReport, report: &mut CheckReport) {
     let first = storage.log_start().index.next();
-    report.facts.push(if storage.last_index() < first {
-        format!("log: empty, begins after {}", snapshot_id(storage))
+    let last = storage.last_index();
+    if last < first {
+        report.facts.push(format!("log: empty, begins after {}", snapshot_id(storage)));
     } else {
-        let last = storage.last_index();
         let term = storage.term(last).expect("the last term is known");
-        format!("log: entries {first} to {last}, the last one of term {term}")
-    });
+        report.facts.push(format!("log: entries {first} to {last}, the last one of term {term}"));
+    }
+
     if let Some(torn) = &recovery.torn {
         report.facts.push(format!(
-            "{}: {} bytes from byte {} on are a torn tail: a crash interrupted a write before this node acknowledged it; the \
-             next start clears them",
+            "{}: {} bytes from byte {} on are a torn tail: a crash interrupted a write before this node \
+             acknowledged it; the next start clears them",
             torn.file, torn.bytes, torn.offset
         ));
     }

@@ -1,4 +1,5 @@
-//! Saves what it can from a stopped node's files, even if no node can start on them: `keva backup --working-directory`.
+//! Saves what it can from a stopped node's files, even if no node can start on them:
+//! `keva backup --working-directory`.
 //!
 //! It runs a start as a dry run. Whatever makes that start fail is changed in memory, never on the disk:
 //!
@@ -6,7 +7,7 @@
 //! |---|---|
 //! | `keva.id` | it is not needed |
 //! | `hard-state` is missing or damaged | the newest existing file is taken as the newest ever written |
-//! | files of the previous format version | they are read: only their stamps and the meaning of one field differ |
+//! | files of the previous format version | they are read: only stamps and the meaning of one field differ |
 //! | a damaged file that other files can replace | it is skipped |
 //! | the node knew that it had lost writes | only with `--stale`: the files are read as they are |
 //! | damage that loses writes | only with `--stale`: the data ends before the damage |
@@ -42,12 +43,13 @@ pub struct Salvage<D: Directory> {
     pub is_whole: bool,
 }
 
-/// Opens the files of a stopped node to save their data. With `allow_loss`, it succeeds even if newer writes are lost.
+/// Opens the files of a stopped node to save their data. With `allow_loss`, it succeeds even if newer writes
+/// are lost.
 ///
 /// # Errors
-/// [`StorageError::Damaged`] with the first damage, when nothing is left, or writes are lost without `allow_loss`.
-/// [`StorageError::Refused`] when there is no data of a cluster, the files are from a newer Keva, or the node knew of
-/// missing writes and `allow_loss` is not set.
+/// [`StorageError::Damaged`] with the first damage, when nothing is left, or writes are lost without
+/// `allow_loss`. [`StorageError::Refused`] when there is no data of a cluster, the files are from a newer
+/// Keva, or the node knew of missing writes and `allow_loss` is not set.
 pub fn salvage<D: Directory>(directory: D, allow_loss: bool) -> Result<Salvage<D>, StorageError> {
     let dry_run = DryRun::for_salvage(directory)?;
     let files = WriteBehind::new(dry_run.clone());
@@ -55,13 +57,14 @@ pub fn salvage<D: Directory>(directory: D, allow_loss: bool) -> Result<Salvage<D
     if !names.iter().any(|name| is_log_name(name)) {
         return Err(no_files(&files.path("")));
     }
-    // Ignore files that only resemble Keva's: another program may have put them there.
-    let is_foreign = |name: &&String| {
-        matches!(parse_segment_name(name), Some(Err(())))
-            || matches!(parse_snapshot_name(name), Some(Err(())))
-    };
-    names.iter().filter(is_foreign).try_for_each(|name| files.remove(name))?;
-    let newest = newest_segment(&names);
+
+    for name in &names {
+        if is_foreign(name) {
+            files.remove(name)?;
+        }
+    }
+
+    let newest_seq = newest_segment(&names);
     let (mut slot, mut doubts) = read_hard_state(&files, &names)?;
     if let Some(reason) = outdated(&slot, &names) {
         if !allow_loss {
@@ -72,56 +75,112 @@ pub fn salvage<D: Directory>(directory: D, allow_loss: bool) -> Result<Salvage<D
         }
         doubts.push(reason);
     }
+
     slot.setting_aside = 0;
     dry_run.put(IDENTITY_NAME, render("saved").into_bytes());
-    let (mut damage, mut is_whole) = (Vec::new(), true);
-    loop {
-        dry_run.put(HARD_STATE_NAME, slot.to_file());
-        let error = match LogStorage::open_without_repair(dry_run.fork(), Rng::new(0)) {
-            Ok((storage, _)) if storage.last_index() == Index(0) => {
-                // If there was damage, that is why the log is empty.
-                let nothing =
-                    "no cluster data is here; look for files that were set aside, and on the other nodes";
-                let refusal = StorageError::Refused(format!("{}: {nothing}", files.path("")));
-                return Err(damage.into_iter().next().unwrap_or(refusal));
+    let salvager =
+        Salvager { dry_run, files, slot, newest_seq, allow_loss, damage: Vec::new(), is_whole: true };
+    salvager.open(doubts)
+}
+
+/// Whether a name only resembles one of Keva's. Such a file is ignored: another program may have put it
+/// there.
+fn is_foreign(name: &str) -> bool {
+    matches!(parse_segment_name(name), Some(Err(()))) || matches!(parse_snapshot_name(name), Some(Err(())))
+}
+
+/// Repeats the start, and takes one damaged part out of the dry run after each failure.
+struct Salvager<D: Directory> {
+    dry_run: DryRun<D>,
+    /// The files of `dry_run`.
+    files: WriteBehind<DryRun<D>>,
+    /// The hard state for the next start.
+    slot: Slot,
+    /// The number of the newest segment on the disk.
+    newest_seq: u64,
+    allow_loss: bool,
+    /// The errors of the failed starts.
+    damage: Vec<StorageError>,
+    /// No write has been lost so far.
+    is_whole: bool,
+}
+
+impl<D: Directory> Salvager<D> {
+    fn open(mut self, mut doubts: Vec<String>) -> Result<Salvage<D>, StorageError> {
+        let (storage, report) = loop {
+            self.dry_run.put(HARD_STATE_NAME, self.slot.to_file());
+            match LogStorage::open_without_repair(self.dry_run.fork(), Rng::new(0)) {
+                Ok(opened) => break opened,
+                Err(error) => self.skip_damage(error)?,
             }
-            Ok((storage, report)) => {
-                if let Some(torn) = report.torn {
-                    doubts.push(format!("the last {} bytes of {} are no whole entry", torn.bytes, torn.file));
-                }
-                let damage = damage.iter().map(StorageError::to_string).collect();
-                return Ok(Salvage { storage, votes_alone: slot.is_sole_voter, doubts, damage, is_whole });
+        };
+
+        if storage.last_index() == Index(0) {
+            // If there was damage, that is why the log is empty.
+            if !self.damage.is_empty() {
+                return Err(self.take_first_damage());
             }
-            Err(error) => error,
-        };
-        let StorageError::Damaged { file, offset, .. } = &error else { return Err(error) };
-        let names = files.list()?;
-        let name = names.iter().find(|name| files.path(name) == *file);
-        let offset = usize::try_from(*offset).unwrap_or_default();
-        let is_loss = match name.map(|name| parse_segment_name(name)) {
-            // The snapshot may cover an older segment. If it does not, the next round finds the gap.
-            Some(Some(number)) => number == Ok(newest) || offset > SEGMENT_HEADER_BYTES,
-            // The log may replace a snapshot.
-            Some(None) => false,
-            None => true,
-        };
-        damage.push(error);
-        // Each round removes or shortens a file, which bounds the number of rounds.
-        if is_loss && !allow_loss || damage.len() > 2 * names.len() + 2 {
-            return Err(damage.swap_remove(0));
+            let nothing =
+                "no cluster data is here; look for files that were set aside, and on the other nodes";
+            return Err(StorageError::Refused(format!("{}: {nothing}", self.files.path(""))));
         }
+
+        if let Some(torn) = report.torn {
+            doubts.push(format!("the last {} bytes of {} are no whole entry", torn.bytes, torn.file));
+        }
+        Ok(Salvage {
+            storage,
+            votes_alone: self.slot.is_sole_voter,
+            doubts,
+            damage: self.damage.iter().map(StorageError::to_string).collect(),
+            is_whole: self.is_whole,
+        })
+    }
+
+    /// Removes or shortens the file that a start has failed on. Fails if another start is useless or not
+    /// allowed.
+    fn skip_damage(&mut self, error: StorageError) -> Result<(), StorageError> {
+        let StorageError::Damaged { file, offset, .. } = &error else { return Err(error) };
+        let names = self.files.list()?;
+        let name = names.iter().find(|name| self.files.path(name) == *file);
+        let offset = usize::try_from(*offset).unwrap_or_default();
+        let is_loss = name.is_none_or(|name| self.loses_writes(name, offset));
+        self.damage.push(error);
+
+        // Each round removes or shortens a file, which bounds the number of rounds.
+        let is_stuck = self.damage.len() > 2 * names.len() + 2;
+        if is_stuck || (is_loss && !self.allow_loss) {
+            return Err(self.take_first_damage());
+        }
+
         if is_loss {
-            is_whole = false;
-            slot.durable = DurableMark::default();
+            self.is_whole = false;
+            self.slot.durable = DurableMark::default();
         }
         match name {
-            Some(name) if is_loss => end_before(&dry_run, &files, name, offset)?,
-            Some(name) => files.remove(name)?,
+            Some(name) if is_loss => end_before(&self.dry_run, &self.files, name, offset)?,
+            Some(name) => self.files.remove(name)?,
             None => {}
         }
-        if !has_log(&dry_run, &files, slot.owner)? {
-            return Err(damage.swap_remove(0));
+
+        if !has_log(&self.dry_run, &self.files, self.slot.owner)? {
+            return Err(self.take_first_damage());
         }
+        Ok(())
+    }
+
+    /// Whether damage at this offset of an existing file is known to lose writes.
+    fn loses_writes(&self, name: &str, offset: usize) -> bool {
+        match parse_segment_name(name) {
+            // The snapshot may cover an older segment. If it does not, the next round finds the gap.
+            Some(seq) => seq == Ok(self.newest_seq) || offset > SEGMENT_HEADER_BYTES,
+            // The log may replace a snapshot.
+            None => false,
+        }
+    }
+
+    fn take_first_damage(&mut self) -> StorageError {
+        self.damage.swap_remove(0)
     }
 }
 
@@ -149,25 +208,39 @@ fn read_hard_state<D: Directory>(
     } else {
         Err(damaged(&files.path(HARD_STATE_NAME), 0, "the file is missing"))
     };
+
     let mut doubts = Vec::new();
     let mut slot = match found {
         Ok(FoundSlots { slot, .. }) => slot,
         Err(damage @ StorageError::Damaged { .. }) => {
             doubts.push(format!("{damage}, so it is unknown whether newer files are missing"));
-            let log = names.iter().rev().filter(|name| is_log_name(name));
-            let owner = log.filter_map(|name| owner_of(&files.open(name).ok()?, SEGMENT_HEADER_BYTES)).next();
-            Slot::new(owner.unwrap_or(NodeId(1)))
+            Slot::new(find_owner(files, names).unwrap_or(NodeId(1)))
         }
         Err(error) => return Err(error),
     };
+
     // The newest existing segment is taken as the end of the log.
     let newest = newest_segment(names);
     if newest > slot.durable.segment_seq {
         slot.durable = DurableMark { segment_seq: newest, index: Index(0) };
     }
+
     // The highest possible term fits any log. The vote no longer matters.
     slot.state = HardState { term: Term(COUNTER_MAX), vote: None, ..slot.state };
     Ok((slot, doubts))
+}
+
+/// The node ID in the header of a segment or a snapshot, if any header is intact.
+fn find_owner<D: Directory>(files: &WriteBehind<DryRun<D>>, names: &[String]) -> Option<NodeId> {
+    for name in names.iter().rev() {
+        if is_log_name(name)
+            && let Ok(file) = files.open(name)
+            && let Some(owner) = owner_of(&file, SEGMENT_HEADER_BYTES)
+        {
+            return Some(owner);
+        }
+    }
+    None
 }
 
 /// Why the node itself knew its data to be incomplete, if it did.
@@ -175,21 +248,27 @@ fn outdated(slot: &Slot, names: &[String]) -> Option<String> {
     if let Some(first) = set_aside_names(names).first() {
         // Files that were set aside are removed once the node has caught up.
         return Some(format!(
-            "{first} and other files were damaged or out of date, and the node has not caught up with the other nodes yet. \
-             To save the data in these files, copy them to another directory, without \"damaged-...-\" in their names"
+            "{first} and other files were damaged or out of date, and the node has not caught up with the \
+             other nodes yet. To save the data in these files, copy them to another directory, without \
+             \"damaged-...-\" in their names"
         ));
     }
-    let reason = match slot {
-        Slot { setting_aside: 1.., .. } => "the node has found that this data is damaged or out of date",
-        Slot { is_removed: true, .. } => "the cluster has removed this node, or continued without this data",
-        _ => return None,
-    };
-    Some(reason.to_owned())
+    if slot.setting_aside != 0 {
+        return Some(String::from("the node has found that this data is damaged or out of date"));
+    }
+    if slot.is_removed {
+        return Some(String::from("the cluster has removed this node, or continued without this data"));
+    }
+    None
 }
 
 /// The highest segment number, or 0 if there is no segment.
 fn newest_segment(names: &[String]) -> u64 {
-    names.iter().filter_map(|name| parse_segment_name(name)?.ok()).max().unwrap_or_default()
+    names.iter().filter_map(|name| segment_number(name)).max().unwrap_or_default()
+}
+
+fn segment_number(name: &str) -> Option<u64> {
+    parse_segment_name(name)?.ok()
 }
 
 /// Truncates the log at this offset of a segment.
@@ -199,17 +278,19 @@ fn end_before<D: Directory>(
     name: &str,
     offset: usize,
 ) -> Result<(), StorageError> {
-    let number = |name: &str| parse_segment_name(name)?.ok();
-    let names = files.list()?;
-    let later = names.iter().filter(|other| number(other) > number(name));
-    later.into_iter().try_for_each(|other| files.remove(other))?;
+    for other in files.list()? {
+        if segment_number(&other) > segment_number(name) {
+            files.remove(&other)?;
+        }
+    }
     if offset <= SEGMENT_HEADER_BYTES {
         return files.remove(name);
     }
-    let whole = files.open_unread(name)?;
-    let mut begin = whole.read(0, offset).to_vec();
-    begin.resize(whole.size(), 0);
-    dry_run.put(name, begin);
+
+    let file = files.open_unread(name)?;
+    let mut kept = file.read(0, offset).to_vec();
+    kept.resize(file.size(), 0);
+    dry_run.put(name, kept);
     Ok(())
 }
 
@@ -227,6 +308,7 @@ fn empty_segment(owner: NodeId) -> Vec<u8> {
         size: u32::try_from(size).expect("two blocks"),
         stale_end: 0,
     };
+
     let mut file = header.encode(owner);
     file.resize(size, 0);
     file

@@ -1,4 +1,5 @@
-//! The working directory of a single node or a new node. No other node has stored its name, so it can still be renamed.
+//! The working directory of a single node or a new node. No other node has stored its name, so it can still
+//! be renamed.
 
 use std::path::Path;
 
@@ -12,24 +13,33 @@ use crate::storage::identity::create_identity;
 use crate::storage::log_storage::LogStorage;
 use crate::util::rng::Rng;
 
-/// Opens the files of a stopped node for reading, if it is the only voter. `None` otherwise, or when they cannot be read.
+/// Opens the files of a stopped node for reading, if it is the only voter. `None` otherwise, or when they
+/// cannot be read.
 #[must_use]
 pub fn open_single_node(path: &Path) -> Option<LogStorage<DryRun<DataDir>>> {
-    let files = DryRun::new(DataDir::open_to_read(path).ok()?).ok()?;
+    let files = dry_run(path)?;
     // Most nodes are not the only voter. Their log need not be read.
     let (hard_state, _) = HardStateFile::open(&WriteBehind::new(files.fork())).ok()?;
-    let opened = hard_state.slot.is_sole_voter.then(|| LogStorage::open_without_repair(files, Rng::new(0)));
-    opened?.ok().map(|(storage, _)| storage)
+    if !hard_state.slot.is_sole_voter {
+        return None;
+    }
+
+    let (storage, _) = LogStorage::open_without_repair(files, Rng::new(0)).ok()?;
+    Some(storage)
 }
 
 /// Whether the directory belongs to a stopped node that has never voted, followed a leader, or held data.
 #[must_use]
 pub fn is_unused(path: &Path) -> bool {
-    let opened = DataDir::open_to_read(path).ok().and_then(|directory| DryRun::new(directory).ok());
-    let opened = opened.and_then(|files| LogStorage::open_without_repair(files, Rng::new(0)).ok());
-    opened.is_some_and(|(storage, _)| {
-        storage.hard_state().term == Term(0) && storage.last_index() == Index(0) && !storage.has_set_aside()
-    })
+    let Some(files) = dry_run(path) else { return false };
+    let Ok((storage, _)) = LogStorage::open_without_repair(files, Rng::new(0)) else { return false };
+    storage.hard_state().term == Term(0) && storage.last_index() == Index(0) && !storage.has_set_aside()
+}
+
+/// A view of a stopped node's files. `None` when they cannot be read.
+fn dry_run(path: &Path) -> Option<DryRun<DataDir>> {
+    let directory = DataDir::open_to_read(path).ok()?;
+    DryRun::new(directory).ok()
 }
 
 /// Changes the node name in the working directory of a single node or a new node.
@@ -37,5 +47,6 @@ pub fn is_unused(path: &Path) -> bool {
 /// # Errors
 /// When the disk fails, or a node runs there.
 pub fn rename(path: &Path, identity: &str) -> Result<(), StorageError> {
-    create_identity(&WriteBehind::new(DataDir::open(path)?), identity)
+    let directory = WriteBehind::new(DataDir::open(path)?);
+    create_identity(&directory, identity)
 }

@@ -1,5 +1,5 @@
-//! A snapshot in progress. It is written from front to back, synced piece by piece, and each piece is read back from
-//! the disk. A helper does all of that, so the event loop does not wait.
+//! A snapshot in progress. It is written from front to back, synced piece by piece, and each piece is read
+//! back from the disk. A helper does all of that, so the event loop does not wait.
 
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::raft::storage::{SnapshotDraft, SnapshotMeta, StorageError};
@@ -20,7 +20,8 @@ pub(crate) struct Draft<D: Directory> {
     chunk_crcs: Vec<u32>,
 }
 
-/// What the helper was last given. The next stage begins when the helper has finished and its checks have passed.
+/// What the helper was last given. The next stage begins when the helper has finished and its checks have
+/// passed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DraftStage {
     /// The content.
@@ -53,27 +54,36 @@ impl<D: Directory> Draft<D> {
             "{} bytes for a draft with space for {free_bytes}",
             bytes.len()
         );
-        let (mut rest, mut whole) = (bytes, Vec::new());
+
+        let mut rest = bytes;
+        let mut completed_chunks = Vec::new();
         while !rest.is_empty() {
             let filled = self.filled();
             let (part, after) = rest.split_at(rest.len().min(SNAPSHOT_CHUNK_BYTES - filled));
             self.file.write_at(content_offset(self.state.written), part)?;
+
             if filled == 0 {
                 self.chunk_crcs.push(0);
             }
             let chunk_crc = self.chunk_crcs.last_mut().expect("every chunk that was begun has a crc");
             *chunk_crc = crc32c::crc32c_append(*chunk_crc, part);
             self.crc = crc32c::crc32c_append(self.crc, part);
+
             self.state.written += part.len() as u64;
             if filled + part.len() == SNAPSHOT_CHUNK_BYTES {
-                whole.push((content_offset(self.state.written) - SNAPSHOT_CHUNK_BYTES, *chunk_crc));
+                let chunk_offset = content_offset(self.state.written) - SNAPSHOT_CHUNK_BYTES;
+                completed_chunks.push((chunk_offset, *chunk_crc));
             }
             rest = after;
         }
-        if !whole.is_empty() {
+
+        if !completed_chunks.is_empty() {
             self.file.sync()?;
         }
-        whole.into_iter().try_for_each(|(at, crc)| self.file.check(at, SNAPSHOT_CHUNK_BYTES, crc))
+        for (offset, crc) in completed_chunks {
+            self.file.check(offset, SNAPSHOT_CHUNK_BYTES, crc)?;
+        }
+        Ok(())
     }
 
     /// Bytes written to the incomplete last chunk.
@@ -83,18 +93,22 @@ impl<D: Directory> Draft<D> {
 
     /// Writes the table of checksums and the header, and verifies them.
     pub(crate) fn finish(&mut self, owner: NodeId) -> Result<(), StorageError> {
-        let (at, table) = encode_table(&self.chunk_crcs, self.state.bytes);
+        let (table_offset, table) = encode_table(&self.chunk_crcs, self.state.bytes);
         let header = SnapshotHeader { meta: self.meta(), table_crc: crc32c::crc32c(&table) };
         let block = header.encode(owner);
-        self.file.write_at(at, &table)?;
+        self.file.write_at(table_offset, &table)?;
         self.file.write_at(0, &block)?;
         self.file.sync()?;
+
         let filled = self.filled();
-        if let Some(crc) = self.chunk_crcs.last().filter(|_| filled > 0) {
+        if filled > 0
+            && let Some(crc) = self.chunk_crcs.last()
+        {
             self.file.check(content_offset(self.state.written) - filled, filled, *crc)?;
         }
         self.file.check(0, SNAPSHOT_HEADER_BYTES, crc32c::crc32c(&block))?;
-        self.file.check(at, table.len(), header.table_crc)?;
+        self.file.check(table_offset, table.len(), header.table_crc)?;
+
         self.stage = DraftStage::Header;
         Ok(())
     }

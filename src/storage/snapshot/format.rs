@@ -7,10 +7,10 @@
 //!  | content | zeros to a multiple of 8 | table: the crc of each chunk of the content | anything |
 //! ```
 //!
-//! All numbers are little-endian, and all checksums are CRC-32C. The file may be longer than needed. Bytes from its
-//! previous use may follow the table, where they are never read. Inside the content or the table they would be
-//! detected, because the header covers the table and the table covers the content. The header is written last, and only
-//! then is the file renamed.
+//! All numbers are little-endian, and all checksums are CRC-32C. The file may be longer than needed. Bytes
+//! from its previous use may follow the table, where they are never read. Inside the content or the table
+//! they would be detected, because the header covers the table and the table covers the content. The header
+//! is written last, and only then is the file renamed.
 
 use crate::limits::{COUNTER_MAX, SCRUB_BYTES_PER_SECOND, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 use crate::raft::storage::{SnapshotMeta, StorageError};
@@ -49,13 +49,22 @@ pub(crate) fn snapshot_name(last: EntryId) -> String {
     format!("{NAME_PREFIX}{:020}-{:020}{NAME_SUFFIX}", last.index.0, last.term.0)
 }
 
-/// The last entry in a snapshot's file name: `None` for other files, an error for a name that only resembles one.
+/// The last entry in a snapshot's file name: `None` for other files, an error for a name that only resembles
+/// one.
 pub(crate) fn parse_snapshot_name(name: &str) -> Option<Result<EntryId, ()>> {
     let numbers = name.strip_prefix(NAME_PREFIX)?.strip_suffix(NAME_SUFFIX)?;
-    let last = numbers
-        .split_once('-')
-        .and_then(|(index, term)| Some(EntryId::new(Term(term.parse().ok()?), Index(index.parse().ok()?))));
-    Some(last.filter(|last| snapshot_name(*last) == name).ok_or(()))
+    match parse_last(numbers) {
+        Some(last) if snapshot_name(last) == name => Some(Ok(last)),
+        _ => Some(Err(())),
+    }
+}
+
+/// Parses `<index>-<term>`.
+fn parse_last(numbers: &str) -> Option<EntryId> {
+    let (index, term) = numbers.split_once('-')?;
+    let index = Index(index.parse().ok()?);
+    let term = Term(term.parse().ok()?);
+    Some(EntryId::new(term, index))
 }
 
 /// The offset of the table of crcs, after a content of `bytes`.
@@ -72,8 +81,8 @@ fn chunks(bytes: u64) -> usize {
 
 /// Bytes of the chunk at `offset` in a content of `bytes`.
 pub(crate) fn chunk_bytes(offset: u64, bytes: u64) -> usize {
-    usize::try_from(bytes.saturating_sub(offset))
-        .map_or(SNAPSHOT_CHUNK_BYTES, |rest| rest.min(SNAPSHOT_CHUNK_BYTES))
+    let rest = usize::try_from(bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
+    rest.min(SNAPSHOT_CHUNK_BYTES)
 }
 
 /// The size of the smallest file that a content of `bytes` fits in.
@@ -106,8 +115,8 @@ impl SnapshotHeader {
     /// Reads the header of a whole snapshot file.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when the header is damaged. [`StorageError::Refused`] when the file belongs to another
-    /// node or a newer Keva.
+    /// [`StorageError::Damaged`] when the header is damaged. [`StorageError::Refused`] when the file belongs
+    /// to another node or a newer Keva.
     pub(crate) fn read<D: Directory>(
         file: &OpenFile<D>,
         owner: NodeId,
@@ -116,15 +125,21 @@ impl SnapshotHeader {
         let Some(block) = read_header(file, SNAPSHOT_HEADER_BYTES, MAGIC, owner)? else {
             return Err(damaged());
         };
-        let (index, term, bytes) = (u64_at(block, 48), u64_at(block, 56), u64_at(block, 64));
-        let meta =
-            SnapshotMeta { last: EntryId::new(Term(term), Index(index)), bytes, crc: u32_at(block, 72) };
-        let sound = (1..=COUNTER_MAX).contains(&index)
+
+        let index = u64_at(block, 48);
+        let term = u64_at(block, 56);
+        let bytes = u64_at(block, 64);
+        let is_sound = (1..=COUNTER_MAX).contains(&index)
             && term <= COUNTER_MAX
             && (1..=SNAPSHOT_BYTES_MAX).contains(&bytes)
             && snapshot_file_bytes(bytes) <= file.size();
-        let header = SnapshotHeader { meta, table_crc: u32_at(block, 76) };
-        if sound { Ok(header) } else { Err(damaged()) }
+        if !is_sound {
+            return Err(damaged());
+        }
+
+        let last = EntryId::new(Term(term), Index(index));
+        let meta = SnapshotMeta { last, bytes, crc: u32_at(block, 72) };
+        Ok(SnapshotHeader { meta, table_crc: u32_at(block, 76) })
     }
 }
 
@@ -132,8 +147,8 @@ impl<D: Directory> SnapshotFile<D> {
     /// Seals the file and verifies all of it.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] when it is damaged. [`StorageError::Refused`] when it belongs to another node or a
-    /// newer Keva, or has the name of another snapshot.
+    /// [`StorageError::Damaged`] when it is damaged. [`StorageError::Refused`] when it belongs to another
+    /// node or a newer Keva, or has the name of another snapshot.
     pub(crate) fn open(
         mut file: OpenFile<D>,
         last: EntryId,
@@ -146,11 +161,14 @@ impl<D: Directory> SnapshotFile<D> {
             let what = format!("snapshot up to {}", meta.last);
             return Err(file.misplaced(&what, others.contains(&meta.last), "snap-*.snap"));
         }
+
         let snapshot = SnapshotFile { meta, file };
-        let (offset, table) = (table_offset(meta.bytes), chunks(meta.bytes) * CRC_BYTES);
-        if crc32c::crc32c(snapshot.file.read(offset, table)) != table_crc {
+        let offset = table_offset(meta.bytes);
+        let table = snapshot.file.read(offset, chunks(meta.bytes) * CRC_BYTES);
+        if crc32c::crc32c(table) != table_crc {
             return Err(snapshot.damaged(offset, "the table of checksums"));
         }
+
         for chunk in 0..chunks(meta.bytes) {
             snapshot.chunk((chunk * SNAPSHOT_CHUNK_BYTES) as u64)?;
         }
@@ -163,26 +181,27 @@ impl<D: Directory> SnapshotFile<D> {
     /// When there is no such part.
     pub(crate) fn read(&self, offset: u64, len: usize) -> Result<&[u8], StorageError> {
         let bytes = self.meta.bytes;
-        let inside = offset < bytes && len <= chunk_bytes(offset, bytes);
+        let is_inside = offset < bytes && len <= chunk_bytes(offset, bytes);
         assert!(
-            inside && offset.is_multiple_of(SNAPSHOT_CHUNK_BYTES as u64),
+            is_inside && offset.is_multiple_of(SNAPSHOT_CHUNK_BYTES as u64),
             "{len} bytes at {offset} are no part of a chunk of a snapshot of {bytes} bytes"
         );
+
         // Read ahead: the file may have left the cache, and the caller will want the next chunks soon.
         self.file.will_read(content_offset(offset) + SNAPSHOT_CHUNK_BYTES, SCRUB_BYTES_PER_SECOND);
         self.chunk(offset).map(|chunk| &chunk[..len])
     }
 
     fn chunk(&self, offset: u64) -> Result<&[u8], StorageError> {
-        let (at, file) = (content_offset(offset), &self.file);
-        let chunk = file.read(at, chunk_bytes(offset, self.meta.bytes));
-        let number = (at - SNAPSHOT_HEADER_BYTES) / SNAPSHOT_CHUNK_BYTES;
-        let crc = file.read(table_offset(self.meta.bytes) + number * CRC_BYTES, CRC_BYTES);
-        if crc32c::crc32c(chunk) == u32_at(crc, 0) {
-            Ok(chunk)
-        } else {
-            Err(self.damaged(at, &format!("the chunk at byte {offset} of the content")))
+        let file_offset = content_offset(offset);
+        let chunk = self.file.read(file_offset, chunk_bytes(offset, self.meta.bytes));
+
+        let number = (file_offset - SNAPSHOT_HEADER_BYTES) / SNAPSHOT_CHUNK_BYTES;
+        let crc = self.file.read(table_offset(self.meta.bytes) + number * CRC_BYTES, CRC_BYTES);
+        if crc32c::crc32c(chunk) != u32_at(crc, 0) {
+            return Err(self.damaged(file_offset, &format!("the chunk at byte {offset} of the content")));
         }
+        Ok(chunk)
     }
 
     fn damaged(&self, offset: usize, what: &str) -> StorageError {
@@ -210,8 +229,11 @@ mod tests {
     #[test]
     fn the_last_chunk_may_be_short() {
         let chunk = SNAPSHOT_CHUNK_BYTES as u64;
-        assert_eq!((chunks(1), chunks(chunk), chunks(chunk + 1)), (1, 1, 2));
-        assert_eq!((chunk_bytes(0, 1), chunk_bytes(chunk, chunk + 7)), (1, 7));
+        assert_eq!(chunks(1), 1);
+        assert_eq!(chunks(chunk), 1);
+        assert_eq!(chunks(chunk + 1), 2);
+        assert_eq!(chunk_bytes(0, 1), 1);
+        assert_eq!(chunk_bytes(chunk, chunk + 7), 7);
         assert_eq!(snapshot_file_bytes(1), 4096 + 8 + 4);
         assert_eq!(snapshot_file_bytes(2 * chunk), 4096 + 2 * SNAPSHOT_CHUNK_BYTES + 8);
     }

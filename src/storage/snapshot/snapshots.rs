@@ -1,12 +1,13 @@
-//! A node's snapshot files: the newest complete snapshot, the draft of the next, and the file reserved for the next draft.
+//! A node's snapshot files: the newest complete snapshot, the draft of the next, and the file reserved for
+//! the next draft.
 //!
-//! When a snapshot is replaced, its file gets a temporary name and becomes the reserve. So there is space for a
-//! snapshot even on a full disk, and the file system need not free and allocate it. The reserve is extended when the
-//! data has grown, and removed when the data has shrunk a lot. There are at most two snapshot files, each about the
-//! size of the data.
+//! When a snapshot is replaced, its file gets a temporary name and becomes the reserve. So there is space for
+//! a snapshot even on a full disk, and the file system need not free and allocate it. The reserve is extended
+//! when the data has grown, and removed when the data has shrunk a lot. There are at most two snapshot files,
+//! each about the size of the data.
 //!
-//! The exception is a draft that failed verification. Its file is kept until the next draft has a file, so that the bad
-//! blocks are not allocated again.
+//! The exception is a draft that failed verification. Its file is kept until the next draft has a file, so
+//! that the bad blocks are not allocated again.
 
 use std::io::ErrorKind;
 
@@ -18,8 +19,8 @@ use crate::storage::disk::write_behind::WriteBehind;
 use crate::storage::snapshot::draft::{Draft, DraftStage};
 use crate::storage::snapshot::format::{SnapshotFile, snapshot_file_bytes, snapshot_name};
 
-/// An old snapshot file is reused if it is at most a sixteenth plus this many bytes larger than needed. Otherwise it is
-/// removed.
+/// An old snapshot file is reused if it is at most a sixteenth plus this many bytes larger than needed.
+/// Otherwise it is removed.
 pub const SNAPSHOT_SLACK_BYTES: usize = 1 << 20;
 
 /// The names for the draft or the reserve. The second is needed only while a corrupt draft keeps the first.
@@ -45,7 +46,8 @@ struct Reserve {
     size: usize,
 }
 
-/// The file size for a content of `bytes`, with some slack, so that the file can be reused when the data grows a little.
+/// The file size for a content of `bytes`, with some slack, so that the file can be reused when the data
+/// grows a little.
 fn size_with_slack(bytes: u64) -> usize {
     let needed = snapshot_file_bytes(bytes);
     needed + needed / 16
@@ -64,13 +66,12 @@ impl<D: Directory> Snapshots<D> {
 
     /// Adopts a file from the last process as the reserve, or removes it.
     pub(crate) fn keep(&mut self, name: &str) -> Result<(), StorageError> {
-        match self.background.open_unread(name) {
-            Err(error) if is_no_space(&error) => self.background.remove(name),
-            file => {
-                let size = file?.size();
-                self.keep_closed(Reserve { name: name.to_owned(), size })
-            }
-        }
+        let size = match self.background.open_unread(name) {
+            Ok(file) => file.size(),
+            Err(error) if is_no_space(&error) => return self.background.remove(name),
+            Err(error) => return Err(error),
+        };
+        self.keep_closed(Reserve { name: name.to_owned(), size })
     }
 
     fn keep_closed(&mut self, file: Reserve) -> Result<(), StorageError> {
@@ -88,7 +89,9 @@ impl<D: Directory> Snapshots<D> {
 
     /// Hints that the cached parts of the newest snapshot are not needed soon.
     pub(crate) fn release(&self) {
-        self.newest.iter().for_each(|newest| newest.file.release());
+        if let Some(newest) = &self.newest {
+            newest.file.release();
+        }
     }
 
     /// The last entry that the newest snapshot covers, `0@0` without one.
@@ -110,32 +113,41 @@ impl<D: Directory> Snapshots<D> {
             bytes > 0 && last.index > self.last().index,
             "a snapshot is not empty, and newer than the last"
         );
+
         self.is_corrupt = false;
         self.release_draft(bytes)?;
         if bytes > SNAPSHOT_BYTES_MAX {
             return Ok(false);
         }
-        if !self.reserve_file(size_with_slack(bytes))? && !self.reserve_file(snapshot_file_bytes(bytes))? {
+
+        let has_file =
+            self.reserve_file(size_with_slack(bytes))? || self.reserve_file(snapshot_file_bytes(bytes))?;
+        if !has_file {
             return Ok(false);
         }
         self.remove_corrupt()?;
+
         let reserve = self.reserve.as_ref().expect("a file was just reserved");
         // Mapping can still fail for lack of space: the file was not mapped when it was extended.
         let file = match self.background.open_unread(&reserve.name) {
+            Ok(file) => file,
             Err(error) if is_no_space(&error) => return Ok(false),
-            file => file?,
+            Err(error) => return Err(error),
         };
-        (self.draft, self.reserve) = (Some(Draft::new(file, last, bytes)), None);
+        self.draft = Some(Draft::new(file, last, bytes));
+        self.reserve = None;
         Ok(true)
     }
 
-    /// Drops the current draft and makes its file the reserve. Removes the reserve if it is far too large for `bytes`,
-    /// and returns whether it did.
+    /// Drops the current draft and makes its file the reserve. Removes the reserve if it is far too large for
+    /// `bytes`, and returns whether it did.
     pub(crate) fn release_draft(&mut self, bytes: u64) -> Result<bool, StorageError> {
         if let Some(draft) = self.draft.take() {
             self.reserve = Some(Reserve { size: draft.file.size(), name: draft.file.name });
         }
-        // The caller may pass more than any snapshot can have, which matters where the address space is small.
+
+        // The caller may pass more than any snapshot can have, which matters where the address space is
+        // small.
         let bytes = bytes.min(SNAPSHOT_BYTES_MAX);
         let Some(oversized) = self.reserve.take_if(|reserve| is_oversized(reserve.size, bytes)) else {
             return Ok(false);
@@ -146,27 +158,32 @@ impl<D: Directory> Snapshots<D> {
 
     /// A temporary name that is not in use.
     fn free_name(&self) -> String {
-        let is_free = |name: &&&str| self.corrupt_file.as_deref() != Some(**name);
-        (*SNAPSHOT_TEMPORARIES.iter().find(is_free).expect("one of two is free")).to_owned()
+        let [first, second] = SNAPSHOT_TEMPORARIES;
+        let name = if self.corrupt_file.as_deref() == Some(first) { second } else { first };
+        name.to_owned()
     }
 
     /// Creates or extends the reserve to at least `size`. Returns `false` if there is no space.
     fn reserve_file(&mut self, size: usize) -> Result<bool, StorageError> {
-        let (name, made) = match &self.reserve {
+        let name = match &self.reserve {
             Some(reserve) if reserve.size >= size => return Ok(true),
-            Some(Reserve { name, .. }) => (name.clone(), self.background.resize(name, size)),
-            None => {
-                let name = self.free_name();
-                let made = self.background.create(&name, size).map(drop);
-                (name, made)
-            }
+            Some(reserve) => reserve.name.clone(),
+            None => self.free_name(),
         };
-        match made {
-            Err(error) if is_no_space(&error) => return Ok(false),
-            result => result?,
+
+        let allocated = if self.reserve.is_some() {
+            self.background.resize(&name, size)
+        } else {
+            self.background.create(&name, size).map(drop)
+        };
+        match allocated {
+            Ok(()) => {
+                self.reserve = Some(Reserve { name, size });
+                Ok(true)
+            }
+            Err(error) if is_no_space(&error) => Ok(false),
+            Err(error) => Err(error),
         }
-        self.reserve = Some(Reserve { name, size });
-        Ok(true)
     }
 
     /// Removes the file of a corrupt draft to free its space. Returns whether there was one.
@@ -186,8 +203,8 @@ impl<D: Directory> Snapshots<D> {
         self.draft.as_mut().expect("a part of a snapshot follows its beginning").append(bytes)
     }
 
-    /// Begins the next stage of finishing the draft. The helper must be idle. `expected` is the sender's metadata for a
-    /// received snapshot. After the last stage the draft is the newest snapshot, durably.
+    /// Begins the next stage of finishing the draft. The helper must be idle. `expected` is the sender's
+    /// metadata for a received snapshot. After the last stage the draft is the newest snapshot, durably.
     pub(crate) fn advance_finish(
         &mut self,
         owner: NodeId,
@@ -199,6 +216,7 @@ impl<D: Directory> Snapshots<D> {
             self.drop_draft()?;
             return Ok(SnapshotProgress::Damaged);
         }
+
         match draft.stage {
             DraftStage::Content => draft.finish(owner)?,
             DraftStage::Header => {
@@ -216,14 +234,16 @@ impl<D: Directory> Snapshots<D> {
         Ok(SnapshotProgress::More)
     }
 
-    /// Makes the file of the newest snapshot the reserve, or removes it. Its successor has `bytes` of content, and has
-    /// been renamed already.
+    /// Makes the file of the newest snapshot the reserve, or removes it. Its successor has `bytes` of
+    /// content, and has been renamed already.
     fn retire_newest(&mut self, bytes: u64) -> Result<(), StorageError> {
         let Some(newest) = &self.newest else { return Ok(()) };
-        let (old_name, size) = (&newest.file.name, newest.file.size());
+        let old_name = &newest.file.name;
+        let size = newest.file.size();
         if is_oversized(size, bytes) {
             return self.background.remove(old_name);
         }
+
         let name = self.free_name();
         self.background.rename(old_name, &name)?;
         self.reserve = Some(Reserve { name, size });
@@ -231,7 +251,8 @@ impl<D: Directory> Snapshots<D> {
         self.background.sync_names()
     }
 
-    /// Drops a draft that failed verification. Its file is kept, so that the next draft does not get the same blocks.
+    /// Drops a draft that failed verification. Its file is kept, so that the next draft does not get the same
+    /// blocks.
     pub(crate) fn drop_corrupt(&mut self) {
         self.is_corrupt = false;
         self.corrupt_file = self.draft.take().map(|draft| draft.file.name);

@@ -1,0 +1,132 @@
+//! Begins and finishes the draft (the unfinished snapshot file), in step with the log and the hard state.
+
+use super::LogStorage;
+use crate::raft::storage::{Purpose, SnapshotMeta, SnapshotProgress, StorageError};
+use crate::raft::types::EntryId;
+use crate::storage::disk::directory::Directory;
+use crate::storage::snapshot::draft::DraftStage;
+
+impl<D: Directory> LogStorage<D> {
+    /// Begins the draft of a snapshot up to `last`. Returns `false` if there is no space.
+    pub(super) fn begin_draft(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
+        self.finish_rename()?;
+        if self.try_to_begin_draft(last, bytes)? || self.begin_draft_on_full_disk(last, bytes)? {
+            self.own_snapshot_failed = false;
+            self.received_snapshot_failed = false;
+            return Ok(true);
+        }
+
+        self.snapshots.drop_draft()?;
+        // The node's own snapshot covers entries of its own log.
+        let is_own = self.log.has(last);
+        if is_own {
+            self.own_snapshot_failed = true;
+        }
+        self.received_snapshot_failed = !is_own;
+        Ok(false)
+    }
+
+    fn try_to_begin_draft(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
+        // If the log lacks the snapshot's last entry, it will restart after that entry, in a new file.
+        // Reserve that file first, so that the draft does not fail at the end for lack of space.
+        self.log.spare.try_again();
+        if !self.log.has(last) && !self.log.reserve(0, Purpose::Essential)? {
+            return Ok(false);
+        }
+        self.snapshots.begin(last, bytes)
+    }
+
+    /// Frees all space that can be freed, and tries again to begin the draft.
+    fn begin_draft_on_full_disk(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
+        if self.is_freeing || self.background.has_changes() {
+            self.settle()?;
+            if self.try_to_begin_draft(last, bytes)? {
+                return Ok(true);
+            }
+        }
+
+        let freed_reserve = self.snapshots.release_draft(bytes)?;
+        let freed_corrupt = self.snapshots.remove_corrupt()?;
+        let freed_spares = self.log.spare.shorten(1)?;
+        let freed_set_aside = self.remove_set_aside()?;
+        let has_freed = freed_reserve || freed_corrupt || freed_spares || freed_set_aside;
+        if !has_freed {
+            return Ok(false);
+        }
+
+        self.settle()?;
+        self.try_to_begin_draft(last, bytes)
+    }
+
+    /// Finishes the draft as far as the helper has come. `expected` is set only for a snapshot from the
+    /// leader.
+    pub(super) fn finish_draft(
+        &mut self,
+        expected: Option<SnapshotMeta>,
+    ) -> Result<SnapshotProgress, StorageError> {
+        while !self.is_background_busy()? {
+            if self.snapshots.is_corrupt {
+                self.snapshots.drop_corrupt();
+                return Ok(SnapshotProgress::Damaged);
+            }
+
+            let progress = self.advance_finish(expected)?;
+            if progress != SnapshotProgress::More {
+                return Ok(progress);
+            }
+            if expected.is_some() {
+                // The leader's snapshot replaces everything, so it is finished in one call.
+                self.background.settle()?;
+            }
+        }
+        Ok(SnapshotProgress::More)
+    }
+
+    /// Completes a draft whose rename is already queued: that cannot be undone.
+    pub(super) fn finish_rename(&mut self) -> Result<(), StorageError> {
+        if self.snapshots.is_at(DraftStage::Name) {
+            self.background.settle()?;
+            self.advance_finish(None)?;
+        }
+        Ok(())
+    }
+
+    /// Begins the next stage of finishing the draft. `expected` is set only for a snapshot from the leader.
+    fn advance_finish(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
+        let owner = self.log.maker.owner;
+        if expected.is_some() && self.snapshots.is_at(DraftStage::Header) {
+            // The hard state must know the snapshot's term first. The spare file for the new log must be
+            // durable too, in case the disk is full at the next start.
+            self.write_hard_state()?;
+            self.directory.sync_names()?;
+            self.directory.settle()?;
+        }
+
+        let progress = self.snapshots.advance_finish(owner, expected)?;
+        if let SnapshotProgress::Done(meta) = progress {
+            self.install(meta, expected.is_some())?;
+        }
+        Ok(progress)
+    }
+
+    /// Compacts or replaces the log after a new snapshot.
+    fn install(&mut self, meta: SnapshotMeta, is_received: bool) -> Result<(), StorageError> {
+        assert!(
+            meta.last.term <= self.hard_state.term,
+            "a snapshot of a term that the hard state does not know"
+        );
+        let keeps_log = self.log.has(meta.last);
+        assert!(keeps_log || is_received, "the node's own snapshot covers entries of its own log");
+        let commit_index = self.hard_state.commit_index;
+        assert!(
+            keeps_log || meta.last.index > commit_index,
+            "entry {commit_index} is committed and must stay"
+        );
+
+        self.write_hard_state()?;
+        self.log.compact_to(meta, keeps_log)?;
+        self.is_freeing = true;
+        self.note_new_segment();
+        Ok(())
+    }
+}
