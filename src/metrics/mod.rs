@@ -1,19 +1,23 @@
 //! The counters and histograms that `GET /metrics` reports.
 //!
-//! Counting is one addition in memory, and memory use is constant. Counters start at 0 with the process. This module
-//! reads no clock: the event loop reads it one extra time per turn, and the storage before and after each sync.
+//! Counting is one addition in memory, and memory use is constant. Counters start at 0 with the process. This
+//! module reads no clock: the event loop reads it one extra time per turn, and the storage before and after
+//! each sync.
 //!
 //! # How to add a metric
 //!
 //! 1. Find the value in [`NodeView`](crate::api::NodeView). If it is not there yet:
-//!    - To count something about requests, add a `Cell<u64>` to [`Responses`] and increment it where the event happens.
-//!    - For the state of the replica or the disk, add a field to [`ReplicaStatus`](crate::replica::io::ReplicaStatus) or
-//!      [`StorageUse`]. All three types are part of the view already. The tests build a `ReplicaStatus` too, as
-//!      `cargo check --all-targets` shows.
-//!    - To count something in the state machine, add a field to `kv::store::Store`, keep it in `Store::replace`, and report it
-//!      in `ReplicaStatus`. It also counts the entries that are applied again after a restart.
-//! 2. `api/status/metrics.rs`: add a line such as `page.counter(name, help, value)` or `page.gauge(name, help, value)` to one of
-//!    the `describe_` functions. The naming rules are at the top of that file.
+//!    - To count something about requests, add a `Cell<u64>` to [`Responses`] and increment it where the
+//!      event happens.
+//!    - For the state of the replica or the disk, add a field to
+//!      [`ReplicaStatus`](crate::replica::io::ReplicaStatus) or [`StorageUse`]. All three types are part of
+//!      the view already. The tests build a `ReplicaStatus` too, as `cargo check --all-targets` shows.
+//!    - To count something in the state machine, add a field to `kv::store::Store`, keep it in
+//!      `Store::replace`, and report it in `ReplicaStatus`. It also counts the entries that are applied again
+//!      after a restart.
+//! 2. `api/status/metrics.rs`: add a line such as `page.counter(name, help, value)` or
+//!    `page.gauge(name, help, value)` to one of the `describe_` functions. The naming rules are at the top of
+//!    that file.
 //! 3. Add one test that checks the sample in the output of `describe(StatusPage::Metrics, &view)`, as
 //!    `tests/http/summary.rs` does for `keva_works`.
 
@@ -47,8 +51,8 @@ impl Turns {
 pub struct TurnTimes {
     /// Turns without a snapshot in progress.
     pub plain: Turns,
-    /// Turns at whose start or end a snapshot was being written or received. This includes the turns that start and
-    /// finish a snapshot.
+    /// Turns at whose start or end a snapshot was being written or received. This includes the turns that
+    /// start and finish a snapshot.
     pub making_snapshot: Turns,
     began: Option<Duration>,
     was_making_snapshot: bool,
@@ -64,6 +68,7 @@ impl TurnTimes {
     pub fn end(&mut self, at: Duration, is_making_snapshot: bool) {
         let was_making_snapshot = std::mem::replace(&mut self.was_making_snapshot, is_making_snapshot);
         let Some(began) = self.began.take() else { return };
+
         let has_snapshot = is_making_snapshot || was_making_snapshot;
         let kind = if has_snapshot { &mut self.making_snapshot } else { &mut self.plain };
         kind.observe(at.saturating_sub(began));
@@ -88,8 +93,8 @@ pub struct Responses {
     counts: [Cell<u64>; CLASSES.len()],
     reads: RefCell<Histogram>,
     writes: RefCell<Histogram>,
-    /// The last clock reading. The clock is not read for each request, so a request that is answered before the next
-    /// reading has the duration 0.
+    /// The last clock reading. The clock is not read for each request, so a request that is answered before
+    /// the next reading has the duration 0.
     pub time: Cell<Duration>,
 }
 
@@ -138,12 +143,15 @@ mod tests {
             times.begin(Duration::from_secs(1));
             times.end(Duration::from_secs(1) + Duration::from_micros(micros), is_making_at_end);
         };
+
         turn(1, false);
         turn(20, true);
         turn(30, true);
         turn(40, false);
         turn(5, false);
-        assert_eq!((times.plain.durations.count(), times.plain.longest), (2, Duration::from_micros(5)));
+
+        assert_eq!(times.plain.durations.count(), 2);
+        assert_eq!(times.plain.longest, Duration::from_micros(5));
         assert_eq!(times.making_snapshot.durations.count(), 3);
         assert_eq!(times.making_snapshot.longest, Duration::from_micros(40));
     }

@@ -30,40 +30,48 @@ impl ProcessUse {
     pub(crate) fn read() -> Option<ProcessUse> {
         let stat = fs::read_to_string("/proc/self/stat").ok()?;
         let [user, kernel, started_at, virtual_bytes, pages] = numbers(&stat)?;
-        let ticks = |count: u64| Duration::from_millis(count * 1_000 / clock_ticks_per_second());
         Some(ProcessUse {
-            cpu: ticks(user + kernel),
+            cpu: from_ticks(user + kernel),
             resident_bytes: pages * page_size() as u64,
             virtual_bytes,
-            started: started(ticks(started_at))?,
+            started: started(from_ticks(started_at))?,
             descriptors: descriptors()?,
             descriptors_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
         })
     }
 }
 
-/// Counts open descriptors. Since Linux 6.2 the count is the size of the directory; listing 10,000 would take 15 ms.
-fn descriptors() -> Option<u64> {
-    match fs::metadata("/proc/self/fd").ok()?.len() {
-        // The listing itself uses one descriptor.
-        0 => Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64 - 1),
-        count => Some(count),
-    }
+fn from_ticks(ticks: u64) -> Duration {
+    Duration::from_millis(ticks * 1_000 / clock_ticks_per_second())
 }
 
-/// Converts the start time of the process from time since boot to time since 1970. `/proc/stat` has the boot time, but
-/// a sandboxed service may not see it. The result is rounded to seconds, so that it stays the same although the two
-/// clocks are read at slightly different moments.
-fn started(after_host: Duration) -> Option<Duration> {
+/// Counts open descriptors. Since Linux 6.2 the count is the size of the directory; listing 10,000 would take
+/// 15 ms.
+fn descriptors() -> Option<u64> {
+    let size = fs::metadata("/proc/self/fd").ok()?.len();
+    if size > 0 {
+        return Some(size);
+    }
+
+    let listed = fs::read_dir("/proc/self/fd").ok()?.count() as u64;
+    // The listing itself uses one descriptor.
+    Some(listed - 1)
+}
+
+/// Converts the start time of the process from time since boot to time since 1970. `/proc/stat` has the boot
+/// time, but a sandboxed service may not see it. The result is rounded to seconds, so that it stays the same
+/// although the two clocks are read at slightly different moments.
+fn started(since_boot: Duration) -> Option<Duration> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
-    let start = (now + after_host).checked_sub(uptime())?;
+    let start = (now + since_boot).checked_sub(uptime())?;
     Some(Duration::from_secs((start + Duration::from_millis(500)).as_secs()))
 }
 
 /// Fields 14, 15, 22, 23 and 24 of `/proc/self/stat`: see proc(5).
 fn numbers(stat: &str) -> Option<[u64; 5]> {
     // Field 2 is the program's name in parentheses, and may contain any character.
-    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split_whitespace().collect();
+    let (_, after_name) = stat.rsplit_once(") ")?;
+    let fields: Vec<&str> = after_name.split_whitespace().collect();
     let number = |field: usize| fields.get(field - 3)?.parse().ok();
     Some([number(14)?, number(15)?, number(22)?, number(23)?, number(24)?])
 }

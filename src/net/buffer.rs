@@ -5,8 +5,8 @@ const KEEP_BYTES_MAX: usize = 16 << 10;
 
 /// A queue of bytes that keeps a small allocation for the next message and frees a large one.
 ///
-/// Consuming bytes moves a cursor. The remaining bytes are moved to the front only after at least half of the contents
-/// are consumed, so the amortized cost for each byte is constant.
+/// Consuming bytes moves a cursor. The remaining bytes are moved to the front only after at least half of the
+/// contents are consumed, so the amortized cost for each byte is constant.
 #[derive(Debug, Default)]
 pub struct Buffer {
     bytes: Vec<u8>,
@@ -79,8 +79,10 @@ impl Buffer {
     }
 
     fn compact(&mut self, count: usize) {
-        let full = self.bytes.len() + count > self.bytes.capacity();
-        if self.start > 0 && (full || self.start > KEEP_BYTES_MAX) && self.start >= self.len() {
+        let is_full = self.bytes.len() + count > self.bytes.capacity();
+        let needs_space = is_full || self.start > KEEP_BYTES_MAX;
+        let is_half_consumed = self.start > 0 && self.start >= self.len();
+        if needs_space && is_half_consumed {
             self.bytes.drain(..self.start);
             self.start = 0;
         }
@@ -99,10 +101,11 @@ mod tests {
         let mut next = 0u8;
         for step in 0..5_000usize {
             let add = (step * 7919) % 97;
-            let chunk: Vec<u8> = (0..add).map(|i| next.wrapping_add(i as u8)).collect();
+            let chunk: Vec<u8> = (0..add).map(|position| next.wrapping_add(position as u8)).collect();
             next = next.wrapping_add(1);
             buffer.extend(&chunk);
             model.extend_from_slice(&chunk);
+
             let take = ((step * 104_729) % 101).min(model.len());
             buffer.consume(take);
             model.drain(..take);
@@ -117,6 +120,7 @@ mod tests {
         buffer.extend(&vec![1; 1 << 20]);
         buffer.consume(1 << 20);
         assert!(buffer.capacity() <= KEEP_BYTES_MAX);
+
         buffer.extend(b"abc");
         let small = buffer.capacity();
         buffer.consume(3);

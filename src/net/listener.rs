@@ -13,11 +13,12 @@ use crate::util::time::Millis;
 /// Milliseconds for which accepting pauses when no further connection can be opened. This avoids a busy loop.
 pub const ACCEPT_PAUSE_MS: u64 = 25;
 
-/// The listen backlog: Linux's default maximum. When it is full, a new connection gets no answer, and the client retries
-/// after 1, 2, 4 and more seconds.
+/// The listen backlog: Linux's default maximum. When it is full, a new connection gets no answer, and the
+/// client retries after 1, 2, 4 and more seconds.
 const WAITING_CONNECTIONS_MAX: i32 = 4096;
 
-/// A listening socket that remembers whether connections may be waiting, because edge-triggered events come only once.
+/// A listening socket that remembers whether connections may be waiting, because edge-triggered events come
+/// only once.
 #[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
@@ -30,8 +31,8 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Listens on the first of `addresses` that this host supports. The later ones are fallbacks for hosts without IPv6.
-    /// `setting` is the name of the port in the configuration.
+    /// Listens on the first of `addresses` that this host supports. The later ones are fallbacks for hosts
+    /// without IPv6. `setting` is the name of the port in the configuration.
     ///
     /// # Errors
     /// If the port is in use or not permitted, or no address works. The text says what to change.
@@ -39,11 +40,8 @@ impl Listener {
         let mut problem = String::new();
         for ip in addresses {
             let address = SocketAddr::new(*ip, port);
-            match listen(address).and_then(|socket| Ok((socket.local_addr()?, socket))) {
-                Ok((local, socket)) => {
-                    let (paused_until, warnings) = (Millis(0), Throttle::default());
-                    return Ok(Listener { socket, local, setting, is_ready: false, paused_until, warnings });
-                }
+            match Listener::bind_to(address, setting) {
+                Ok(listener) => return Ok(listener),
                 Err(error) => {
                     problem = explain(address, setting, &error);
                     if !is_address_unusable(&error) {
@@ -54,6 +52,19 @@ impl Listener {
             }
         }
         Err(problem)
+    }
+
+    fn bind_to(address: SocketAddr, setting: &'static str) -> io::Result<Listener> {
+        let socket = listen(address)?;
+        let local = socket.local_addr()?;
+        Ok(Listener {
+            socket,
+            local,
+            setting,
+            is_ready: false,
+            paused_until: Millis(0),
+            warnings: Throttle::default(),
+        })
     }
 
     /// The address that the socket listens on.
@@ -75,8 +86,8 @@ impl Listener {
         self.is_ready = true;
     }
 
-    /// The next connection. Returns `None` if none is waiting (wait for a poll event) or if accepting is paused (wait for
-    /// [`Listener::next_deadline`]).
+    /// The next connection. Returns `None` if none is waiting (wait for a poll event) or if accepting is
+    /// paused (wait for [`Listener::next_deadline`]).
     pub fn accept(&mut self, now: Millis) -> Option<(TcpStream, SocketAddr)> {
         while self.next_deadline() <= now {
             match self.socket.accept() {
@@ -96,8 +107,8 @@ impl Listener {
         self.paused_until = now.after(ACCEPT_PAUSE_MS);
     }
 
-    /// The process is most likely out of file descriptors or memory. No new event will come, and an immediate retry would
-    /// spin.
+    /// The process is most likely out of file descriptors or memory. No new event will come, and an immediate
+    /// retry would spin.
     fn handle_accept_error(&mut self, now: Millis, error: &io::Error) {
         self.pause(now);
         if self.warnings.permits(now) {
@@ -121,32 +132,34 @@ impl Listener {
 fn explain(address: SocketAddr, setting: &str, error: &io::Error) -> String {
     let advice = match error.kind() {
         ErrorKind::AddrInUse => format!(
-            "another process uses this port: stop it if it is another Keva, or set a different {setting} in this node's \
-             [[node]] table in keva.toml (--config-file)"
+            "another process uses this port: stop it if it is another Keva, or set a different {setting} in \
+             this node's [[node]] table in keva.toml (--config-file)"
         ),
         ErrorKind::PermissionDenied => format!(
-            "only root may use this port: set {setting} to 1024 or more in keva.toml, or give the program the \
-             capability CAP_NET_BIND_SERVICE"
+            "only root may use this port: set {setting} to 1024 or more in keva.toml, or give the program \
+             the capability CAP_NET_BIND_SERVICE"
         ),
         ErrorKind::AddrNotAvailable => String::from(
-            "no interface of this host has that address: set this node's bind_address in keva.toml to an address of \
-             this host, or to 0.0.0.0",
+            "no interface of this host has that address: set this node's bind_address in keva.toml to an \
+             address of this host, or to 0.0.0.0",
         ),
         _ => format!("check {setting} and bind_address of this node in keva.toml"),
     };
     format!("cannot listen on {address} ({setting}): {error}; {advice}")
 }
 
-/// Like the standard library's `bind`, but the IPv6 wildcard always accepts IPv4 too, regardless of the host's
-/// `bindv6only`.
+/// Like the standard library's `bind`, but the IPv6 wildcard always accepts IPv4 too, regardless of the
+/// host's `bindv6only`.
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = net::socket_with(family, SocketType::STREAM, flags, None)?;
+
     sockopt::set_socket_reuseaddr(&socket, true)?;
     if address.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, false)?;
     }
+
     net::bind(&socket, &address)?;
     net::listen(&socket, WAITING_CONNECTIONS_MAX)?;
     Ok(TcpListener::from_std(socket.into()))
@@ -175,6 +188,7 @@ mod tests {
         let error = Listener::bind(&[LOOPBACK], port, "keva_port").unwrap_err();
         assert!(error.contains(&format!("127.0.0.1:{port} (keva_port)")), "{error}");
         assert!(error.contains("another process uses this port"), "{error}");
+
         let fallback = Listener::bind(&[LOOPBACK, Ipv4Addr::UNSPECIFIED.into()], port, "keva_port");
         assert!(fallback.is_err(), "a port in use does not trigger the fallback");
     }
@@ -193,13 +207,13 @@ mod tests {
         let mut listener = Listener::bind(&[LOOPBACK], 0, "user_port").unwrap();
         let _client = StdStream::connect(listener.local_address()).unwrap();
         assert!(listener.accept(Millis(0)).is_none(), "no event yet");
+
         listener.handle_event();
-        listener.handle_accept_error(
-            Millis(0),
-            &io::Error::from_raw_os_error(rustix::io::Errno::MFILE.raw_os_error()),
-        );
+        let out_of_descriptors = io::Error::from_raw_os_error(rustix::io::Errno::MFILE.raw_os_error());
+        listener.handle_accept_error(Millis(0), &out_of_descriptors);
         assert!(listener.accept(Millis(1)).is_none());
         assert_eq!(listener.next_deadline(), Millis(ACCEPT_PAUSE_MS));
+
         assert!(listener.accept(Millis(ACCEPT_PAUSE_MS)).is_some());
         assert!(listener.accept(Millis(ACCEPT_PAUSE_MS)).is_none());
         assert_eq!(listener.next_deadline(), Millis::NEVER, "the next event restarts accepting");

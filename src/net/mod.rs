@@ -1,6 +1,7 @@
 //! Sockets, TLS and name lookups, and the buffers and tables that client connections and peer links share.
 //!
-//! This module does not depend on HTTP or Raft. [`socket`] has the traits that the simulator implements in memory.
+//! This module does not depend on HTTP or Raft. [`socket`] has the traits that the simulator implements in
+//! memory.
 
 pub mod buffer;
 pub mod listener;

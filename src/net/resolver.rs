@@ -1,8 +1,8 @@
 //! Resolves a node's configured address to socket addresses.
 //!
-//! IP addresses and `localhost` need no lookup. The operating system resolves all other names. That can take seconds if a
-//! name server does not answer, so it runs on a separate thread. A name is looked up at the start, and again (with
-//! backoff) only while its node cannot be reached.
+//! IP addresses and `localhost` need no lookup. The operating system resolves all other names. That can take
+//! seconds if a name server does not answer, so it runs on a separate thread. A name is looked up at the
+//! start, and again (with backoff) only while its node cannot be reached.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,8 +12,8 @@ use std::thread;
 
 use crate::util::time::Millis;
 
-/// Shortest pause between two lookups of a peer's host name, in milliseconds. It doubles up to the maximum, to spare the
-/// name server.
+/// Shortest pause between two lookups of a peer's host name, in milliseconds. It doubles up to the maximum,
+/// to spare the name server.
 pub const RESOLVE_PAUSE_MS_MIN: u64 = 1_000;
 /// Longest pause between two lookups of an unreachable peer's host name, in milliseconds.
 pub const RESOLVE_PAUSE_MS_MAX: u64 = 30_000;
@@ -67,7 +67,8 @@ impl PeerAddress {
         }
     }
 
-    /// Logs lookups only at debug level, up to the first that succeeds. For a name that each search tries again.
+    /// Logs lookups only at debug level, up to the first that succeeds. For a name that each search tries
+    /// again.
     pub fn mute_first_lookup(&mut self) {
         self.is_failure_logged = true;
         self.is_muted = true;
@@ -77,7 +78,8 @@ impl PeerAddress {
     #[must_use]
     pub fn of_several_hosts(&self) -> Option<&[SocketAddr]> {
         let ipv4_count = self.addresses.iter().filter(|address| address.is_ipv4()).count();
-        if ipv4_count > 1 || self.addresses.len() - ipv4_count > 1 { Some(&self.addresses) } else { None }
+        let ipv6_count = self.addresses.len() - ipv4_count;
+        if ipv4_count > 1 || ipv6_count > 1 { Some(&self.addresses) } else { None }
     }
 
     /// Looks the name up again when the backoff allows it, although no attempt has failed.
@@ -94,7 +96,7 @@ impl PeerAddress {
     /// Whether it was created with this host and port.
     #[must_use]
     pub fn is(&self, host: &str, port: u16) -> bool {
-        (self.host.as_str(), self.port) == (host, port)
+        self.host == host && self.port == port
     }
 
     /// The socket address to try next. `None` until the name is resolved.
@@ -148,27 +150,24 @@ impl PeerAddress {
     /// Starts a lookup if one is due, and collects its result. Returns whether a lookup is still in progress.
     pub fn poll_lookup(&mut self, now: Millis) -> bool {
         if self.answer.is_none() && self.wants_lookup(now) {
-            let (target, (sender, answer)) = ((self.host.clone(), self.port), channel());
-            let ask = move || {
-                let found = target.to_socket_addrs().map(Iterator::collect);
-                // The receiver is gone if the peer was removed or the node has stopped.
-                let _ = sender.send(found);
-            };
-            if let Err(error) = thread::Builder::new().name("names".into()).spawn(ask) {
-                self.handle_lookup(Err(error), now);
-                return false;
-            }
-            self.answer = Some(answer);
-        }
-        match self.answer.as_ref().map(Receiver::try_recv) {
-            None => false,
-            Some(Err(TryRecvError::Empty)) => true,
-            Some(result) => {
-                self.answer = None;
-                self.handle_lookup(result.unwrap_or_else(|error| Err(io::Error::other(error))), now);
-                false
+            match start_lookup(self.host.clone(), self.port) {
+                Ok(answer) => self.answer = Some(answer),
+                Err(error) => {
+                    self.handle_lookup(Err(error), now);
+                    return false;
+                }
             }
         }
+
+        let Some(answer) = &self.answer else { return false };
+        let result = match answer.try_recv() {
+            Ok(result) => result,
+            Err(TryRecvError::Empty) => return true,
+            Err(error) => Err(io::Error::other(error)),
+        };
+        self.answer = None;
+        self.handle_lookup(result, now);
+        false
     }
 
     /// Handles the result of a lookup. If it failed, the known addresses are kept.
@@ -176,27 +175,45 @@ impl PeerAddress {
         self.lookup_at = now.after(self.lookup_pause);
         self.lookup_pause = (self.lookup_pause * 2).min(RESOLVE_PAUSE_MS_MAX);
         self.failures = 0;
-        let reason = match result {
-            Ok(found) if !found.is_empty() => {
-                self.is_failure_logged = false;
-                let level =
-                    if std::mem::take(&mut self.is_muted) { log::Level::Debug } else { log::Level::Info };
-                // Name servers rotate the addresses of a name.
-                if BTreeSet::from_iter(&found) != BTreeSet::from_iter(&self.addresses) {
-                    log::log!(level, "{} resolves to {}", self.host, list(&found));
-                    self.addresses = found;
-                    self.current = 0;
-                }
-                return;
-            }
-            Ok(_) => "it has no address".to_owned(),
-            Err(error) => error.to_string(),
-        };
+
+        match result {
+            Ok(found) if found.is_empty() => self.log_failed_lookup("it has no address"),
+            Ok(found) => self.adopt_addresses(found),
+            Err(error) => self.log_failed_lookup(&error.to_string()),
+        }
+    }
+
+    fn adopt_addresses(&mut self, found: Vec<SocketAddr>) {
+        let level = if self.is_muted { log::Level::Debug } else { log::Level::Info };
+        self.is_muted = false;
+        self.is_failure_logged = false;
+
+        // Name servers rotate the addresses of a name.
+        if BTreeSet::from_iter(&found) != BTreeSet::from_iter(&self.addresses) {
+            log::log!(level, "{} resolves to {}", self.host, list(&found));
+            self.addresses = found;
+            self.current = 0;
+        }
+    }
+
+    fn log_failed_lookup(&mut self, reason: &str) {
         // Some names stop resolving while their host is down, so warn only once.
         let level = if self.is_failure_logged { log::Level::Debug } else { log::Level::Warn };
         self.is_failure_logged = true;
         log::log!(level, "cannot look up the name {}: {reason}", self.host);
     }
+}
+
+/// Looks a name up on a new thread. The receiver gets the result.
+fn start_lookup(host: String, port: u16) -> io::Result<Receiver<io::Result<Vec<SocketAddr>>>> {
+    let (sender, answer) = channel();
+    let look_up = move || {
+        let found = (host, port).to_socket_addrs().map(Iterator::collect);
+        // The receiver is gone if the peer was removed or the node has stopped.
+        let _ = sender.send(found);
+    };
+    thread::Builder::new().name("names".into()).spawn(look_up)?;
+    Ok(answer)
 }
 
 /// The addresses of a host that needs no lookup. `localhost` is always both loopback addresses, regardless of
@@ -233,33 +250,38 @@ mod tests {
             for _ in 0..10 {
                 address.handle_failure(Millis(0));
             }
-            assert_eq!(
-                (address.current(), address.wants_lookup(Millis(1 << 40))),
-                (Some(socket(first)), false)
-            );
+            assert_eq!(address.current(), Some(socket(first)));
+            assert!(!address.wants_lookup(Millis(1 << 40)));
         }
+
         let mut local = PeerAddress::new("LocalHost", 370);
         let first = local.current();
         local.handle_failure(Millis(0));
         let second = local.current();
         local.handle_failure(Millis(0));
-        assert_eq!((first, second), (Some(socket("127.0.0.1:370")), Some(socket("[::1]:370"))));
-        assert_eq!((local.current(), local.wants_lookup(Millis(1 << 40))), (first, false));
+        assert_eq!(first, Some(socket("127.0.0.1:370")));
+        assert_eq!(second, Some(socket("[::1]:370")));
+        assert_eq!(local.current(), first);
+        assert!(!local.wants_lookup(Millis(1 << 40)));
     }
 
     #[test]
     fn a_name_is_looked_up_at_once_and_then_only_while_it_fails() {
         let mut address = PeerAddress::new("host2", 370);
-        assert_eq!((address.current(), address.wants_lookup(Millis(0))), (None, true));
+        assert_eq!(address.current(), None);
+        assert!(address.wants_lookup(Millis(0)));
+
         address.handle_lookup(Ok(vec![socket("10.0.0.2:370")]), Millis(0));
         assert_eq!(address.current(), Some(socket("10.0.0.2:370")));
         assert!(!address.wants_lookup(Millis(1 << 40)), "it works");
+
         for _ in 0..FAILURES_BEFORE_LOOKUP {
             address.handle_failure(Millis(0));
             // As after the peer's other address has failed too.
             address.reset_timeout();
         }
         assert!(address.wants_lookup(Millis(1 << 40)));
+
         address.handle_success();
         assert!(!address.wants_lookup(Millis(1 << 40)));
     }
@@ -267,8 +289,11 @@ mod tests {
     /// Otherwise the same addresses would be tried again and again, and others never.
     #[test]
     fn a_rotated_answer_is_no_change() {
-        let [first, second, third] = ["10.0.0.1:370", "10.0.0.2:370", "10.0.0.3:370"].map(socket);
+        let first = socket("10.0.0.1:370");
+        let second = socket("10.0.0.2:370");
+        let third = socket("10.0.0.3:370");
         let mut address = PeerAddress::new("keva", 370);
+
         address.handle_lookup(Ok(vec![first, second, third]), Millis(0));
         address.handle_failure(Millis(0));
         address.handle_lookup(Ok(vec![third, first, second]), Millis(0));
@@ -292,7 +317,8 @@ mod tests {
     fn lookups_back_off() {
         let failed = || Err(io::Error::from(io::ErrorKind::NotFound));
         let mut address = PeerAddress::new("host2", 370);
-        let (mut now, mut pauses) = (0, Vec::new());
+        let mut now = 0;
+        let mut pauses = Vec::new();
         for _ in 0..8 {
             address.handle_lookup(failed(), Millis(now));
             let pause =

@@ -1,9 +1,10 @@
 //! A table of connections with generational keys.
 //!
-//! A slot is reused after its value is removed, but with a new generation. A stale key (in an event of the same poll, a
-//! timer or a pending request) then finds nothing instead of another connection.
+//! A slot is reused after its value is removed, but with a new generation. A stale key (in an event of the
+//! same poll, a timer or a pending request) then finds nothing instead of another connection.
 
-/// Bits in a [`Key`], the same on every architecture. The other two bits of a 32-bit poll token give the kind of key.
+/// Bits in a [`Key`], the same on every architecture. The other two bits of a 32-bit poll token give the kind
+/// of key.
 pub const KEY_BITS: u32 = 30;
 /// The low bits of a key, which hold the generation.
 const GENERATION_BITS: u32 = 12;
@@ -13,8 +14,8 @@ pub const SLAB_VALUES_MAX: usize = 1 << (KEY_BITS - GENERATION_BITS);
 
 /// The index of a slot in a [`Slab`], followed by the generation of its value.
 ///
-/// Generations repeat after 4096 removals from one slot. That is safe because only the events of one poll keep a key
-/// longer than its value.
+/// Generations repeat after 4096 removals from one slot. That is safe because only the events of one poll
+/// keep a key longer than its value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct Key(pub u32);
 
@@ -25,17 +26,25 @@ impl Key {
 
     /// The key of the next value in the same slot.
     fn next(self) -> Key {
-        Key(self.0 & !GENERATION_MASK | (self.0 + 1) & GENERATION_MASK)
+        let slot_bits = self.0 & !GENERATION_MASK;
+        let generation = (self.0 + 1) & GENERATION_MASK;
+        Key(slot_bits | generation)
     }
 }
 
 /// A table that assigns a key to each inserted value.
 #[derive(Debug)]
 pub struct Slab<T> {
-    /// Each slot has the key of its value or, if it is empty, of its next value.
-    slots: Vec<(Key, Option<T>)>,
+    slots: Vec<Slot<T>>,
     /// The keys of the empty slots.
     free: Vec<Key>,
+}
+
+#[derive(Debug)]
+struct Slot<T> {
+    /// The key of the value or, if the slot is empty, of its next value.
+    key: Key,
+    value: Option<T>,
 }
 
 impl<T> Default for Slab<T> {
@@ -57,40 +66,45 @@ impl<T> Slab<T> {
     /// If the table already has [`SLAB_VALUES_MAX`] values. Callers limit connections to far fewer.
     pub fn insert(&mut self, value: T) -> Key {
         if let Some(key) = self.free.pop() {
-            self.slots[key.slot()].1 = Some(value);
+            self.slots[key.slot()].value = Some(value);
             return key;
         }
+
         assert!(self.slots.len() < SLAB_VALUES_MAX, "more than {SLAB_VALUES_MAX} values in one table");
         let key = Key((self.slots.len() as u32) << GENERATION_BITS);
-        self.slots.push((key, Some(value)));
+        self.slots.push(Slot { key, value: Some(value) });
         key
     }
 
     /// The value under `key`, unless it was removed.
     #[must_use]
     pub fn get(&self, key: Key) -> Option<&T> {
-        let (current, value) = self.slots.get(key.slot())?;
-        value.as_ref().filter(|_| *current == key)
+        let slot = self.slots.get(key.slot())?;
+        if slot.key == key { slot.value.as_ref() } else { None }
     }
 
     /// Like [`Slab::get`], but mutable.
     pub fn get_mut(&mut self, key: Key) -> Option<&mut T> {
-        let (current, value) = self.slots.get_mut(key.slot())?;
-        value.as_mut().filter(|_| *current == key)
+        let slot = self.slots.get_mut(key.slot())?;
+        if slot.key == key { slot.value.as_mut() } else { None }
     }
 
     /// Removes the value and invalidates its key.
     pub fn remove(&mut self, key: Key) -> Option<T> {
-        let (current, value) = self.slots.get_mut(key.slot())?;
-        let value = value.take_if(|_| *current == key)?;
-        *current = key.next();
-        self.free.push(*current);
+        let slot = self.slots.get_mut(key.slot())?;
+        if slot.key != key {
+            return None;
+        }
+
+        let value = slot.value.take()?;
+        slot.key = key.next();
+        self.free.push(slot.key);
         Some(value)
     }
 
     /// All values with their keys, in slot order.
     pub fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
-        self.slots.iter().filter_map(|(key, value)| Some((*key, value.as_ref()?)))
+        self.slots.iter().filter_map(|slot| Some((slot.key, slot.value.as_ref()?)))
     }
 
     /// The keys of all values, in slot order.
@@ -110,9 +124,11 @@ mod tests {
         let first = slab.insert("first");
         assert_eq!(slab.remove(first), Some("first"));
         assert_eq!(slab.remove(first), None, "removed twice");
+
         let second = slab.insert("second");
         assert_eq!(first.slot(), second.slot(), "slots are reused");
-        assert_eq!((slab.get(first), slab.get(second)), (None, Some(&"second")));
+        assert_eq!(slab.get(first), None);
+        assert_eq!(slab.get(second), Some(&"second"));
         assert_eq!(slab.get_mut(first), None);
         assert_eq!(slab.remove(first), None);
         assert_eq!(slab.count(), 1);
@@ -139,6 +155,7 @@ mod tests {
         let keys: Vec<Key> = (0..4).map(|value| slab.insert(value)).collect();
         slab.remove(keys[1]);
         assert_eq!(slab.iter().map(|(_, value)| *value).collect::<Vec<_>>(), [0, 2, 3]);
-        assert_eq!((slab.keys(), slab.count()), (vec![keys[0], keys[2], keys[3]], 3));
+        assert_eq!(slab.keys(), [keys[0], keys[2], keys[3]]);
+        assert_eq!(slab.count(), 3);
     }
 }

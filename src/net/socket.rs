@@ -1,11 +1,11 @@
 //! The socket traits, and their implementation over TCP.
 //!
-//! The tables of clients and peers use only the traits [`Network`] and [`Socket`]. A real node runs them over [`Tcp`].
-//! The simulator runs the same tables over an in-memory network, where it can inject any fault.
+//! The tables of clients and peers use only the traits [`Network`] and [`Socket`]. A real node runs them over
+//! [`Tcp`]. The simulator runs the same tables over an in-memory network, where it can inject any fault.
 
 use std::fmt::Debug;
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, SocketAddr};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use rustix::net::sockopt;
 
 use crate::net::source::Source;
 
-/// Keepalive probes are sent at intervals of the silence timeout divided by this, starting after half of the timeout.
+/// Keepalive probes are sent at intervals of the silence timeout divided by this, starting after half of the
+/// timeout.
 const PROBES: u32 = 10;
 
 /// Opens connections to other hosts.
@@ -28,18 +29,18 @@ pub trait Network: Debug {
     fn connect(&self, remote: SocketAddr) -> io::Result<Box<dyn Socket>>;
 }
 
-/// One non-blocking connection. An operation that cannot proceed returns [`io::ErrorKind::WouldBlock`], and an event
-/// follows when it can. Dropping the socket closes it.
+/// One non-blocking connection. An operation that cannot proceed returns [`io::ErrorKind::WouldBlock`], and
+/// an event follows when it can. Dropping the socket closes it.
 pub trait Socket: Read + Debug {
-    /// Registers the socket for edge-triggered events from `source`, and turns off Nagle's algorithm. Keepalive probes
-    /// fail the connection if the other host does not answer for `silence_ms`.
+    /// Registers the socket for edge-triggered events from `source`, and turns off Nagle's algorithm.
+    /// Keepalive probes fail the connection if the other host does not answer for `silence_ms`.
     ///
     /// # Errors
     /// If a system call fails.
     fn register(&mut self, source: Source, silence_ms: u64) -> io::Result<()>;
 
-    /// Also fails the connection if the other side accepts no sent data for `silence_ms`, whether its host is gone or it
-    /// only stopped reading.
+    /// Also fails the connection if the other side accepts no sent data for `silence_ms`, whether its host is
+    /// gone or it only stopped reading.
     ///
     /// # Errors
     /// If the system call fails.
@@ -66,8 +67,8 @@ pub trait Socket: Read + Debug {
     /// Handles a poll event, which invalidates any cached readiness.
     fn handle_event(&mut self, _readiness: Readiness) {}
 
-    /// The extra work (such as a TLS handshake) that reads have caused since the last call, as an equivalent number of
-    /// bytes.
+    /// The extra work (such as a TLS handshake) that reads have caused since the last call, as an equivalent
+    /// number of bytes.
     fn take_effort(&mut self) -> usize {
         0
     }
@@ -121,11 +122,16 @@ impl Tcp {
     }
 
     fn tcp_socket(&self, stream: TcpStream) -> TcpSocket {
-        let address = |end: io::Result<SocketAddr>| end.map(|address| address.ip().to_canonical()).ok();
-        let remote = address(stream.peer_addr());
-        let is_local = remote.is_some_and(|ip| ip.is_loopback()) || remote == address(stream.local_addr());
+        let remote = canonical_ip(stream.peer_addr());
+        let is_local =
+            remote.is_some_and(|ip| ip.is_loopback()) || remote == canonical_ip(stream.local_addr());
         TcpSocket { stream, registry: Rc::clone(&self.0), is_local, is_drained: false, is_ending: false }
     }
+}
+
+/// The IP address of one end of a connection, if it is known.
+fn canonical_ip(end: io::Result<SocketAddr>) -> Option<IpAddr> {
+    Some(end.ok()?.ip().to_canonical())
 }
 
 impl Network for Tcp {
@@ -140,8 +146,8 @@ struct TcpSocket {
     registry: Rc<Registry>,
     /// The other end is on this host.
     is_local: bool,
-    /// The last read did not fill its buffer, so the socket is empty and an event will announce more data (epoll(7),
-    /// questions 9 and 12). Without this flag, half of all reads would return nothing.
+    /// The last read did not fill its buffer, so the socket is empty and an event will announce more data
+    /// (epoll(7), questions 9 and 12). Without this flag, half of all reads would return nothing.
     is_drained: bool,
     is_ending: bool,
 }
@@ -149,19 +155,23 @@ struct TcpSocket {
 impl Socket for TcpSocket {
     fn register(&mut self, source: Source, silence_ms: u64) -> io::Result<()> {
         self.stream.set_nodelay(true)?;
+
         let silence = Duration::from_millis(silence_ms);
         sockopt::set_socket_keepalive(&self.stream, true)?;
         sockopt::set_tcp_keepidle(&self.stream, silence / 2)?;
         sockopt::set_tcp_keepintvl(&self.stream, silence / PROBES)?;
         sockopt::set_tcp_keepcnt(&self.stream, PROBES / 2)?;
-        // Register both interests for the connection's whole lifetime. Events are edge-triggered, so an idle connection
-        // costs nothing.
+
+        // Register both interests for the connection's whole lifetime. Events are edge-triggered, so an idle
+        // connection costs nothing.
         let interest = Interest::READABLE | Interest::WRITABLE;
         self.registry.register(&mut self.stream, Token::from(source), interest)
     }
 
     fn expect_reader(&self, silence_ms: u64) -> io::Result<()> {
-        Ok(sockopt::set_tcp_user_timeout(&self.stream, u32::try_from(silence_ms).unwrap_or(u32::MAX))?)
+        let timeout_ms = u32::try_from(silence_ms).unwrap_or(u32::MAX);
+        sockopt::set_tcp_user_timeout(&self.stream, timeout_ms)?;
+        Ok(())
     }
 
     fn is_connected(&self) -> io::Result<bool> {
@@ -182,7 +192,9 @@ impl Socket for TcpSocket {
     fn handle_event(&mut self, readiness: Readiness) {
         self.is_drained = false;
         // The end of the stream must still be read, and no further event will announce it.
-        self.is_ending |= readiness.is_read_closed || readiness.is_over;
+        if readiness.is_read_closed || readiness.is_over {
+            self.is_ending = true;
+        }
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -196,9 +208,11 @@ impl Socket for TcpSocket {
 
 impl Read for TcpSocket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if std::mem::take(&mut self.is_drained) && !self.is_ending {
+        let was_drained = std::mem::take(&mut self.is_drained);
+        if was_drained && !self.is_ending {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         let count = self.stream.read(buffer)?;
         self.is_drained = (1..buffer.len()).contains(&count);
         Ok(count)
@@ -223,6 +237,7 @@ mod tests {
             assert!(sockopt::socket_keepalive(&socket.stream).unwrap());
             assert_eq!(sockopt::tcp_keepidle(&socket.stream).unwrap().as_secs(), probe_after_s);
             assert_eq!(sockopt::tcp_user_timeout(&socket.stream).unwrap(), 0, "a reader may pause");
+
             socket.expect_reader(silence_ms).unwrap();
             assert_eq!(u64::from(sockopt::tcp_user_timeout(&socket.stream).unwrap()), silence_ms);
         }

@@ -46,8 +46,9 @@ impl Source {
     /// If `token` was not made from a source. The kernel returns only tokens that were registered.
     #[must_use]
     pub fn of(token: Token) -> Source {
+        let kind = token.0 >> KEY_BITS;
         let number = token.0 & ((1 << KEY_BITS) - 1);
-        match (token.0 >> KEY_BITS, number) {
+        match (kind, number) {
             (KIND_FIXED, 0) => Source::ClientListener,
             (KIND_FIXED, 1) => Source::PeerListener,
             (KIND_FIXED, 2) => Source::Signals,

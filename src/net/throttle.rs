@@ -31,8 +31,8 @@ impl Throttle {
         true
     }
 
-    /// Starts again with the shortest pause. The next message is permitted after `grace` milliseconds, so that a short
-    /// problem is not logged.
+    /// Starts again with the shortest pause. The next message is permitted after `grace` milliseconds, so
+    /// that a short problem is not logged.
     pub fn reset(&mut self, now: Millis, grace: u64) {
         *self = Throttle { not_before: now.after(grace), ..Throttle::default() };
     }
@@ -49,6 +49,7 @@ mod tests {
         let times: Vec<u64> = (0..hour).step_by(100).filter(|now| throttle.permits(Millis(*now))).collect();
         assert_eq!(times[..4], [0, 10_000, 30_000, 70_000]);
         assert!(times.len() < 20, "{} lines in an hour", times.len());
+
         throttle.reset(Millis(hour), 2_000);
         assert!(!throttle.permits(Millis(hour + 1_999)));
         assert!(throttle.permits(Millis(hour + 2_000)));

@@ -11,19 +11,20 @@ use crate::secrets::tls::{ServerConfig, ServerConnection};
 
 /// Most bytes of a client's TLS handshake. Normal clients need at most 2 KiB.
 pub const TLS_HANDSHAKE_BYTES_MAX: usize = 16 << 10;
-/// Most TLS bytes accepted from a client without any plaintext. Empty records could otherwise keep the loop busy forever.
-/// The longest record is much shorter.
+/// Most TLS bytes accepted from a client without any plaintext. Empty records could otherwise keep the loop
+/// busy forever. The longest record is much shorter.
 pub const TLS_OVERHEAD_BYTES_MAX: usize = 64 << 10;
 /// Most TLS handshakes answered in one turn. They take at most 2 ms together.
 pub const TLS_HANDSHAKES_PER_TURN_MAX: usize = 8;
-/// Most bytes encrypted for a client at once. If its socket is full, this much is buffered in addition to the response.
+/// Most bytes encrypted for a client at once. If its socket is full, this much is buffered in addition to the
+/// response.
 pub const TLS_WRITE_BYTES_MAX: usize = 16 << 10;
 
 /// The first byte of a TLS connection (RFC 8446, section 5.1). No HTTP request starts with it.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
-/// A socket whose caller reads and writes plain HTTP, whether or not the client uses TLS. The client's first byte
-/// decides.
+/// A socket whose caller reads and writes plain HTTP, whether or not the client uses TLS. The client's first
+/// byte decides.
 #[derive(Debug)]
 pub struct TlsSocket {
     socket: Box<dyn Socket>,
@@ -70,18 +71,21 @@ impl Session {
         Ok(Session { tls, ciphertext, unreported: 0, overhead_bytes: 1, effort: 0, is_ending: false })
     }
 
-    /// Returns `WouldBlock` only when no plaintext is buffered, because no event would announce buffered data.
+    /// Returns `WouldBlock` only when no plaintext is buffered, because no event would announce buffered
+    /// data.
     fn read(&mut self, socket: &mut dyn Socket, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.tls.reader().read(buffer) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // Many clients close without `close_notify`. That is safe, because HTTP marks the end of each request.
+                // Many clients close without `close_notify`. That is safe, because HTTP marks the end of each
+                // request.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 result => {
                     self.overhead_bytes = 0;
                     return result;
                 }
             }
+
             let count = self.tls.read_tls(&mut &mut *socket)?;
             if let Err(reason) = self.advance(socket, count) {
                 log::debug!("aborted a client's TLS connection: {reason}");
@@ -100,6 +104,7 @@ impl Session {
         if self.overhead_bytes > overhead_bytes_max {
             return Err("it sent too much data without a request".into());
         }
+
         let result = self.tls.process_new_packets();
         if self.tls.wants_write() {
             self.effort += CLIENTS_READ_BYTES_PER_TURN_MAX / TLS_HANDSHAKES_PER_TURN_MAX;
@@ -109,12 +114,15 @@ impl Session {
         result.map(|_| ()).map_err(|error| error.to_string())
     }
 
-    /// Reports bytes as written only when their ciphertext has been sent. The caller then notices a client that stops
-    /// reading, and does not close too early. It passes unreported bytes again, and they are not encrypted twice.
+    /// Reports bytes as written only when their ciphertext has been sent. The caller then notices a client
+    /// that stops reading, and does not close too early. It passes unreported bytes again, and they are not
+    /// encrypted twice.
     fn write(&mut self, socket: &mut dyn Socket, bytes: &[u8]) -> io::Result<usize> {
         if self.unreported == 0 {
-            self.unreported = self.tls.writer().write(&bytes[..bytes.len().min(TLS_WRITE_BYTES_MAX)])?;
+            let len = bytes.len().min(TLS_WRITE_BYTES_MAX);
+            self.unreported = self.tls.writer().write(&bytes[..len])?;
         }
+
         let result = self.flush(socket);
         let left = self.unreported.min(self.ciphertext.len());
         let written = self.unreported - left;
@@ -130,6 +138,7 @@ impl Session {
         while self.tls.wants_write() {
             self.tls.write_tls(self.ciphertext.tail())?;
         }
+
         while !self.ciphertext.is_empty() {
             match socket.write(self.ciphertext.as_slice()) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
@@ -138,7 +147,12 @@ impl Session {
                 Err(error) => return Err(error),
             }
         }
-        if std::mem::take(&mut self.is_ending) { socket.shut_down_write() } else { Ok(()) }
+
+        if self.is_ending {
+            self.is_ending = false;
+            socket.shut_down_write()?;
+        }
+        Ok(())
     }
 }
 
@@ -173,7 +187,10 @@ impl Socket for TlsSocket {
     }
 
     fn take_effort(&mut self) -> usize {
-        if let Protocol::Tls(session) = &mut self.protocol { std::mem::take(&mut session.effort) } else { 0 }
+        match &mut self.protocol {
+            Protocol::Tls(session) => std::mem::take(&mut session.effort),
+            _ => 0,
+        }
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -191,11 +208,13 @@ impl Socket for TlsSocket {
     }
 }
 
-/// Sends `close_notify` (RFC 8446, section 6.1) if the socket accepts it at once, so that the client can tell the end
-/// from a truncation. Skipped if part of the output is still unsent.
+/// Sends `close_notify` (RFC 8446, section 6.1) if the socket accepts it at once, so that the client can tell
+/// the end from a truncation. Skipped if part of the output is still unsent.
 impl Drop for TlsSocket {
     fn drop(&mut self) {
-        if matches!(&self.protocol, Protocol::Tls(session) if session.ciphertext.is_empty()) {
+        if let Protocol::Tls(session) = &self.protocol
+            && session.ciphertext.is_empty()
+        {
             let _ = self.shut_down_write();
         }
     }
@@ -211,6 +230,7 @@ impl Read for TlsSocket {
             }
             self.protocol = Protocol::Tls(Box::new(Session::new(config)?));
         }
+
         match &mut self.protocol {
             Protocol::Tls(session) => session.read(&mut *self.socket, buffer),
             _ => self.socket.read(buffer),
@@ -308,12 +328,15 @@ mod tests {
         let (certificate, key) = server_certificate(&secret, vec!["localhost".into()]);
         let config = server(certificate.as_bytes(), key.as_bytes()).unwrap();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let (stream, pin) = (TcpStream::connect(listener.local_addr().unwrap()).unwrap(), pin(&secret));
+
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let pin = pin(&secret);
         let client = thread::spawn(move || {
             let mut tls = connect(stream, "localhost", &[pin]).unwrap();
             tls.write_all(b"x").unwrap();
             tls.read(&mut [0])
         });
+
         let (stream, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
         let tcp = Tcp(Rc::new(mio::Poll::new().unwrap().registry().try_clone().unwrap()));
@@ -321,6 +344,7 @@ mod tests {
         while socket.read(&mut [0]).is_err() {
             socket.handle_event(Readiness::default());
         }
+
         drop(socket);
         assert_eq!(client.join().unwrap().expect("an end, and no error"), 0);
     }
@@ -331,29 +355,38 @@ mod tests {
         let (certificate, key) = server_certificate(&secret, vec!["localhost".into()]);
         let config = server(certificate.as_bytes(), key.as_bytes()).unwrap();
         let text: Vec<u8> = (0..200_000_u32).map(|number| (number.wrapping_mul(number) >> 9) as u8).collect();
+
         for seed in 0..20 {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
             let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            let (sent, pin) = (text.clone(), pin(&secret));
+            let sent = text.clone();
+            let pin = pin(&secret);
             let client = thread::spawn(move || {
-                let (mut tls, mut received) = (connect(stream, "localhost", &[pin]).unwrap(), Vec::new());
+                let mut tls = connect(stream, "localhost", &[pin]).unwrap();
                 tls.write_all(&sent).unwrap();
+                let mut received = Vec::new();
                 tls.read_to_end(&mut received).map(|_| received)
             });
+
             let stream = listener.accept().unwrap().0;
             stream.set_nonblocking(true).unwrap();
             let is_blocked = Rc::new(Cell::new(false));
             let choked = ChokedSocket { stream, rng: Rng::new(seed), is_blocked: Rc::clone(&is_blocked) };
             let mut socket = TlsSocket::new(Box::new(choked), Arc::clone(&config));
-            let (mut received, mut buffer) = (Vec::new(), vec![0; 10_000]);
+
+            let mut received = Vec::new();
+            let mut buffer = vec![0; 10_000];
             while received.len() < text.len() {
                 let count = complete(&mut socket, &is_blocked, |socket| socket.read(&mut buffer));
                 received.extend_from_slice(&buffer[..count]);
             }
+
             let mut rest = received.as_slice();
             while !rest.is_empty() {
-                rest = &rest[complete(&mut socket, &is_blocked, |socket| socket.write(rest))..];
+                let count = complete(&mut socket, &is_blocked, |socket| socket.write(rest));
+                rest = &rest[count..];
             }
+
             socket.shut_down_write().unwrap();
             while !client.is_finished() {
                 socket.handle_event(Readiness::default());

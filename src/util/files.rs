@@ -1,7 +1,9 @@
-//! File helpers: bounded reads, and file names that survive a power cut. Syncing a file does not sync its name: fsync(2).
+//! File helpers: bounded reads, and file names that survive a power cut. Syncing a file does not sync its
+//! name: fsync(2).
 //!
-//! Backups, secrets and access files are also written to USB sticks and network shares. These may have no locks, no
-//! permissions and no syncs, and may show every file with the same owner. So a missing feature is never an error here.
+//! Backups, secrets and access files are also written to USB sticks and network shares. These may have no
+//! locks, no permissions and no syncs, and may show every file with the same owner. So a missing feature is
+//! never an error here.
 
 use std::fs::{self, File, Metadata, TryLockError};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
@@ -10,7 +12,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, Mode, fallocate};
 
-/// Largest file of settings, secrets, certificates or credentials, in bytes. A larger one was named by mistake.
+/// Largest file of settings, secrets, certificates or credentials, in bytes. A larger one was named by
+/// mistake.
 pub const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads a file that has at most [`SMALL_FILE_BYTES_MAX`] bytes.
@@ -31,7 +34,9 @@ pub fn read_small(path: &Path) -> io::Result<Vec<u8>> {
 /// The path with `suffix` appended: a name for a temporary file on the same file system.
 #[must_use]
 pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    [path.as_os_str(), suffix.as_ref()].join(std::ffi::OsStr::new("")).into()
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    PathBuf::from(name)
 }
 
 /// Creates a file that only its owner can read, where the file system has permissions.
@@ -42,20 +47,22 @@ pub fn create_private(path: &Path) -> io::Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Locks the file that was opened at `path`. Returns `false` if another process has the lock, or has renamed or removed the
-/// file before it released the lock. A file system without locks stops no process.
+/// Locks the file that was opened at `path`. Returns `false` if another process has the lock, or has renamed
+/// or removed the file before it released the lock. A file system without locks stops no process.
 #[must_use]
 pub fn claim(file: &File, path: &Path) -> bool {
-    !matches!(file.try_lock(), Err(TryLockError::WouldBlock)) && has_name(file, path)
+    if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
+        return false;
+    }
+    has_name(file, path)
 }
 
 /// Whether `path` still names this file.
 #[must_use]
 pub fn has_name(file: &File, path: &Path) -> bool {
-    match (file.metadata(), path.symlink_metadata()) {
-        (Ok(own), Ok(named)) => own.ino() == named.ino(),
-        _ => false,
-    }
+    let Ok(own) = file.metadata() else { return false };
+    let Ok(named) = path.symlink_metadata() else { return false };
+    own.ino() == named.ino()
 }
 
 /// Gives a file the owner and the permissions of `old`. Asks only for what differs.
@@ -94,8 +101,8 @@ impl ReplaceError {
 
 /// Gives the complete file `from` the name `to`, durably.
 ///
-/// Some shares cannot rename onto an existing file, and a file that is mounted into a container cannot be replaced. Then
-/// this falls back to [`overwrite`].
+/// Some shares cannot rename onto an existing file, and a file that is mounted into a container cannot be
+/// replaced. Then this falls back to [`overwrite`].
 ///
 /// # Errors
 /// The file cannot be put there. `from` is unchanged, unless only the last sync has failed.
@@ -108,24 +115,27 @@ pub fn replace(from: &Path, to: &Path) -> Result<(), ReplaceError> {
             error.kind(),
             ErrorKind::AlreadyExists | ErrorKind::ResourceBusy | ErrorKind::CrossesDevices
         );
-    let (Ok(new), Ok(old)) = (from.metadata(), to.symlink_metadata()) else {
-        return Err(ReplaceError::untouched(error));
-    };
+    let Ok(new) = from.metadata() else { return Err(ReplaceError::untouched(error)) };
+    let Ok(old) = to.symlink_metadata() else { return Err(ReplaceError::untouched(error)) };
     if !is_refused || !old.is_file() {
         return Err(ReplaceError::untouched(error));
     }
 
     // In a directory such as /tmp, any user could have created the file to read the content.
-    let is_sticky = |directory: Metadata| Mode::from_raw_mode(directory.mode()).contains(Mode::SVTX);
-    if new.uid() != old.uid() && directory_of(to).metadata().is_ok_and(is_sticky) {
+    if new.uid() != old.uid() && is_sticky(directory_of(to)) {
         let problem = "it belongs to another user, in a shared directory; name another file";
         return Err(ReplaceError::untouched(io::Error::other(problem)));
     }
     overwrite(from, to)
 }
 
-/// Copies `from` into the existing file `to`, which keeps its owner and permissions, and removes `from`. That is not atomic,
-/// so the space is reserved first, and `from` stays until the copy is durable.
+fn is_sticky(directory: &Path) -> bool {
+    let Ok(metadata) = directory.metadata() else { return false };
+    Mode::from_raw_mode(metadata.mode()).contains(Mode::SVTX)
+}
+
+/// Copies `from` into the existing file `to`, which keeps its owner and permissions, and removes `from`. That
+/// is not atomic, so the space is reserved first, and `from` stays until the copy is durable.
 ///
 /// # Errors
 /// A file cannot be read or written.
@@ -150,7 +160,8 @@ pub fn overwrite(from: &Path, to: &Path) -> Result<(), ReplaceError> {
     fs::remove_file(from).map_err(ReplaceError::touched)
 }
 
-/// Reserves the space that a file needs to grow from `old_bytes` to `new_bytes`. Its first `old_bytes` stay as they are.
+/// Reserves the space that a file needs to grow from `old_bytes` to `new_bytes`. Its first `old_bytes` stay
+/// as they are.
 fn reserve(file: &mut File, old_bytes: u64, new_bytes: u64) -> io::Result<()> {
     match fallocate(&*file, FallocateFlags::KEEP_SIZE, 0, new_bytes).map_err(io::Error::from) {
         Err(error) if is_unsupported(&error) => {}
@@ -178,8 +189,8 @@ pub fn sync(file: &File) -> io::Result<()> {
 /// Makes the name of a file durable.
 ///
 /// # Errors
-/// The sync fails. A directory that is unreadable or does not support syncing is not an error, because the file itself is
-/// complete.
+/// The sync fails. A directory that is unreadable or does not support syncing is not an error, because the
+/// file itself is complete.
 pub fn sync_name(path: &Path) -> io::Result<()> {
     match File::open(directory_of(path)).and_then(|directory| directory.sync_all()) {
         Err(error) if is_unsupported(&error) => Ok(()),
@@ -188,7 +199,10 @@ pub fn sync_name(path: &Path) -> io::Result<()> {
 }
 
 fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    }
 }
 
 /// Whether this is one of the errors by which file systems say that they lack a feature.

@@ -34,7 +34,8 @@ impl Histogram {
         self.sum += duration;
     }
 
-    /// Each upper bound with the number of durations up to it. The last bound is `None`, and counts all durations.
+    /// Each upper bound with the number of durations up to it. The last bound is `None`, and counts all
+    /// durations.
     pub fn cumulative(&self) -> impl Iterator<Item = (Option<Duration>, u64)> {
         let ends = BUCKETS.into_iter().map(Some).chain([None]);
         ends.zip(self.counts).scan(0, |total, (end, count)| {
@@ -64,11 +65,15 @@ mod tests {
     fn a_duration_is_in_every_bucket_that_ends_at_it_or_later() {
         let mut histogram = Histogram::default();
         let observed = [Duration::ZERO, BUCKETS[0], Duration::from_micros(101), Duration::from_secs(9)];
-        observed.into_iter().for_each(|duration| histogram.observe(duration));
+        for duration in observed {
+            histogram.observe(duration);
+        }
+
         let counts: Vec<u64> = histogram.cumulative().map(|(_, count)| count).collect();
         assert_eq!(counts, [2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4]);
         assert_eq!(histogram.cumulative().last(), Some((None, 4)));
-        assert_eq!((histogram.count(), histogram.sum()), (4, Duration::from_micros(9_000_201)));
+        assert_eq!(histogram.count(), 4);
+        assert_eq!(histogram.sum(), Duration::from_micros(9_000_201));
     }
 
     #[test]

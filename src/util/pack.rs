@@ -3,17 +3,19 @@
 use rmp_serde::decode::Error;
 use serde::Deserialize;
 
-/// Decodes one object. Returns `None` if more bytes follow it. Strings are copied once, whereas a decoder over a reader
-/// would grow them step by step.
+/// Decodes one object. Returns `None` if more bytes follow it. Strings are copied once, whereas a decoder
+/// over a reader would grow them step by step.
 ///
 /// # Errors
 /// The bytes do not start with an object of this type.
 pub fn unpack<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
     let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
     let value = T::deserialize(&mut decoder)?;
-    // This decoder does not expose its position. Reading `()` fails with this error only at the end of the input.
+
+    // This decoder does not expose its position. Reading `()` fails with this error only at the end of the
+    // input.
     let is_whole = matches!(<()>::deserialize(&mut decoder), Err(Error::InvalidMarkerRead(_)));
-    Ok(is_whole.then_some(value))
+    if is_whole { Ok(Some(value)) } else { Ok(None) }
 }
 
 #[cfg(test)]

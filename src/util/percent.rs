@@ -1,18 +1,21 @@
 //! Percent-encoding of keys (RFC 3986, section 2.1).
 
-/// Appends `text` with all bytes except unreserved characters and slashes encoded as `%XX`. The result is safe in the path
-/// or query of a URL.
+/// Appends `text` with all bytes except unreserved characters and slashes encoded as `%XX`. The result is
+/// safe in the path or query of a URL.
 ///
-/// Clients resolve the path segments `.` and `..` (RFC 3986, section 5.2.4), and many proxies merge repeated slashes. So if
-/// the text has such a segment, its slashes are encoded too. If it is only `.` or `..`, its dots are encoded.
+/// Clients resolve the path segments `.` and `..` (RFC 3986, section 5.2.4), and many proxies merge repeated
+/// slashes. So if the text has such a segment, its slashes are encoded too. If it is only `.` or `..`, its
+/// dots are encoded.
 pub fn percent_encode(text: &str, out: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+
     let plain: &[u8; 5] = match text {
         "." | ".." => b"-_~~~",
         _ if has_odd_segment(text) => b"-_~~.",
         _ => b"-_~./",
     };
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || plain.contains(byte);
+
     let mut rest = text.as_bytes();
     while let Some((first, others)) = rest.split_first() {
         if is_plain(first) {
@@ -21,7 +24,9 @@ pub fn percent_encode(text: &str, out: &mut Vec<u8>) {
             out.extend_from_slice(&rest[..len]);
             rest = &rest[len..];
         } else {
-            out.extend([b'%', DIGITS[usize::from(first >> 4)], DIGITS[usize::from(first & 15)]]);
+            let high = DIGITS[usize::from(first >> 4)];
+            let low = DIGITS[usize::from(first & 15)];
+            out.extend([b'%', high, low]);
             rest = others;
         }
     }
@@ -37,10 +42,19 @@ pub fn percent_encoded(text: &str) -> String {
 
 /// Whether a segment is empty, `.` or `..`. An empty last segment is harmless.
 fn has_odd_segment(text: &str) -> bool {
-    // Such keys are rare, and listings encode many keys. A branch-free scan of byte pairs rules out most of them.
-    let begins = |byte: u8| (byte == b'.') | (byte == b'/');
+    // Such keys are rare, and listings encode many keys. A branch-free scan of byte pairs rules out most of
+    // them.
     let pairs = text.bytes().zip(text.bytes().skip(1));
-    let has_pair = pairs.fold(false, |found, (before, byte)| found | ((before == b'/') & begins(byte)));
-    (has_pair || text.bytes().next().is_some_and(begins))
-        && text.strip_suffix('/').unwrap_or(text).split('/').any(|segment| matches!(segment, "" | "." | ".."))
+    let has_pair =
+        pairs.fold(false, |found, (before, byte)| found | ((before == b'/') & is_dot_or_slash(byte)));
+    if !has_pair && !text.bytes().next().is_some_and(is_dot_or_slash) {
+        return false;
+    }
+
+    let text = text.strip_suffix('/').unwrap_or(text);
+    text.split('/').any(|segment| matches!(segment, "" | "." | ".."))
+}
+
+fn is_dot_or_slash(byte: u8) -> bool {
+    (byte == b'.') | (byte == b'/')
 }

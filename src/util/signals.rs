@@ -2,8 +2,8 @@
 
 use rustix::process::Signal;
 
-/// The terminating signals that a healthy process can receive. Fault signals such as SIGSEGV are excluded, and so is
-/// SIGPIPE, which Rust ignores from the start.
+/// The terminating signals that a healthy process can receive. Fault signals such as SIGSEGV are excluded,
+/// and so is SIGPIPE, which Rust ignores from the start.
 pub const ENDING: [Signal; 14] = [
     Signal::TERM,
     Signal::INT,
@@ -29,20 +29,22 @@ impl IgnoredSignals {
     /// Asks the system. Without `/proc`, no signal counts as ignored.
     #[must_use]
     pub fn read() -> IgnoredSignals {
-        IgnoredSignals(ignored_signals(&std::fs::read_to_string("/proc/self/status").unwrap_or_default()))
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        IgnoredSignals(ignored_signals(&status))
     }
 
     /// Whether `signal` is ignored.
     #[must_use]
     pub fn contains(self, signal: Signal) -> bool {
-        self.0 >> (signal.as_raw() - 1) & 1 != 0
+        let bit = signal.as_raw() - 1;
+        (self.0 >> bit) & 1 != 0
     }
 }
 
 /// Parses the mask of ignored signals from `/proc/self/status`.
 fn ignored_signals(status: &str) -> u64 {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+    let Some(mask) = status.lines().find_map(|line| line.strip_prefix("SigIgn:")) else { return 0 };
+    u64::from_str_radix(mask.trim(), 16).unwrap_or(0)
 }
 
 #[cfg(test)]

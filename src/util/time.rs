@@ -4,8 +4,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Sub;
 
-/// A point in time: milliseconds on a monotonic clock with an arbitrary start. The event loop reads the clock before and
-/// after a turn's input and passes the value down. Lower layers never read a clock.
+/// A point in time: milliseconds on a monotonic clock with an arbitrary start. The event loop reads the clock
+/// before and after a turn's input and passes the value down. Lower layers never read a clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Millis(pub u64);
 
@@ -30,8 +30,8 @@ impl Sub for Millis {
 }
 
 impl Hash for Millis {
-    /// Hashes nothing, so that the model checker merges states that differ only in timing. That is sound because safety
-    /// must not depend on time.
+    /// Hashes nothing, so that the model checker merges states that differ only in timing. That is sound
+    /// because safety must not depend on time.
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -41,8 +41,9 @@ impl fmt::Display for Millis {
     }
 }
 
-/// The cluster's agreed time, in milliseconds. It starts with the cluster and advances while a majority runs. The leader
-/// writes it into the log. It never goes back and never runs faster than real time. 0 means unknown.
+/// The cluster's agreed time, in milliseconds. It starts with the cluster and advances while a majority runs.
+/// The leader writes it into the log. It never goes back and never runs faster than real time. 0 means
+/// unknown.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, serde::Serialize, serde::Deserialize,
 )]

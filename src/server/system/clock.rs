@@ -6,11 +6,12 @@ use crate::limits::STANDSTILL_MS;
 use crate::util::time::Millis;
 use crate::util::uptime::uptime;
 
-/// For this many milliseconds after a stall, the kernel's queues may still deliver requests that were sent before it.
+/// For this many milliseconds after a stall, the kernel's queues may still deliver requests that were sent
+/// before it.
 pub const STANDSTILL_ECHO_MS: u64 = 1_000;
 
-/// Monotonic time since the node started. Changes of the wall clock do not affect it. It includes time during which the
-/// host was suspended, because that time has passed for clients and other nodes too.
+/// Monotonic time since the node started. Changes of the wall clock do not affect it. It includes time during
+/// which the host was suspended, because that time has passed for clients and other nodes too.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Duration,
@@ -51,9 +52,9 @@ impl Clock {
 
 /// Estimates how long requests may have waited before the node could read them.
 ///
-/// The node reads its sockets at least once in each maintenance interval. A longer gap is a *standstill*: the process or
-/// the host was suspended, or a turn was very slow. In the meantime clients may have given up, and others may have
-/// written newer values.
+/// The node reads its sockets at least once in each maintenance interval. A longer gap is a *standstill*: the
+/// process or the host was suspended, or a turn was very slow. In the meantime clients may have given up, and
+/// others may have written newer values.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Standstill {
     /// When the node last read its sockets.
@@ -69,18 +70,19 @@ pub struct Standstill {
 }
 
 impl Standstill {
-    /// Call this each time the node reads its sockets. Returns [`Standstill::standstill_ms`] for the requests that it reads
-    /// now.
+    /// Call this each time the node reads its sockets. Returns [`Standstill::standstill_ms`] for the requests
+    /// that it reads now.
     pub fn update(&mut self, now: Millis) -> u64 {
         let before = std::mem::replace(&mut self.last_read_at, now);
         if now - before > STANDSTILL_MS {
-            // Requests from before the previous standstill may still be queued. Earlier standstills are ignored, because
-            // a slow disk causes many in a row.
+            // Requests from before the previous standstill may still be queued. Earlier standstills are
+            // ignored, because a slow disk causes many in a row.
             let earlier_ms = if before < self.backlog_until { self.length_ms } else { 0 };
             self.length_ms = now - before;
             self.standstill_ms = self.length_ms.max(earlier_ms);
             self.backlog_until = now.after(STANDSTILL_ECHO_MS);
         }
+
         if before < self.backlog_until {
             self.last_backlog_read_at = now;
         }
@@ -100,8 +102,9 @@ mod tests {
 
     #[test]
     fn requests_lose_the_time_of_the_standstill() {
-        let (hour, echo) = (3_600_000, STANDSTILL_ECHO_MS);
-        let looks = [
+        let hour = 3_600_000;
+        let echo = STANDSTILL_ECHO_MS;
+        let reads = [
             (1_000, 0),
             // An idle node sleeps until its next maintenance, which may be late.
             (STANDSTILL_MS, 0),
@@ -117,9 +120,10 @@ mod tests {
             (echo, 0),
             (hour, hour),
         ];
+
         let mut standstill = Standstill::default();
         let mut now = Millis(0);
-        for (pause, lost) in looks {
+        for (pause, lost) in reads {
             now = now.after(pause);
             assert_eq!(standstill.update(now), lost, "at {now}");
         }

@@ -11,8 +11,8 @@ use crate::net::source::Source;
 use crate::server::system::tls_acceptor::TlsAcceptor;
 use crate::util::time::Millis;
 
-/// The sockets that peers and clients connect to. They are bound before anything else starts, so that a port conflict
-/// leaves no files behind.
+/// The sockets that peers and clients connect to. They are bound before anything else starts, so that a port
+/// conflict leaves no files behind.
 #[derive(Debug)]
 pub struct Listeners {
     pub(crate) peers: Listener,
@@ -27,8 +27,8 @@ impl Listeners {
     /// Listens on the ports of `node`.
     ///
     /// # Errors
-    /// If a port is in use or not permitted, the host does not have the address, or the operator's certificate cannot be
-    /// used. The text says what to change.
+    /// If a port is in use or not permitted, the host does not have the address, or the operator's
+    /// certificate cannot be used. The text says what to change.
     #[cfg_attr(not(feature = "tls"), allow(unused_variables, reason = "only TLS needs the configuration"))]
     pub fn bind(config: &Config, node: &NodeConfig) -> Result<Listeners, String> {
         Ok(Listeners {

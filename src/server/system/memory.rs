@@ -11,22 +11,23 @@ use crate::server::system::clock::Clock;
 use crate::server::system::memory_limit::SystemMemory;
 use crate::util::time::Millis;
 
-/// After returning free memory to the system, the node pauses for this multiple of the time that it took, within 1 to 10
-/// seconds. So trimming normally uses at most 0.5 % of the time.
+/// After returning free memory to the system, the node pauses for this multiple of the time that it took,
+/// within 1 to 10 seconds. So trimming normally uses at most 0.5 % of the time.
 pub const MEMORY_TRIM_PAUSE_FACTOR: u64 = 200;
-/// Free memory is returned early when the data has shrunk by this many bytes. Returning the memory of a million keys at
-/// once takes 100 ms.
+/// Free memory is returned early when the data has shrunk by this many bytes. Returning the memory of a
+/// million keys at once takes 100 ms.
 pub const MEMORY_TRIM_STEP_BYTES: u64 = 4 << 20;
 /// The pause between two early trims, as a multiple of the time that the first one took.
 pub const MEMORY_TRIM_STEP_PAUSE_FACTOR: u64 = 4;
 
-/// Bytes of the limit that are not available for data, plus a sixteenth of it, but at most half in total. The reserve covers
-/// the program, requests in progress, stored outcomes, and the history.
+/// Bytes of the limit that are not available for data, plus a sixteenth of it, but at most half in total. The
+/// reserve covers the program, requests in progress, stored outcomes, and the history.
 const RESERVE_BYTES: u64 = 24 << 20;
 /// Milliseconds between two looks at the limits of the system, which can change at any time.
 const SYSTEM_PAUSE_MS: u64 = 5_000;
 
-/// The size of the history: `history_size`, as far as the reserve covers it. Deleting keys does not shrink it.
+/// The size of the history: `history_size`, as far as the reserve covers it. Deleting keys does not shrink
+/// it.
 pub(crate) fn history_bytes(limits: &LimitSettings) -> usize {
     let Some(limit) = limits.memory_bytes_max else { return limits.history_bytes };
     let share = (limit / 8).min(HISTORY_BYTES_DEFAULT as u64 + limit / 16);
@@ -72,7 +73,8 @@ impl Memory {
     fn warn_of_setting(&self) {
         if self.settings.memory_bytes_max.is_some_and(|setting| setting > self.system_limit) {
             log::warn!(
-                "the system allows this node only {} MiB of memory, so that limit applies instead of memory_max",
+                "the system allows this node only {} MiB of memory, so that limit applies instead of \
+                 memory_max",
                 self.system_limit >> 20
             );
         }
@@ -83,6 +85,7 @@ impl Memory {
             return;
         }
         self.system_due_at = now.after(SYSTEM_PAUSE_MS);
+
         let before = self.limit();
         self.system_limit = self.system.limit();
         if self.limit() != before {
@@ -93,7 +96,8 @@ impl Memory {
     /// The part of the limit that keys and values may use.
     fn data_bytes_max(&self) -> u64 {
         let limit = self.limit();
-        let bytes = limit - (RESERVE_BYTES + limit / 16).min(limit / 2);
+        let reserve = (RESERVE_BYTES + limit / 16).min(limit / 2);
+        let bytes = limit - reserve;
         match self.settings.memory_bytes_max {
             Some(setting) if setting <= self.system_limit => bytes,
             // The system needs memory, too.
@@ -101,25 +105,28 @@ impl Memory {
         }
     }
 
-    /// If a trim is due, returns free memory to the system and reports what is still in use. `held` is the approximate
-    /// size of all keys and values, in bytes.
+    /// If a trim is due, returns free memory to the system and reports what is still in use. `held` is the
+    /// approximate size of all keys and values, in bytes.
     pub(crate) fn measure(&mut self, clock: Clock, now: Millis, held: u64) -> Option<MemoryUse> {
         self.held_max = self.held_max.max(held);
         let is_early_trim = self.held_max - held >= MEMORY_TRIM_STEP_BYTES && now >= self.early_trim_at;
         if now < self.due_at && !is_early_trim {
             return None;
         }
+
         self.held_max = held;
         let began = clock.now();
         trim();
         let took = clock.now() - began;
+
         let pause = took * MEMORY_TRIM_PAUSE_FACTOR;
         // `now` was read before the trim.
         self.early_trim_at = now.after(took + took * MEMORY_TRIM_STEP_PAUSE_FACTOR);
         self.due_at = now.after(pause.clamp(MAINTENANCE_PAUSE_MS, 10 * MAINTENANCE_PAUSE_MS));
 
         self.read_system_limit(now);
-        let pages = anonymous_pages(&fs::read_to_string("/proc/self/statm").unwrap_or_default());
+        let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
+        let pages = anonymous_pages(&statm);
         Some(MemoryUse {
             process_bytes: pages.unwrap_or(0) * page_size() as u64,
             process_bytes_max: self.limit(),
@@ -128,13 +135,14 @@ impl Memory {
     }
 }
 
-/// glibc's allocator keeps all freed memory below the highest block in use. musl's allocator returns it without help.
+/// glibc's allocator keeps all freed memory below the highest block in use. musl's allocator returns it
+/// without help.
 #[allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
 fn trim() {
     #[cfg(target_env = "gnu")]
     {
-        // SAFETY: this is the signature in malloc_trim(3). The function accepts any argument, may be called by any thread
-        // at any time, and releases only free pages.
+        // SAFETY: this is the signature in malloc_trim(3). The function accepts any argument, may be called
+        // by any thread at any time, and releases only free pages.
         unsafe extern "C" {
             safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
         }
@@ -145,7 +153,9 @@ fn trim() {
 /// Resident pages minus file-backed pages, which the kernel can reclaim: see `statm` in proc(5).
 fn anonymous_pages(statm: &str) -> Option<u64> {
     let mut numbers = statm.split(' ').skip(1).map(str::parse::<u64>);
-    numbers.next()?.ok()?.checked_sub(numbers.next()?.ok()?)
+    let resident = numbers.next()?.ok()?;
+    let file_backed = numbers.next()?.ok()?;
+    resident.checked_sub(file_backed)
 }
 
 #[cfg(test)]
@@ -175,6 +185,7 @@ mod tests {
         let set_host =
             |mib: u64| fs::write(root.path().join("proc/meminfo"), format!("MemTotal: {} kB\n", mib << 10));
         fs::create_dir(root.path().join("proc")).unwrap();
+
         for (setting, host, data) in [
             (None, 1_000, 900),
             (None, 256, 216),
@@ -186,6 +197,7 @@ mod tests {
             let memory_bytes_max = setting.map(|mib| mib * MIB);
             let settings = LimitSettings { memory_bytes_max, ..LimitSettings::default() };
             let mut memory = Memory::new(settings, SystemMemory::below(root.path()));
+
             set_host(host).unwrap();
             let measured = memory.measure(clock(), Millis(SYSTEM_PAUSE_MS), 0).unwrap();
             assert_eq!(measured.data_bytes_max, data * MIB, "{setting:?} {host}");

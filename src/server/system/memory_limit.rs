@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit};
 
-/// The files of a control group that hold a limit: see cgroups(7). Above `memory.high` the process is not killed, but slowed
-/// down until it is useless.
+/// The files of a control group that hold a limit: see cgroups(7). Above `memory.high` the process is not
+/// killed, but slowed down until it is useless.
 const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
 /// Where the limits are.
@@ -35,14 +35,16 @@ impl Default for SystemMemory {
 
 impl SystemMemory {
     pub(crate) fn below(root: &Path) -> SystemMemory {
-        let usual = |is_version_1, directory: &str| Mount {
-            is_version_1,
-            group: "/".into(),
-            directory: directory.into(),
-        };
-        let mut mounts = vec![usual(false, "sys/fs/cgroup"), usual(true, "sys/fs/cgroup/memory")];
-        for mount in read(&root.join("proc/self/mountinfo")).lines().filter_map(parse_mount) {
-            if !mounts.iter().any(|known| known.directory == mount.directory && known.group == mount.group) {
+        let mut mounts = vec![
+            Mount { is_version_1: false, group: "/".into(), directory: "sys/fs/cgroup".into() },
+            Mount { is_version_1: true, group: "/".into(), directory: "sys/fs/cgroup/memory".into() },
+        ];
+
+        let mountinfo = read(&root.join("proc/self/mountinfo"));
+        for mount in mountinfo.lines().filter_map(parse_mount) {
+            let is_known =
+                mounts.iter().any(|known| known.directory == mount.directory && known.group == mount.group);
+            if !is_known {
                 mounts.push(mount);
             }
         }
@@ -54,9 +56,11 @@ impl SystemMemory {
         let system = rustix::system::sysinfo();
         #[allow(clippy::useless_conversion, reason = "it has 32 bits on some hosts")]
         let host = u64::from(system.totalram) * u64::from(system.mem_unit);
+
         // A system container, such as one of LXC, may show its limit only here.
-        let shown = number_after("MemTotal:", &read(&self.root.join("proc/meminfo")))
-            .map(|kib| kib.saturating_mul(1024));
+        let meminfo = read(&self.root.join("proc/meminfo"));
+        let shown = number_after("MemTotal:", &meminfo).map(|kib| kib.saturating_mul(1024));
+
         let others =
             [shown, self.group_limit(), getrlimit(Resource::Data).current, getrlimit(Resource::As).current];
         others.into_iter().flatten().fold(host, u64::min)
@@ -66,26 +70,37 @@ impl SystemMemory {
     fn group_limit(&self) -> Option<u64> {
         let mut limits = Vec::new();
         for line in read(&self.root.join("proc/self/cgroup")).lines() {
-            let Some((controllers, group)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(':'))
-            else {
-                continue;
-            };
+            let Some((_, rest)) = line.split_once(':') else { continue };
+            let Some((controllers, group)) = rest.split_once(':') else { continue };
             let is_version_1 = !controllers.is_empty();
             if is_version_1 && !has_memory(controllers) {
                 continue;
             }
+
             for mount in self.mounts.iter().filter(|mount| mount.is_version_1 == is_version_1) {
-                let below_top = Path::new(group).strip_prefix(&mount.group).unwrap_or(Path::new(""));
-                let directory = self.root.join(&mount.directory);
-                limits.extend(below_top.ancestors().filter_map(|group| limit_in(&directory.join(group))));
-                if is_version_1 {
-                    // It includes the ancestors that the mount does not show.
-                    let statistics = read(&directory.join(below_top).join("memory.stat"));
-                    limits.extend(number_after("hierarchical_memory_limit ", &statistics));
-                }
+                self.collect_limits(mount, Path::new(group), &mut limits);
             }
         }
         limits.into_iter().min()
+    }
+
+    /// Adds the limits of `group` and its ancestors, as far as this mount shows them.
+    fn collect_limits(&self, mount: &Mount, group: &Path, limits: &mut Vec<u64>) {
+        let below_top = group.strip_prefix(&mount.group).unwrap_or(Path::new(""));
+        let directory = self.root.join(&mount.directory);
+        for ancestor in below_top.ancestors() {
+            if let Some(limit) = limit_in(&directory.join(ancestor)) {
+                limits.push(limit);
+            }
+        }
+
+        if mount.is_version_1 {
+            // It includes the ancestors that the mount does not show.
+            let statistics = read(&directory.join(below_top).join("memory.stat"));
+            if let Some(limit) = number_after("hierarchical_memory_limit ", &statistics) {
+                limits.push(limit);
+            }
+        }
     }
 }
 
@@ -106,6 +121,7 @@ fn parse_mount(line: &str) -> Option<Mount> {
         ["cgroup", _, options] if has_memory(options) => true,
         _ => return None,
     };
+
     let mut fields = mount.split(' ').skip(3);
     let group = fields.next()?.into();
     let directory = fields.next()?.trim_start_matches('/').into();
@@ -118,7 +134,9 @@ fn limit_in(directory: &Path) -> Option<u64> {
 
 /// The number in the line that begins with `name`.
 fn number_after(name: &str, text: &str) -> Option<u64> {
-    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    let number = rest.split_whitespace().next()?;
+    number.parse().ok()
 }
 
 #[cfg(test)]
@@ -136,6 +154,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         };
+
         write("proc/self/mountinfo", MOUNTS);
         write("sys/fs/cgroup/a/memory.max", "900\n");
         write("sys/fs/cgroup/a/b/memory.max", "max\n");
@@ -145,6 +164,7 @@ mod tests {
         write("sys/fs/cgroup/memory/hidden/memory.stat", "cache 1\nhierarchical_memory_limit 450\n");
         write("elsewhere/keva/memory.max", "400\n");
         write("both/x/memory.limit_in_bytes", "300\n");
+
         for (groups, limit) in [
             ("0::/a/b\n", Some(900)),
             ("0::/a/c\n", Some(700)),

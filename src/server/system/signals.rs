@@ -2,7 +2,8 @@
 //!
 //! | signal | what the node does |
 //! |---|---|
-//! | SIGTERM, SIGINT, SIGQUIT, SIGPWR, SIGRTMIN+3 (systemd, for containers) | clean shutdown; a second signal forces it |
+//! | SIGTERM, SIGINT, SIGQUIT, SIGPWR | clean shutdown; a second signal forces it |
+//! | SIGRTMIN+3 (systemd, for containers) | the same |
 //! | SIGHUP | in a terminal: clean shutdown; otherwise it keeps running and logs that it does not reload |
 //! | other signals that end a program by default | keeps running and logs a warning |
 
@@ -23,8 +24,8 @@ const HALT: i32 = 37;
 /// The signal handlers. While this exists, signals no longer end the process directly.
 pub struct Signals {
     source: signal_hook_mio::v1_0::Signals,
-    /// Whether the node was started from a terminal. If so, it stops when the terminal closes, so that it is not left
-    /// running unnoticed.
+    /// Whether the node was started from a terminal. If so, it stops when the terminal closes, so that it is
+    /// not left running unnoticed.
     has_terminal: bool,
 }
 
@@ -34,15 +35,23 @@ impl Signals {
     /// # Errors
     /// If a system call fails.
     pub fn take_over() -> io::Result<Signals> {
-        // Under `nohup`, the node keeps running when its terminal closes.
-        let is_wanted = |signal: &Signal| *signal != Signal::HUP || !IgnoredSignals::read().contains(*signal);
-        let mut signals: Vec<i32> = ENDING.into_iter().filter(is_wanted).map(Signal::as_raw).collect();
+        let mut signals = Vec::new();
+        for signal in ENDING {
+            // Under `nohup`, the node keeps running when its terminal closes.
+            if signal == Signal::HUP && IgnoredSignals::read().contains(signal) {
+                continue;
+            }
+            signals.push(signal.as_raw());
+        }
         if std::process::id() == 1 {
             signals.push(Signal::CHILD.as_raw());
         }
+
         let source = signal_hook_mio::v1_0::Signals::new(signals)?;
-        // Valgrind and emulators reserve some of these signals.
-        REAL_TIME.for_each(|signal| drop(source.add_signal(signal)));
+        for signal in REAL_TIME {
+            // Valgrind and emulators reserve some of these signals.
+            let _ = source.add_signal(signal);
+        }
         Ok(Signals { source, has_terminal: File::open("/dev/tty").is_ok() })
     }
 
@@ -62,19 +71,24 @@ impl Signals {
             let name = signal_name(number).unwrap_or("a signal");
             match Signal::from_named_raw(number) {
                 None if number == HALT => is_asked = true,
-                // As process 1 of a container, reap orphaned processes.
-                Some(Signal::CHILD) => while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {},
+                Some(Signal::CHILD) => reap_orphans(),
                 Some(Signal::TERM | Signal::INT | Signal::QUIT | Signal::POWER) => is_asked = true,
-                // SIGHUP may come several times when a terminal closes, or after a SIGTERM. It must not force the stop.
+                // SIGHUP may come several times when a terminal closes, or after a SIGTERM. It must not force
+                // the stop.
                 Some(Signal::HUP) if is_stopping => {}
                 Some(Signal::HUP) if self.has_terminal => is_asked = true,
                 Some(Signal::HUP) => log::warn!(
-                    "{name}: the node keeps running and reloads nothing; restart it to apply a changed configuration; it \
-                     still logs to the standard error that it was started with"
+                    "{name}: the node keeps running and reloads nothing; restart it to apply a changed \
+                     configuration; it still logs to the standard error that it was started with"
                 ),
                 _ => log::warn!("{name}: ignored, the node keeps running; use SIGTERM to stop it"),
             }
         }
         is_asked
     }
+}
+
+/// Process 1 of a container inherits every orphaned process.
+fn reap_orphans() {
+    while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 }

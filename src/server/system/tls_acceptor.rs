@@ -1,6 +1,7 @@
 //! Chooses the certificate that is presented to clients.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -18,7 +19,8 @@ pub const CERTIFICATE_PAUSE_MS: u64 = 60_000;
 /// Most names and addresses in a certificate that the node generates, to keep the handshake small.
 pub const CERTIFICATE_NAMES_MAX: usize = 100;
 
-/// Offers TLS to new clients. If the operator replaces the certificate files, they are reloaded within a minute.
+/// Offers TLS to new clients. If the operator replaces the certificate files, they are reloaded within a
+/// minute.
 #[derive(Debug)]
 pub struct TlsAcceptor {
     server: Arc<ServerConfig>,
@@ -36,31 +38,35 @@ pub struct TlsAcceptor {
 }
 
 impl TlsAcceptor {
-    /// Uses the operator's certificate, or else derives one from the cluster's secret. Returns `None` if there is
-    /// neither.
+    /// Uses the operator's certificate, or else derives one from the cluster's secret. Returns `None` if
+    /// there is neither.
     ///
     /// # Errors
     /// If the operator's certificate cannot be used.
     pub fn new(config: &Config) -> Result<Option<TlsAcceptor>, String> {
         let files = config.access.certificate_files.clone();
         let changed = files.as_ref().map(modification_times).unwrap_or_default();
-        let secret = config.secrets.for_clients().filter(|_| files.is_none()).cloned();
+        let secret = if files.is_none() { config.secrets.for_clients().cloned() } else { None };
         let names = certificate_names(config);
-        let (server, validity) = match (&files, &secret) {
-            (Some(files), _) => read(files).map(|(server, validity)| (server, Some(validity)))?,
-            (None, Some(secret)) => {
-                log::info!("clients can use https://, and can verify every node by the key {}", pin(secret));
-                (make(secret, &names)?, None)
-            }
-            (None, None) => return Ok(None),
+
+        let (server, validity) = if let Some(files) = &files {
+            let (server, validity) = read(files)?;
+            (server, Some(validity))
+        } else if let Some(secret) = &secret {
+            log::info!("clients can use https://, and can verify every node by the key {}", pin(secret));
+            (make(secret, &names)?, None)
+        } else {
+            return Ok(None);
         };
+
         // A problem that exists at startup has already been logged.
-        let has_warned = validity.is_some_and(|it| it.problem_now().is_some());
+        let has_warned = validity.and_then(Validity::problem_now).is_some();
         let next_check_at = Millis(0);
         Ok(Some(TlsAcceptor { server, files, validity, has_warned, secret, names, changed, next_check_at }))
     }
 
-    /// Lets a new client choose between HTTP and HTTPS. `address` is the local address that the client connected to.
+    /// Lets a new client choose between HTTP and HTTPS. `address` is the local address that the client
+    /// connected to.
     pub fn accept(
         &mut self,
         now: Millis,
@@ -78,23 +84,28 @@ impl TlsAcceptor {
         Box::new(TlsSocket::new(socket, Arc::clone(&self.server)))
     }
 
-    /// Adds `address` to the derived certificate. The configuration does not list every address that leads to the node.
+    /// Adds `address` to the derived certificate. The configuration does not list every address that leads to
+    /// the node.
     fn add_name(&mut self, address: IpAddr) {
         let Some(secret) = &self.secret else { return };
         let name = address.to_canonical().to_string();
-        if self.names.len() < CERTIFICATE_NAMES_MAX && !self.names.contains(&name) {
-            self.names.push(name);
-            match make(secret, &self.names) {
-                Ok(server) => self.server = server,
-                Err(problem) => log::warn!("cannot create a certificate for a new address: {problem}"),
-            }
+        if self.names.len() >= CERTIFICATE_NAMES_MAX || self.names.contains(&name) {
+            return;
+        }
+
+        self.names.push(name);
+        match make(secret, &self.names) {
+            Ok(server) => self.server = server,
+            Err(problem) => log::warn!("cannot create a certificate for a new address: {problem}"),
         }
     }
 
     /// Warns once if the certificate is outside its validity period.
     fn check_validity(&mut self) {
         let problem = self.validity.and_then(Validity::problem_now);
-        if let Some(problem) = problem.filter(|_| !self.has_warned) {
+        if !self.has_warned
+            && let Some(problem) = problem
+        {
             log::warn!("this node's certificate {problem}");
         }
         self.has_warned = problem.is_some();
@@ -107,10 +118,13 @@ impl TlsAcceptor {
         if changed == self.changed {
             return;
         }
+
         match read(files) {
             Ok((server, validity)) => {
                 log::info!("new connections use the new certificate in {}", files.certificate.display());
-                (self.server, self.validity, self.changed) = (server, Some(validity), changed);
+                self.server = server;
+                self.validity = Some(validity);
+                self.changed = changed;
             }
             Err(problem) => {
                 log::warn!("{problem}; the old certificate stays in use until this is fixed");
@@ -129,14 +143,21 @@ fn read(files: &CertificateFiles) -> Result<(Arc<ServerConfig>, Validity), Strin
 }
 
 fn modification_times(files: &CertificateFiles) -> [Option<SystemTime>; 2] {
-    [&files.certificate, &files.key].map(|file| file.metadata().and_then(|metadata| metadata.modified()).ok())
+    [modification_time(&files.certificate), modification_time(&files.key)]
+}
+
+fn modification_time(file: &Path) -> Option<SystemTime> {
+    file.metadata().ok()?.modified().ok()
 }
 
 /// All host names and addresses that the node answers to.
 fn certificate_names(config: &Config) -> Vec<String> {
-    let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
-    let nodes = config.node_names().iter().flat_map(|name| HostNames::forms_of(name)).collect();
-    let mut names = [nodes, config.access.host_names.clone(), local.to_vec()].concat();
+    let mut names = config.access.host_names.clone();
+    for node in config.node_names() {
+        names.extend(HostNames::forms_of(&node));
+    }
+    names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
+
     names.sort_unstable();
     names.dedup();
     names
@@ -177,22 +198,28 @@ mod tests {
     #[test]
     fn a_new_certificate_is_loaded_when_it_is_complete() {
         let directory = tempfile::tempdir().unwrap();
-        let [certificate, key] = ["own.pem", "own.key"].map(|name| directory.path().join(name));
-        let [old, new] = [(); 2].map(|()| server_certificate(&Secret::random(), vec!["host1".into()]));
+        let certificate = directory.path().join("own.pem");
+        let key = directory.path().join("own.key");
+        let (old_certificate, old_key) = server_certificate(&Secret::random(), vec!["host1".into()]);
+        let (new_certificate, new_key) = server_certificate(&Secret::random(), vec!["host1".into()]);
+
         let mut config = Config::one_node("host1").unwrap();
         config.access.certificate_files =
             Some(CertificateFiles { certificate: certificate.clone(), key: key.clone() });
         assert!(TlsAcceptor::new(&config).is_err_and(|problem| problem.contains("own.pem")));
-        write(&certificate, old.0).unwrap();
-        write(&key, old.1).unwrap();
+
+        write(&certificate, old_certificate).unwrap();
+        write(&key, old_key).unwrap();
         let mut acceptor = TlsAcceptor::new(&config).unwrap().unwrap();
         let first = Arc::clone(&acceptor.server);
         acceptor.reload_files();
         assert!(Arc::ptr_eq(&acceptor.server, &first), "nothing has changed");
-        write(&certificate, new.0).unwrap();
+
+        write(&certificate, new_certificate).unwrap();
         acceptor.reload_files();
         assert!(Arc::ptr_eq(&acceptor.server, &first), "the old key does not fit");
-        write(&key, new.1).unwrap();
+
+        write(&key, new_key).unwrap();
         acceptor.reload_files();
         assert!(!Arc::ptr_eq(&acceptor.server, &first));
     }
