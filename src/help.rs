@@ -1,9 +1,14 @@
-//! The help pages in `help/`, shown by `keva help` and at `/help` on every node. The tests execute their examples.
+//! The help pages in `help/`, shown by `keva help` and at `/help` on every node. The tests execute their
+//! examples.
 //!
-//! `build.rs` renders each page as HTML and as plain text. Only the line breaks for a terminal are computed at run time.
+//! `build.rs` renders each page as HTML and as plain text. Only the line breaks for a terminal are computed
+//! at run time.
 
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter, wrap};
+
+/// Spaces between two columns of a table.
+const GAP: usize = 2;
 
 /// One help page in all its forms.
 #[derive(Debug)]
@@ -68,38 +73,63 @@ pub fn list() -> String {
     TOPICS.iter().map(|Topic { name, about, .. }| format!("  {name:<10}{about}\n")).collect()
 }
 
-/// A topic for a terminal with this many columns (0 if unknown), using 40 to 100 of them. Lines of code are left for the
-/// terminal to wrap, so that a copied command is still one line.
+/// A topic for a terminal with this many columns (0 if unknown), using 40 to 100 of them. Lines of code are
+/// left for the terminal to wrap, so that a copied command is still one line.
 #[must_use]
 pub fn for_terminal(topic: &str, columns: usize) -> Option<String> {
     let text = find(topic)?.cells;
     let columns = if columns == 0 { 80 } else { columns.clamp(40, 100) };
-    let rows: Vec<Vec<&str>> =
-        text.trim_end_matches('\n').lines().map(|it| it.split('\t').collect()).collect();
-    Some(rows.chunk_by(|a, b| a.len() == b.len()).map(|table| lay_out(table, columns)).collect())
+    let lines = text.trim_end_matches('\n').lines();
+    let rows: Vec<Vec<&str>> = lines.map(|line| line.split('\t').collect()).collect();
+
+    let tables = rows.chunk_by(|row, next| row.len() == next.len());
+    Some(tables.map(|table| lay_out(table, columns)).collect())
 }
 
-/// Aligns rows in columns, two spaces apart, and wraps their cells. The last part of a row, after its last tab, is not a
-/// cell and is copied as it is.
+/// Aligns rows in columns, two spaces apart, and wraps their cells. The last part of a row, after its last
+/// tab, is not a cell and is copied as it is.
 fn lay_out(rows: &[Vec<&str>], columns: usize) -> String {
-    let widest = |at: usize| rows.iter().map(|row| display_width(row[at])).fold(1, usize::max);
-    let mut widths: Vec<usize> = (0..rows[0].len() - 1).map(widest).collect();
-    while widths.iter().map(|width| width + 2).sum::<usize>() > columns + 2 {
-        *widths.iter_mut().max().expect("the sum is not 0") -= 1;
-    }
-    let options = |width| Options::new(width).word_splitter(WordSplitter::NoHyphenation);
+    let widths = column_widths(rows, columns);
     let mut out = String::new();
     for row in rows {
-        let cells: Vec<_> =
-            row.iter().zip(&widths).map(|(cell, width)| wrap(cell, options(*width))).collect();
-        for at in 0..cells.iter().map(Vec::len).fold(1, usize::max) {
-            let parts = cells.iter().map(|lines| lines.get(at).map_or("", |line| line)).zip(&widths);
-            let line =
-                parts.map(|(part, width)| part.to_owned() + &" ".repeat(width + 2 - display_width(part)));
-            out.extend([line.collect::<String>().trim_end(), row[widths.len()], "\n"]);
-        }
+        write_row(row, &widths, &mut out);
     }
     out
+}
+
+/// The width of each column of a table. The widest columns are narrowed until the table fits the terminal.
+fn column_widths(rows: &[Vec<&str>], columns: usize) -> Vec<usize> {
+    let widest = |column: usize| rows.iter().map(|row| display_width(row[column])).fold(1, usize::max);
+    let mut widths: Vec<usize> = (0..rows[0].len() - 1).map(widest).collect();
+
+    while widths.iter().map(|width| width + GAP).sum::<usize>() > columns + GAP {
+        *widths.iter_mut().max().expect("the sum is not 0") -= 1;
+    }
+    widths
+}
+
+/// Writes one row, in as many lines as its tallest cell needs.
+fn write_row(row: &[&str], widths: &[usize], out: &mut String) {
+    let mut cells = Vec::new();
+    for (cell, width) in row.iter().zip(widths) {
+        let options = Options::new(*width).word_splitter(WordSplitter::NoHyphenation);
+        cells.push(wrap(cell, options));
+    }
+    let height = cells.iter().map(Vec::len).fold(1, usize::max);
+    let rest = row[widths.len()];
+
+    for number in 0..height {
+        let mut line = String::new();
+        for (cell, width) in cells.iter().zip(widths) {
+            let part = cell.get(number).map_or("", |part| part);
+            line += part;
+            line += &" ".repeat(width + GAP - display_width(part));
+        }
+
+        out.push_str(line.trim_end());
+        out.push_str(rest);
+        out.push('\n');
+    }
 }
 
 #[cfg(test)]
@@ -109,7 +139,7 @@ mod tests {
     /// Whether a line of the terminal text is a line of code in the Markdown.
     fn is_code(line: &str, markdown: &str) -> bool {
         let mut code = markdown.split("```").skip(1).step_by(2).flat_map(|block| block.lines().skip(1));
-        code.any(|it| it.split_whitespace().eq(line.split_whitespace()))
+        code.any(|code_line| code_line.split_whitespace().eq(line.split_whitespace()))
     }
 
     /// The texts between each `start` and the next `end`.
@@ -125,12 +155,15 @@ mod tests {
                 assert_eq!(text.matches("\x1b[1m").count(), text.matches("\x1b[0m").count(), "{name}");
                 for line in text.lines().filter(|line| !is_code(line, markdown)) {
                     assert!(display_width(line) <= width, "{name}, {columns} columns: {line}");
-                    let has_mark = ["`", "**", "](", "|--", "## ", "\t"].iter().any(|it| line.contains(it));
+                    let has_mark =
+                        ["`", "**", "](", "|--", "## ", "\t"].iter().any(|mark| line.contains(mark));
                     assert!(!has_mark, "{name}: {line}");
                 }
             }
         }
-        assert_eq!((for_terminal("other", 80), html("other")), (None, None));
+
+        assert_eq!(for_terminal("other", 80), None);
+        assert_eq!(html("other"), None);
     }
 
     #[test]

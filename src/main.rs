@@ -39,8 +39,8 @@ use rustix::termios::tcgetwinsize;
 /// How long `keva recover` waits for each other node to answer.
 const RECOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Prints the reason for a failure to standard error. That must not panic if standard error is closed, or block if it
-/// is full: a supervisor waits for the exit to restart the process.
+/// Prints the reason for a failure to standard error. That must not panic if standard error is closed, or
+/// block if it is full: a supervisor waits for the exit to restart the process.
 fn main() -> ExitCode {
     let Err(failure) = run() else { return ExitCode::SUCCESS };
     if !failure.reason.is_empty() {
@@ -52,6 +52,7 @@ fn main() -> ExitCode {
 fn run() -> Result<(), Failure> {
     let arguments = Arguments::read(std::env::args_os())?;
     let Some(command) = &arguments.command else { return start_node(&arguments.node) };
+
     let signals = keva::cli::Signals::take_over()?;
     match command {
         Command::Check { node, verbose } => check_files(&node.working_directory, *verbose),
@@ -70,19 +71,27 @@ fn run() -> Result<(), Failure> {
 
 /// Reads the settings and runs the node. The loop starts it again if the storage has to start from scratch.
 fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
-    let (settings, lines, is_renamed) = read_settings(arguments)?;
+    let lines = logging::parse_level(&arguments.log_level).map_err(Failure::usage)?;
+    let (settings, is_renamed) = read_settings(arguments)?;
+
     logging::start(lines);
     log::info!("keva {}: {}", env!("KEVA_VERSION"), describe(&settings));
-    settings.hints.iter().for_each(|hint| log::warn!("{hint}"));
+    for hint in &settings.hints {
+        log::warn!("{hint}");
+    }
+
     if is_renamed {
-        let (old, name) = (owner(&settings.working_directory).unwrap_or_default(), &settings.node.identity);
+        let old = owner(&settings.working_directory).unwrap_or_default();
+        let name = &settings.node.identity;
         rename(&settings.working_directory, name).map_err(Failure::usage)?;
         log::info!("this node was called {old} until now, and is renamed to {name}");
     }
+
     let no_signals = |error| Failure::failed(format!("cannot install signal handlers: {error}"));
     watch_for_bus_errors().map_err(no_signals)?;
     loop {
-        match run_node(&settings, Signals::take_over().map_err(no_signals)?)? {
+        let signals = Signals::take_over().map_err(no_signals)?;
+        match run_node(&settings, signals)? {
             Ok(()) => return Ok(()),
             Err(RunError::Storage(StorageError::StartOver(reason))) => log::error!("{reason}"),
             Err(error @ RunError::Storage(StorageError::Refused(_))) => return Err(Failure::usage(error)),
@@ -92,48 +101,64 @@ fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
     }
 }
 
-/// Reads the settings and all files that they name. The flag says that the node in the working directory must be
-/// renamed.
-fn read_settings(arguments: &NodeArguments) -> Result<(Settings, env_logger::Builder, bool), Failure> {
-    let lines = logging::parse_level(&arguments.log_level).map_err(Failure::usage)?;
+/// Reads the settings and all files that they name. The flag says that the node in the working directory must
+/// be renamed.
+fn read_settings(arguments: &NodeArguments) -> Result<(Settings, bool), Failure> {
     let renamed = settings_with_new_name(arguments);
     let is_renamed = renamed.is_some();
-    let settings =
-        renamed.map_or_else(|| Settings::from_arguments(arguments, owner(&arguments.working_directory)), Ok);
     #[cfg_attr(not(feature = "tls"), allow(unused_mut, reason = "only certificates give more hints"))]
-    let mut settings = settings.map_err(Failure::usage)?;
+    let mut settings = match renamed {
+        Some(settings) => settings,
+        None => {
+            let stored_name = owner(&arguments.working_directory);
+            Settings::from_arguments(arguments, stored_name).map_err(Failure::usage)?
+        }
+    };
+
     #[cfg(feature = "tls")]
     if let Some(files) = &settings.config.access.certificate_files {
         let (_, validity) = server_from_files(&files.certificate, &files.key).map_err(Failure::usage)?;
-        let hint = |problem| format!("the certificate {} {problem}", files.certificate.display());
-        settings.hints.extend(validity.problem_now().map(hint));
+        if let Some(problem) = validity.problem_now() {
+            settings.hints.push(format!("the certificate {} {problem}", files.certificate.display()));
+        }
     }
-    Ok((settings, lines, is_renamed))
+    Ok((settings, is_renamed))
 }
 
-/// A node that was started alone has the default name. When it gets a configuration or peers, it takes the name that it
-/// would have with an empty working directory. It keeps the default name if keva.toml has a table only for that name.
-/// A new node with `--join` can take any name: its host name may have turned out to be that of another host.
+/// A node that was started alone has the default name. When it gets a configuration or peers, it takes the
+/// name that it would have with an empty working directory. It keeps the default name if keva.toml has a
+/// table only for that name. A new node with `--join` can take any name: its host name may have turned out to
+/// be that of another host.
 fn settings_with_new_name(arguments: &NodeArguments) -> Option<Settings> {
     let directory = &arguments.working_directory;
-    let is_other = |identity: &String| owner(directory).is_some_and(|owner| owner != *identity);
-    if !arguments.join.is_empty()
-        && arguments.node_identity.as_ref().is_some_and(is_other)
-        && is_unused(directory)
-    {
+    let stored_name = owner(directory)?;
+    let is_given_other_name = arguments.node_identity.as_ref().is_some_and(|name| *name != stored_name);
+    if !arguments.join.is_empty() && is_given_other_name && is_unused(directory) {
         return Settings::from_arguments(arguments, None).ok();
     }
-    owner(directory).filter(|owner| owner == IDENTITY_DEFAULT)?;
-    let settings = Settings::from_arguments(arguments, None).ok()?;
-    let has_table = |settings: &Settings| settings.node.address != ADDRESS_UNKNOWN;
-    let unchanged = || Settings::from_arguments(arguments, Some(IDENTITY_DEFAULT.into()));
-    let loses_table = !has_table(&settings) && unchanged().is_ok_and(|settings| has_table(&settings));
-    if settings.node.identity == IDENTITY_DEFAULT || loses_table {
+    if stored_name != IDENTITY_DEFAULT {
         return None;
     }
+
+    let settings = Settings::from_arguments(arguments, None).ok()?;
+    if settings.node.identity == IDENTITY_DEFAULT {
+        return None;
+    }
+    if !has_table(&settings)
+        && let Ok(unchanged) = Settings::from_arguments(arguments, Some(stored_name))
+        && has_table(&unchanged)
+    {
+        return None;
+    }
+
     let members = look(&open_single_node(directory)?).ok()?.members;
-    let is_here = |member: &Member| is_loopback(&member.address);
-    (members.len() == 1 && members.iter().all(is_here)).then_some(settings)
+    let was_alone = members.len() == 1 && members.iter().all(|member| is_loopback(&member.address));
+    if was_alone { Some(settings) } else { None }
+}
+
+/// Whether keva.toml has a `[[node]]` table for this node.
+fn has_table(settings: &Settings) -> bool {
+    settings.node.address != ADDRESS_UNKNOWN
 }
 
 /// `keva ca`: prints the certificate of the cluster's authority.
@@ -147,27 +172,37 @@ fn print_authority(files: &ClusterFiles) -> Result<(), Failure> {
     write!(std::io::stdout(), "{authorities}").map_err(Failure::failed)
 }
 
-/// `keva help`: prints a topic, or the list of topics. A terminal gets formatted text, a pipe gets the Markdown.
+/// `keva help`: prints a topic, or the list of topics. A terminal gets formatted text, a pipe gets the
+/// Markdown.
 fn print_help(topic: Option<&str>) -> Result<(), Failure> {
-    let list = help::list();
-    let text = match (topic, tcgetwinsize(std::io::stdout())) {
-        (None, _) => {
-            Some(format!("keva --help lists commands and options. keva help TOPIC shows a guide:\n{list}"))
-        }
-        (Some(topic), Ok(size)) => help::for_terminal(topic, size.ws_col.into()),
-        (Some(topic), Err(_)) => help::text(topic).map(String::from),
+    let text = match topic {
+        Some(topic) => help_page(topic).ok_or_else(|| unknown_topic(topic))?,
+        None => format!(
+            "keva --help lists commands and options. keva help TOPIC shows a guide:\n{}",
+            help::list()
+        ),
     };
-    let text = text.ok_or_else(|| {
-        let topic = topic.unwrap_or_default();
-        let advice = match Arguments::command().find_subcommand(topic) {
-            Some(_) => format!("see keva {topic} --help"),
-            None => format!("the topics are:\n{}", list.trim_end()),
-        };
-        Failure::usage(format!("there is no help page about {topic}; {advice}"))
-    })?;
+
     // The reader may have closed the pipe.
     let _ = std::io::stdout().write_all(text.as_bytes());
     Ok(())
+}
+
+fn help_page(topic: &str) -> Option<String> {
+    match tcgetwinsize(std::io::stdout()) {
+        Ok(size) => help::for_terminal(topic, size.ws_col.into()),
+        Err(_) => help::text(topic).map(String::from),
+    }
+}
+
+fn unknown_topic(topic: &str) -> Failure {
+    let is_command = Arguments::command().find_subcommand(topic).is_some();
+    let advice = if is_command {
+        format!("see keva {topic} --help")
+    } else {
+        format!("the topics are:\n{}", help::list().trim_end())
+    };
+    Failure::usage(format!("there is no help page about {topic}; {advice}"))
 }
 
 /// `keva recover`: reports what the node has, or with `--yes` makes a new cluster from its data.
@@ -200,8 +235,9 @@ fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
     storage.close().map_err(Failure::failed)?;
 
     let text = format!(
-        "done: revisions continue after {revision}. Start this node as usual. Empty the working directories of the other nodes \
-         before you start them. Do not run keva recover --yes on another node: that would make a second cluster"
+        "done: revisions continue after {revision}. Start this node as usual. Empty the working directories \
+         of the other nodes before you start them. Do not run keva recover --yes on another node: that would \
+         make a second cluster"
     );
     Ok((text, tokens))
 }
@@ -219,8 +255,8 @@ fn describe_remaining_data(directory: DataDir) -> Result<(String, Option<Vec<Str
     names.dedup();
     let text = format!(
         "has everything up to entry {} of term {}, committed up to {commit_index}; the members were {}\n\
-         run keva recover on every remaining node, then run keva recover --yes on only one: the node with the highest \
-         term and, among those, the highest entry",
+         run keva recover on every remaining node, then run keva recover --yes on only one: the node with \
+         the highest term and, among those, the highest entry",
         last.index,
         last.term,
         names.join(", ")
@@ -231,29 +267,37 @@ fn describe_remaining_data(directory: DataDir) -> Result<(String, Option<Vec<Str
     Ok((text, tokens))
 }
 
-/// Refuses to make a new cluster while the old one works, or would work if this node were started. `can_start` is false
-/// if this node was removed or its directory is an outdated copy.
+/// Refuses to make a new cluster while the old one works, or would work if this node were started.
+/// `can_start` is false if this node was removed or its directory is an outdated copy.
 fn check_majority_is_lost(own: NodeId, can_start: bool, members: &[Member]) -> Result<(), Failure> {
-    let answers = |member: &Member| {
-        let addresses = (member.address.as_str(), member.keva_port).to_socket_addrs();
-        addresses.is_ok_and(|mut all| {
-            all.any(|it| TcpStream::connect_timeout(&it, RECOVER_CONNECT_TIMEOUT).is_ok())
-        })
-    };
     let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
-    let is_up = |member: &&&Member| if member.id == own { can_start } else { answers(member) };
-    let there: Vec<&str> = voters.iter().filter(is_up).map(|it| it.name.as_str()).collect();
-    if there.len() < majority(voters.len()) {
+    let mut available = Vec::new();
+    for voter in &voters {
+        let is_available = if voter.id == own { can_start } else { accepts_connections(voter) };
+        if is_available {
+            available.push(voter.name.as_str());
+        }
+    }
+    if available.len() < majority(voters.len()) {
         return Ok(());
     }
+
     if voters.iter().all(|member| member.id == own) {
         return Err(Failure::usage("this node is the only voter and needs no recovery: start it as usual"));
     }
     Err(Failure::usage(format!(
-        "something answers at the addresses of a majority ({}): if those nodes have their data, start this node as usual; \
-         if other nodes run there now, stop them first",
-        there.join(", ")
+        "something answers at the addresses of a majority ({}): if those nodes have their data, start this \
+         node as usual; if other nodes run there now, stop them first",
+        available.join(", ")
     )))
+}
+
+/// Whether anything listens at a member's `keva_port`.
+fn accepts_connections(member: &Member) -> bool {
+    let Ok(mut addresses) = (member.address.as_str(), member.keva_port).to_socket_addrs() else {
+        return false;
+    };
+    addresses.any(|address| TcpStream::connect_timeout(&address, RECOVER_CONNECT_TIMEOUT).is_ok())
 }
 
 /// `keva check`: the report goes to standard output, the verdict is the exit code.
@@ -265,13 +309,14 @@ fn check_files(directory: &Path, is_verbose: bool) -> Result<(), Failure> {
     if report.is_sound() { Ok(()) } else { Err(Failure::failed("")) }
 }
 
-/// Runs the node until it stops. The order prevents a partial start: lock the directory, bind the ports, recover the
-/// files, and only then send messages. The outer error is a failed start; the inner result is how the running node
-/// ended.
+/// Runs the node until it stops. The order prevents a partial start: lock the directory, bind the ports,
+/// recover the files, and only then send messages. The outer error is a failed start; the inner result is how
+/// the running node ended.
 fn run_node(settings: &Settings, signals: Signals) -> Result<Result<(), RunError>, Failure> {
     let directory = DataDir::open(&settings.working_directory).map_err(Failure::usage)?;
     let listeners = Listeners::bind(&settings.config, &settings.node).map_err(Failure::usage)?;
     let storage = open_storage(settings, directory).map_err(Failure::usage)?;
+
     let setup = NodeSetup {
         config: &settings.config,
         node: &settings.node,
@@ -282,6 +327,7 @@ fn run_node(settings: &Settings, signals: Signals) -> Result<Result<(), RunError
         seed: random_seed(),
         batch_sizes: BatchSizes::default(),
     };
+
     let stopped = server::run(setup, listeners, signals, Clock::start());
     Ok(stopped.and_then(|storage| storage.close().map_err(RunError::Storage)))
 }
@@ -294,6 +340,7 @@ fn open_storage(settings: &Settings, directory: DataDir) -> Result<LogStorage<Da
         log_margin_bytes: LOG_MARGIN_BYTES,
         rng: Rng::new(random_seed()),
     };
+
     let (storage, report) = LogStorage::open(directory, options)?;
     let level = if report.set_aside.is_some() { log::Level::Error } else { log::Level::Info };
     log::log!(level, "{}: {report}", settings.working_directory.display());
@@ -317,15 +364,18 @@ fn random_seed() -> u64 {
 
 /// `keva check-config`: prints what would run, and hints at possible mistakes.
 fn check_configuration(arguments: &NodeArguments) -> Result<(), Failure> {
-    let (settings, _, is_renamed) = read_settings(arguments)?;
+    logging::parse_level(&arguments.log_level).map_err(Failure::usage)?;
+    let (settings, is_renamed) = read_settings(arguments)?;
     let name = if is_renamed { IDENTITY_DEFAULT } else { &settings.node.identity };
     DataDir::check(&settings.working_directory, name).map_err(Failure::usage)?;
+
     let hints = settings.hints.iter().map(|hint| format!("\nhint: {hint}")).collect::<String>();
     writeln!(std::io::stdout(), "{}{hints}", describe(&settings)).map_err(Failure::failed)
 }
 
 fn describe(settings: &Settings) -> String {
     let Settings { node, working_directory, .. } = settings;
-    let (name, address) = (&node.identity, node.client_address());
+    let name = &node.identity;
+    let address = node.client_address();
     format!("node {name}, clients on {address}, data in {}", working_directory.display())
 }

@@ -1,15 +1,17 @@
 //! Access control: which clients may read and write which keys.
 
 use super::settings::CertificateFiles;
+use crate::limits::ROOT_TOKEN_NAME;
 use crate::secrets::TokenHash;
 
 /// The name of the token that is derived from the secret and has all rights.
-pub const ROOT: &str = "root";
+pub const ROOT: &str = ROOT_TOKEN_NAME;
 
 /// The tables `[access]`, `[anonymous]` and `[[token]]`.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct AccessSettings {
-    /// `host_names`: additional names under which browsers may reach a node. Pages from these names may write.
+    /// `host_names`: additional names under which browsers may reach a node. Pages from these names may
+    /// write.
     pub host_names: Vec<String>,
     /// `plain_http`: clients on other hosts may send tokens without TLS.
     pub allows_plain_http: bool,
@@ -68,11 +70,16 @@ pub fn pattern_hint(prefix: &str) -> Option<String> {
     if prefix.contains("/,") {
         return Some(format!("'{prefix}' is one prefix with a comma in it; give each prefix separately"));
     }
+    if !prefix.ends_with('*') {
+        return None;
+    }
+
     let meant = prefix.trim_end_matches('*');
     let which = if meant.is_empty() { "" } else { " that begin with it" };
-    (meant.len() < prefix.len()).then(|| {
-        format!("'{prefix}' is not a pattern, and matches only keys with a * in their name; write '{meant}' for all keys{which}")
-    })
+    Some(format!(
+        "'{prefix}' is not a pattern, and matches only keys with a * in their name; write '{meant}' for all \
+         keys{which}"
+    ))
 }
 
 fn is_within(prefix: &str, rights: &[String]) -> bool {

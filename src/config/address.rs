@@ -11,36 +11,45 @@ pub const HOST_LABEL_BYTES_MAX: usize = 63;
 const WILDCARD: &str =
     " is a wildcard; give the address that other nodes connect to (bind_address sets where to listen)";
 
-/// Parses and normalizes an address: an IP address (not wildcard, broadcast or multicast), or a host name, which is
-/// returned in lower case without a trailing dot. Equal results mean the same host, but different results may too. The
-/// error text is meant to follow the address.
+/// Parses and normalizes an address: an IP address (not wildcard, broadcast or multicast), or a host name,
+/// which is returned in lower case without a trailing dot. Equal results mean the same host, but different
+/// results may too. The error text is meant to follow the address.
 pub(super) fn parse_address(text: &str) -> Result<String, &'static str> {
     if text == "*" {
         return Err(WILDCARD);
     }
     if let Ok(ip) = text.parse::<IpAddr>() {
-        let ip = ip.to_canonical();
-        let is_this_network = matches!(ip, IpAddr::V4(v4) if v4.octets()[0] == 0);
-        if ip.is_unspecified() || is_this_network {
-            return Err(WILDCARD);
-        }
-        if ip.is_multicast() || ip == IpAddr::V4(Ipv4Addr::BROADCAST) {
-            return Err(" means many hosts; give the address of this one node");
-        }
-        return Ok(ip.to_string());
+        return check_ip(ip.to_canonical());
     }
     if text.contains("://") || has_port(text) {
         return Err(" must have no scheme, port or brackets; ports go into keva_port and user_port");
     }
+
     let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
     if !is_host_name(&name) {
         return Err(" is neither an IP address nor a host name; correct it");
     }
     // The resolver might return an address for `localhost` on which the node does not listen.
-    Ok(if name == "localhost" { Ipv4Addr::LOCALHOST.to_string() } else { name })
+    if name == "localhost" {
+        return Ok(Ipv4Addr::LOCALHOST.to_string());
+    }
+    Ok(name)
 }
 
-/// The default bind addresses: a loopback address listens only on itself, and any other address on all interfaces.
+/// Formats an IP address, unless it stands for more than one host.
+fn check_ip(ip: IpAddr) -> Result<String, &'static str> {
+    let is_this_network = matches!(ip, IpAddr::V4(v4) if v4.octets()[0] == 0);
+    if ip.is_unspecified() || is_this_network {
+        return Err(WILDCARD);
+    }
+    if ip.is_multicast() || ip == IpAddr::V4(Ipv4Addr::BROADCAST) {
+        return Err(" means many hosts; give the address of this one node");
+    }
+    Ok(ip.to_string())
+}
+
+/// The default bind addresses: a loopback address listens only on itself, and any other address on all
+/// interfaces.
 pub(super) fn default_bind_addresses(address: &str) -> Vec<IpAddr> {
     match address.parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() => vec![ip],
@@ -51,25 +60,29 @@ pub(super) fn default_bind_addresses(address: &str) -> Vec<IpAddr> {
     }
 }
 
-/// Matches `host:80`, `10.0.0.1:80` and `[::1]:80`. Brackets alone match too, because they are only needed before a port.
+/// Matches `host:80`, `10.0.0.1:80` and `[::1]:80`. Brackets alone match too, because they are only needed
+/// before a port.
 fn has_port(text: &str) -> bool {
-    let ends_in_port = text.rsplit_once(':').is_some_and(|(host, port)| {
-        !host.contains(':') && !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit())
-    });
-    ends_in_port || text.starts_with('[')
+    if text.starts_with('[') {
+        return true;
+    }
+
+    let Some((host, port)) = text.rsplit_once(':') else { return false };
+    !host.contains(':') && !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Dot-separated labels of letters, digits, dashes and underscores (common, although not in RFC 1123). The last label must
-/// not be a number, so that a mistyped IPv4 address is refused.
+/// Dot-separated labels of letters, digits, dashes and underscores (common, although not in RFC 1123). The
+/// last label must not be a number, so that a mistyped IPv4 address is refused.
 fn is_host_name(name: &str) -> bool {
-    let is_label = |label: &str| {
-        (1..=HOST_LABEL_BYTES_MAX).contains(&label.len())
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-    };
     let last = name.rsplit('.').next().unwrap_or(name);
     name.len() <= HOST_NAME_BYTES_MAX
         && name.split('.').all(is_label)
         && !last.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn is_label(label: &str) -> bool {
+    (1..=HOST_LABEL_BYTES_MAX).contains(&label.len())
+        && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
+        && !label.starts_with('-')
+        && !label.ends_with('-')
 }

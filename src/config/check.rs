@@ -44,14 +44,40 @@ pub(super) struct Source<'a> {
     pub(super) node: String,
 }
 
-/// The parser and the formatter of a unit.
-type Unit = (fn(&str) -> Result<u64, UnitError>, fn(u64) -> String);
-const TIME: Unit = (parse_duration_ms, show_duration_ms);
-const SIZE: Unit = (parse_bytes, show_bytes);
-const COUNT: Unit = (parse_count, |number| number.to_string());
+/// What is wrong in a configuration file.
+pub(super) struct Mistake {
+    /// Counted from 1.
+    pub(super) line: usize,
+    pub(super) problem: String,
+}
 
-/// A numeric setting: its name, unit, minimum and maximum.
-struct Rule(&'static str, Unit, u64, u64);
+/// The parser and the formatter of a unit.
+#[derive(Clone, Copy)]
+struct Unit {
+    parse: fn(&str) -> Result<u64, UnitError>,
+    show: fn(u64) -> String,
+}
+
+const TIME: Unit = Unit { parse: parse_duration_ms, show: show_duration_ms };
+const SIZE: Unit = Unit { parse: parse_bytes, show: show_bytes };
+const COUNT: Unit = Unit { parse: parse_count, show: |number| number.to_string() };
+
+/// A numeric setting and its range.
+struct Rule {
+    setting: &'static str,
+    unit: Unit,
+    lowest: u64,
+    highest: u64,
+}
+
+impl Rule {
+    fn new(setting: &'static str, unit: Unit, lowest: u64, highest: u64) -> Rule {
+        Rule { setting, unit, lowest, highest }
+    }
+}
+
+/// Each address and port that the nodes use, and the setting that uses it.
+type UsedPorts = BTreeMap<(String, u16), String>;
 
 impl Config {
     /// Parses and validates `text`. Error messages name `path` as the file.
@@ -60,23 +86,37 @@ impl Config {
     /// The text is not TOML, or a setting is invalid.
     pub fn parse(text: &str, path: &Path) -> Result<Config, String> {
         let source = Source { text, path, node: String::new() };
-        source.config(toml::from_str(text).map_err(|error| source.parse_error(&error))?)
+        let file = toml::from_str(text).map_err(|error| source.parse_error(&error))?;
+        source.config(file).map_err(|mistake| source.describe(&mistake))
     }
 }
 
 impl Source<'_> {
     /// Validates the parsed file.
-    pub(super) fn config(&self, file: File) -> Result<Config, String> {
-        let trusted = file.trusted_network.filter(|trusted| *trusted.get_ref());
-        if let Some(trusted) = trusted.as_ref().filter(|_| file.secret_file.is_some()) {
-            let problem = "trusted_network is for clusters without a secret; delete it or secret_file";
-            return Err(self.error(trusted.span(), problem));
+    pub(super) fn config(&self, file: File) -> Result<Config, Mistake> {
+        let mut trusts_network = false;
+        if let Some(trusted) = &file.trusted_network {
+            trusts_network = *trusted.get_ref();
+            if trusts_network && file.secret_file.is_some() {
+                let problem = "trusted_network is for clusters without a secret; delete it or secret_file";
+                return Err(self.error(trusted.span(), problem));
+            }
         }
+
+        let cluster = match &file.cluster {
+            Some(name) => Some(self.name("cluster", name, CLUSTER_NAME_BYTES_MAX)?),
+            None => None,
+        };
+        let secret_file = match &file.secret_file {
+            Some(name) => Some(self.resolve_path("secret_file", name)?),
+            None => None,
+        };
+
         Ok(Config {
-            cluster: file.cluster.map(|it| self.name("cluster", &it, CLUSTER_NAME_BYTES_MAX)).transpose()?,
-            secret_file: file.secret_file.map(|name| self.resolve_path("secret_file", &name)).transpose()?,
+            cluster,
+            secret_file,
             secrets: Keyring::default(),
-            trusts_network: trusted.is_some(),
+            trusts_network,
             nodes: self.nodes(&file.node)?,
             contacts: Vec::new(),
             limits: self.limits(&file.limits)?,
@@ -91,9 +131,14 @@ impl Source<'_> {
         })
     }
 
-    /// Formats a one-line error with the file and the line of `span`.
-    pub(super) fn error(&self, span: Range<usize>, problem: impl Display) -> String {
-        format!("{}:{}: {}{problem}", self.path.display(), self.line(span), self.node)
+    /// A mistake in the line at which `span` starts.
+    pub(super) fn error(&self, span: Range<usize>, problem: impl Display) -> Mistake {
+        Mistake { line: self.line(span), problem: format!("{}{problem}", self.node) }
+    }
+
+    /// Formats a one-line error with the file and the line.
+    pub(super) fn describe(&self, mistake: &Mistake) -> String {
+        format!("{}:{}: {}", self.path.display(), mistake.line, mistake.problem)
     }
 
     /// The line number at which `span` starts, counted from 1.
@@ -103,32 +148,54 @@ impl Source<'_> {
     }
 
     /// Resolves a path setting. A relative path starts at the directory of the configuration file.
-    fn resolve_path(&self, setting: &str, name: &Spanned<String>) -> Result<PathBuf, String> {
+    fn resolve_path(&self, setting: &str, name: &Spanned<String>) -> Result<PathBuf, Mistake> {
         let path = self.path.with_file_name(name.get_ref());
-        let syntax = ShellSyntax::find(name.get_ref(), true);
-        let Some(ShellSyntax { problem, meant }) = syntax.filter(|_| !path.exists()) else { return Ok(path) };
-        let advice = meant.map_or("the whole path".to_owned(), |meant| format!("{setting} = '{meant}'"));
+        if path.exists() {
+            return Ok(path);
+        }
+        let Some(ShellSyntax { problem, meant }) = ShellSyntax::find(name.get_ref(), true) else {
+            return Ok(path);
+        };
+
+        let advice = match meant {
+            Some(meant) => format!("{setting} = '{meant}'"),
+            None => String::from("the whole path"),
+        };
         Err(self.error(name.span(), format!("{setting} {problem}; write {advice}")))
     }
 
     /// Validates a numeric setting. Returns `default` if it is not set.
     fn number<T: TryFrom<u64, Error: Debug>>(
         &self,
-        Rule(setting, (parse, show), lowest, highest): Rule,
+        rule: Rule,
         scalar: &Option<Spanned<Scalar>>,
         default: T,
-    ) -> Result<T, String> {
-        let Some(scalar) = scalar else { return Ok(default) };
-        let text = &scalar.get_ref().0;
+    ) -> Result<T, Mistake> {
+        match scalar {
+            Some(scalar) => self.given_number(rule, scalar),
+            None => Ok(default),
+        }
+    }
+
+    fn given_number<T: TryFrom<u64, Error: Debug>>(
+        &self,
+        rule: Rule,
+        scalar: &Spanned<Scalar>,
+    ) -> Result<T, Mistake> {
+        let Rule { setting, unit: Unit { parse, show }, lowest, highest } = rule;
+
         // In many countries "1.000" means a thousand. Only durations may have a fraction without a unit.
         let written = self.text.get(scalar.span()).unwrap_or_default().trim_matches(['"', '\'']);
         let is_grouped =
             written.split_once('.').is_some_and(|(_, rest)| rest.len() == 3 && rest.parse::<u16>().is_ok());
-        if is_grouped && parse("0.001").is_err() {
+        let allows_fractions = parse("0.001").is_ok();
+        if is_grouped && !allows_fractions {
             let digits = written.replace('.', "");
             let problem = format!("{setting} has a point between its digits; write {setting} = {digits}");
             return Err(self.error(scalar.span(), problem));
         }
+
+        let text = &scalar.get_ref().0;
         let problem = match parse(text) {
             Ok(number) if (lowest..=highest).contains(&number) => {
                 return Ok(T::try_from(number).expect("the maximum fits the type"));
@@ -143,113 +210,139 @@ impl Source<'_> {
     }
 
     /// Validates the name of a cluster, a node or a token.
-    fn name(&self, setting: &str, name: &Spanned<String>, longest: usize) -> Result<String, String> {
+    fn name(&self, setting: &str, name: &Spanned<String>, longest: usize) -> Result<String, Mistake> {
         check_name(setting, name.get_ref(), longest).map_err(|problem| self.error(name.span(), problem))?;
         Ok(name.get_ref().clone())
     }
 
-    fn nodes(&self, tables: &[Spanned<Node>]) -> Result<Vec<NodeConfig>, String> {
+    fn nodes(&self, tables: &[Spanned<Node>]) -> Result<Vec<NodeConfig>, Mistake> {
         if let Some(surplus) = tables.get(NODES_MAX) {
             let count = tables.len();
             let problem = format!("{count} nodes; a cluster has at most {NODES_MAX}, and 3 or 5 work best");
             return Err(self.error(surplus.span(), problem));
         }
-        let mut ports = BTreeMap::new();
-        let check = |(position, table): (usize, &Spanned<Node>)| {
+
+        let mut nodes = Vec::new();
+        let mut ports = UsedPorts::new();
+        for (position, table) in tables.iter().enumerate() {
             let label = match &table.get_ref().identity {
                 Some(identity) if check_identity(identity.get_ref()).is_ok() => identity.get_ref().clone(),
                 _ => format!("{} in the file", position + 1),
             };
-            Source { node: format!("node {label}: "), ..*self }.node(table, &tables[..position], &mut ports)
-        };
-        tables.iter().enumerate().map(check).collect()
+            let source = Source { node: format!("node {label}: "), ..*self };
+            nodes.push(source.node(table, &tables[..position], &mut ports)?);
+        }
+        Ok(nodes)
     }
 
-    /// Validates one node. `before` holds the earlier tables. `ports` maps each address and port that they use to its
-    /// setting.
+    /// Validates one node. `before` holds the earlier tables.
     fn node(
         &self,
         table: &Spanned<Node>,
         before: &[Spanned<Node>],
-        ports: &mut BTreeMap<(String, u16), String>,
-    ) -> Result<NodeConfig, String> {
+        ports: &mut UsedPorts,
+    ) -> Result<NodeConfig, Mistake> {
         let node = table.get_ref();
-        let missing = |setting, example| {
-            self.error(
-                table.span(),
-                format!("{setting} is missing; add a line such as {setting} = {example}"),
-            )
-        };
-        let identity = node.identity.as_ref().ok_or_else(|| missing("identity", "'host1'"))?;
+        let identity = self.required(table, "identity", &node.identity, "'host1'")?;
         self.check_unique(identity, before)?;
-        let address = node.address.as_ref().ok_or_else(|| missing("address", "'192.168.1.11'"))?;
+        let identity = identity.get_ref().clone();
+
+        let address = self.required(table, "address", &node.address, "'192.168.1.11'")?;
         let address = parse_address(address.get_ref()).map_err(|problem| {
             self.error(address.span(), format!("address {}{problem}", quoted(address.get_ref())))
         })?;
-        let mut port = |setting, scalar: &Option<Spanned<Scalar>>, example| {
-            let span = scalar.as_ref().ok_or_else(|| missing(setting, example))?.span();
-            let port = self.number(Rule(setting, COUNT, 1, u16::MAX.into()), scalar, 0)?;
-            let own = format!("{setting} of {}", identity.get_ref());
-            ports.insert((address.clone(), port), own).map_or(Ok(port), |other| {
-                let problem =
-                    format!("{setting} {port} is already the {other} at {address}; use another port");
-                Err(self.error(span, problem))
-            })
+        let bind_addresses = match &node.bind_address {
+            Some(text) => vec![self.bind_address("bind_address", text)?],
+            None => default_bind_addresses(&address),
         };
-        let bind_addresses = self.bind_addresses("bind_address", node.bind_address.as_ref(), || {
-            default_bind_addresses(&address)
-        })?;
-        let clients = node.user_bind_address.as_ref();
-        let user_bind_addresses =
-            self.bind_addresses("user_bind_address", clients, || bind_addresses.clone())?;
-        let wait_time = Rule("wait_time", TIME, ELECTION_TIMEOUT_MS_MIN, ELECTION_TIMEOUT_MS_MAX);
+        let user_bind_addresses = match &node.user_bind_address {
+            Some(text) => vec![self.bind_address("user_bind_address", text)?],
+            None => bind_addresses.clone(),
+        };
+
+        let keva_port = self.required(table, "keva_port", &node.keva_port, "8370")?;
+        let keva_port = self.port("keva_port", keva_port, &identity, &address, ports)?;
+        let user_port = self.required(table, "user_port", &node.user_port, "8380")?;
+        let user_port = self.port("user_port", user_port, &identity, &address, ports)?;
+
+        let wait_time = Rule::new("wait_time", TIME, ELECTION_TIMEOUT_MS_MIN, ELECTION_TIMEOUT_MS_MAX);
         Ok(NodeConfig {
-            identity: identity.get_ref().clone(),
-            keva_port: port("keva_port", &node.keva_port, "8370")?,
-            user_port: port("user_port", &node.user_port, "8380")?,
-            wait_time_ms: self.number(wait_time, &node.wait_time, ELECTION_TIMEOUT_MS_DEFAULT)?,
-            votes: node.votes.unwrap_or(true),
+            identity,
+            address,
             bind_addresses,
             user_bind_addresses,
-            address,
+            keva_port,
+            user_port,
+            wait_time_ms: self.number(wait_time, &node.wait_time, ELECTION_TIMEOUT_MS_DEFAULT)?,
+            votes: node.votes.unwrap_or(true),
         })
     }
 
+    /// A setting that every node must have.
+    fn required<'v, T>(
+        &self,
+        table: &Spanned<Node>,
+        setting: &str,
+        value: &'v Option<T>,
+        example: &str,
+    ) -> Result<&'v T, Mistake> {
+        value.as_ref().ok_or_else(|| {
+            let problem = format!("{setting} is missing; add a line such as {setting} = {example}");
+            self.error(table.span(), problem)
+        })
+    }
+
+    /// Validates a port of the node with this identity and address, and records it as used.
+    fn port(
+        &self,
+        setting: &'static str,
+        scalar: &Spanned<Scalar>,
+        identity: &str,
+        address: &str,
+        ports: &mut UsedPorts,
+    ) -> Result<u16, Mistake> {
+        let port: u16 = self.given_number(Rule::new(setting, COUNT, 1, u16::MAX.into()), scalar)?;
+
+        let own = format!("{setting} of {identity}");
+        if let Some(other) = ports.insert((address.to_owned(), port), own) {
+            let problem = format!("{setting} {port} is already the {other} at {address}; use another port");
+            return Err(self.error(scalar.span(), problem));
+        }
+        Ok(port)
+    }
+
     /// Checks that the identity is valid, and that no earlier node has it.
-    fn check_unique(&self, identity: &Spanned<String>, before: &[Spanned<Node>]) -> Result<(), String> {
+    fn check_unique(&self, identity: &Spanned<String>, before: &[Spanned<Node>]) -> Result<(), Mistake> {
         let name = self.name("identity", identity, IDENTITY_BYTES_MAX)?;
         let mut others = before.iter().filter_map(|table| table.get_ref().identity.as_ref());
         let Some(other) = others.find(|other| *other.get_ref() == name) else { return Ok(()) };
+
         let line = self.line(other.span());
         let problem = format!("line {line} has the same identity; give every node its own");
         Err(self.error(identity.span(), problem))
     }
 
     /// Host names are refused, because a listening socket would not follow a change of their address.
-    fn bind_addresses(
-        &self,
-        setting: &str,
-        bind_address: Option<&Spanned<String>>,
-        default: impl Fn() -> Vec<IpAddr>,
-    ) -> Result<Vec<IpAddr>, String> {
-        let Some(bind_address) = bind_address else { return Ok(default()) };
+    fn bind_address(&self, setting: &str, bind_address: &Spanned<String>) -> Result<IpAddr, Mistake> {
         let text = bind_address.get_ref();
         let ip = if text == "localhost" { "127.0.0.1" } else { text };
-        ip.parse().map(|ip| vec![ip]).map_err(|_| {
+        ip.parse().map_err(|_| {
             let advice = "is not an IP address; give one of this host's, or '0.0.0.0' for all";
             self.error(bind_address.span(), format!("{setting} {} {advice}", quoted(text)))
         })
     }
 
-    fn limits(&self, file: &Limits) -> Result<LimitSettings, String> {
+    fn limits(&self, file: &Limits) -> Result<LimitSettings, Mistake> {
         let default = LimitSettings::default();
-        let size = Rule("max_value_size", SIZE, 1, VALUE_BYTES_MAX as u64);
-        let clients = Rule("client_connections", COUNT, 1, CLIENT_CONNECTIONS_MAX as u64);
-        let request = Rule("request_timeout", TIME, REQUEST_TIMEOUT_MS_MIN, REQUEST_TIMEOUT_MS_MAX);
-        let [idle, head, stall] = ["idle_timeout", "head_timeout", "stall_timeout"]
-            .map(|setting| Rule(setting, TIME, CLIENT_TIMEOUT_MS_MIN, CLIENT_TIMEOUT_MS_MAX));
-        let history = Rule("history_size", SIZE, HISTORY_BYTES_MIN as u64, HISTORY_BYTES_MAX as u64);
-        let memory = Rule("memory_max", SIZE, MEMORY_BYTES_MIN, MEMORY_BYTES_MAX);
+        let size = Rule::new("max_value_size", SIZE, 1, VALUE_BYTES_MAX as u64);
+        let clients = Rule::new("client_connections", COUNT, 1, CLIENT_CONNECTIONS_MAX as u64);
+        let request = Rule::new("request_timeout", TIME, REQUEST_TIMEOUT_MS_MIN, REQUEST_TIMEOUT_MS_MAX);
+        let idle = Rule::new("idle_timeout", TIME, CLIENT_TIMEOUT_MS_MIN, CLIENT_TIMEOUT_MS_MAX);
+        let head = Rule::new("head_timeout", TIME, CLIENT_TIMEOUT_MS_MIN, CLIENT_TIMEOUT_MS_MAX);
+        let stall = Rule::new("stall_timeout", TIME, CLIENT_TIMEOUT_MS_MIN, CLIENT_TIMEOUT_MS_MAX);
+        let history = Rule::new("history_size", SIZE, HISTORY_BYTES_MIN as u64, HISTORY_BYTES_MAX as u64);
+        let memory = Rule::new("memory_max", SIZE, MEMORY_BYTES_MIN, MEMORY_BYTES_MAX);
+
         Ok(LimitSettings {
             value_bytes_max: self.number(size, &file.max_value_size, default.value_bytes_max)?,
             client_connections_max: self.number(
@@ -262,14 +355,18 @@ impl Source<'_> {
             head_timeout_ms: self.number(head, &file.head_timeout, default.head_timeout_ms)?,
             stall_timeout_ms: self.number(stall, &file.stall_timeout, default.stall_timeout_ms)?,
             history_bytes: self.number(history, &file.history_size, default.history_bytes)?,
-            memory_bytes_max: Some(self.number(memory, &file.memory_max, 0)?).filter(|bytes| *bytes > 0),
+            memory_bytes_max: match &file.memory_max {
+                Some(scalar) => Some(self.given_number(memory, scalar)?),
+                None => None,
+            },
         })
     }
 
-    fn storage(&self, file: &Storage) -> Result<StorageSettings, String> {
+    fn storage(&self, file: &Storage) -> Result<StorageSettings, Mistake> {
         let default = StorageSettings::default();
-        let segment = Rule("segment_size", SIZE, SEGMENT_BYTES_MIN as u64, SEGMENT_BYTES_MAX as u64);
-        let log = Rule("snapshot_log_size", SIZE, SNAPSHOT_LOG_BYTES_MIN, SNAPSHOT_LOG_BYTES_MAX);
+        let segment = Rule::new("segment_size", SIZE, SEGMENT_BYTES_MIN as u64, SEGMENT_BYTES_MAX as u64);
+        let log = Rule::new("snapshot_log_size", SIZE, SNAPSHOT_LOG_BYTES_MIN, SNAPSHOT_LOG_BYTES_MAX);
+
         let segment_bytes = self.number(segment, &file.segment_size, default.segment_bytes)?;
         if let Some(size) = &file.segment_size
             && !segment_bytes.is_multiple_of(SEGMENT_BYTES_UNIT)
@@ -279,11 +376,12 @@ impl Source<'_> {
             let problem = format!("segment_size {text} is out of range; use a multiple of {unit}");
             return Err(self.error(size.span(), problem));
         }
+
         let snapshot_log_bytes = self.number(log, &file.snapshot_log_size, default.snapshot_log_bytes)?;
         Ok(StorageSettings { segment_bytes, snapshot_log_bytes })
     }
 
-    fn certificate_files(&self, access: AccessTable) -> Result<Option<CertificateFiles>, String> {
+    fn certificate_files(&self, access: AccessTable) -> Result<Option<CertificateFiles>, Mistake> {
         let (certificate, key) = match (access.certificate_file, access.key_file) {
             (None, None) => return Ok(None),
             (Some(certificate), Some(key)) => (certificate, key),
@@ -296,11 +394,13 @@ impl Source<'_> {
             let problem = "this program was built without TLS; delete certificate_file and key_file";
             return Err(self.error(certificate.span(), problem));
         }
+
         let certificate = self.resolve_path("certificate_file", &certificate)?;
-        Ok(Some(CertificateFiles { certificate, key: self.resolve_path("key_file", &key)? }))
+        let key = self.resolve_path("key_file", &key)?;
+        Ok(Some(CertificateFiles { certificate, key }))
     }
 
-    fn tokens(&self, tables: Vec<Spanned<TokenTable>>) -> Result<Vec<TokenSettings>, String> {
+    fn tokens(&self, tables: Vec<Spanned<TokenTable>>) -> Result<Vec<TokenSettings>, Mistake> {
         let mut tokens: Vec<TokenSettings> = Vec::new();
         for table in tables {
             let span = table.span();
@@ -309,34 +409,40 @@ impl Source<'_> {
                 let problem = "a [[token]] needs name and sha256; keva token prints the whole table";
                 return Err(self.error(span, problem));
             };
-            let (name_span, name) = (name.span(), self.name("name", &name, IDENTITY_BYTES_MAX)?);
+
+            let name_span = name.span();
+            let name = self.name("name", &name, IDENTITY_BYTES_MAX)?;
             if name == ROOT || tokens.iter().any(|other| other.name == name) {
                 let problem = format!("there is another token {name}; rename this one, or delete the other");
                 return Err(self.error(name_span, problem));
             }
-            let problem = "sha256 must be 64 hexadecimal digits; keva token prints the whole table";
-            let hash =
-                TokenHash::parse(sha256.get_ref()).ok_or_else(|| self.error(sha256.span(), problem))?;
+
+            let Some(hash) = TokenHash::parse(sha256.get_ref()) else {
+                let problem = "sha256 must be 64 hexadecimal digits; keva token prints the whole table";
+                return Err(self.error(sha256.span(), problem));
+            };
             if let Some(other) = tokens.iter().find(|other| other.sha256 == hash) {
                 let problem = format!("{} has the same token; put all its rights into one table", other.name);
                 return Err(self.error(sha256.span(), problem));
             }
+
             tokens.push(TokenSettings { name, sha256: hash, rights: Rights { read, write } });
         }
         Ok(tokens)
     }
 
     /// Validates `host_names`, which have no scheme and no port.
-    fn host_names(&self, names: &[Spanned<String>]) -> Result<Vec<String>, String> {
-        let check = |name: &Spanned<String>| {
+    fn host_names(&self, names: &[Spanned<String>]) -> Result<Vec<String>, Mistake> {
+        let mut host_names = Vec::new();
+        for name in names {
             let text = name.get_ref();
-            if parse_address(text).is_ok() {
-                return Ok(text.strip_suffix('.').unwrap_or(text).to_owned());
+            if parse_address(text).is_err() {
+                let advice = "is not a host name; write it without http:// and port";
+                return Err(self.error(name.span(), format!("{} in host_names {advice}", quoted(text))));
             }
-            let advice = "is not a host name; write it without http:// and port";
-            Err(self.error(name.span(), format!("{} in host_names {advice}", quoted(text))))
-        };
-        names.iter().map(check).collect()
+            host_names.push(text.strip_suffix('.').unwrap_or(text).to_owned());
+        }
+        Ok(host_names)
     }
 }
 
@@ -350,7 +456,7 @@ fn parse_count(text: &str) -> Result<u64, UnitError> {
 }
 
 fn is_negative(text: &str) -> bool {
-    text.trim().strip_prefix('-').is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
+    matches!(text.trim().as_bytes(), [b'-', b'0'..=b'9', ..])
 }
 
 /// Validates a node's identity.
@@ -361,6 +467,11 @@ pub fn check_identity(identity: &str) -> Result<(), String> {
     check_name("identity", identity, IDENTITY_BYTES_MAX)
 }
 
+/// Validates a token's name, by the same rule as a node's identity.
+pub(crate) fn check_token_name(name: &str) -> Result<(), String> {
+    check_name("the token's name", name, IDENTITY_BYTES_MAX)
+}
+
 /// Refuses names that could be misread in a log, a header or a shell.
 fn check_name(setting: &str, name: &str, longest: usize) -> Result<(), String> {
     if name.is_empty() {
@@ -369,9 +480,11 @@ fn check_name(setting: &str, name: &str, longest: usize) -> Result<(), String> {
     if name.len() > longest {
         return Err(format!("{setting} has {} bytes; shorten it to {longest} at most", name.len()));
     }
-    let is_allowed = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    name.chars().find(|c| !is_allowed(c)).map_or(Ok(()), |character| {
+
+    let is_allowed = |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
+    if let Some(character) = name.chars().find(|character| !is_allowed(*character)) {
         let advice = "use letters, digits, dots, dashes and underscores";
-        Err(format!("{setting} {} contains {character:?}; {advice}", quoted(name)))
-    })
+        return Err(format!("{setting} {} contains {character:?}; {advice}", quoted(name)));
+    }
+    Ok(())
 }

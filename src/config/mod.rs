@@ -1,8 +1,8 @@
 //! A node's configuration: flags, environment variables and keva.toml, validated before anything starts.
 //!
-//! There are three steps. `clap` parses the command line into [`NodeArguments`]. `serde` parses the file into the tables of
-//! the module `file`. Validation turns both into a [`Config`], which its users need not check again. Each error is one line
-//! that says where the problem is and what to do.
+//! There are three steps. `clap` parses the command line into [`NodeArguments`]. `serde` parses the file into
+//! the tables of the module `file`. Validation turns both into a [`Config`], which its users need not check
+//! again. Each error is one line that says where the problem is and what to do.
 
 mod access;
 pub(crate) mod address;
@@ -29,8 +29,8 @@ use crate::secrets::{Keyring, is_public};
 use crate::util::files::read_small;
 use crate::util::text::decode;
 
-/// The identity of a single node without a configuration file, whatever the host name. It matches the first node of the
-/// sample file. The node is renamed when it later starts with a configuration or with `--join`.
+/// The identity of a single node without a configuration file, whatever the host name. It matches the first
+/// node of the sample file. The node is renamed when it later starts with a configuration or with `--join`.
 pub const IDENTITY_DEFAULT: &str = "host1";
 /// The default data directory.
 pub const WORKING_DIRECTORY_DEFAULT: &str = "./keva-data";
@@ -44,11 +44,13 @@ pub struct NodeArguments {
     #[arg(long, value_name = "FILE", env = "KEVA_CONFIG_FILE", hide_env_values = true)]
     pub config_file: Option<PathBuf>,
 
-    /// This node's identity [default: the one stored in the working directory, else the host name; host1 for a single node]
+    /// This node's identity [default: the one stored in the working directory, else the host name; host1 for
+    /// a single node]
     #[arg(long, value_name = "IDENTITY", env = "KEVA_NODE_IDENTITY", hide_env_values = true)]
     pub node_identity: Option<String>,
 
-    /// Join the cluster of these hosts; if all are new and have this list, with themselves in it, they create one
+    /// Join the cluster of these hosts; if all are new and have this list, with themselves in it, they create
+    /// one
     #[arg(long, value_name = "HOST[:KEVA_PORT],...", value_delimiter = ',')]
     #[arg(env = "KEVA_JOIN", hide_env_values = true)]
     pub join: Vec<String>,
@@ -91,7 +93,8 @@ pub struct Config {
     pub secrets: Keyring,
     /// Nodes may start without a secret even if other hosts can reach them.
     pub trusts_network: bool,
-    /// All nodes in file order: at most `NODES_MAX`, with distinct identities and ports. With `--join`, only this node.
+    /// All nodes in file order: at most `NODES_MAX`, with distinct identities and ports. With `--join`, only
+    /// this node.
     pub nodes: Vec<NodeConfig>,
     /// The hosts and `keva_port`s from `--join`. They found a cluster if all of them are new.
     pub contacts: Vec<(String, u16)>,
@@ -104,45 +107,39 @@ pub struct Config {
 }
 
 impl Settings {
-    /// Builds the settings from the command line, the environment and the configuration file. `owner` is the identity
-    /// stored in the working directory. It takes precedence over the host name, which may have changed.
+    /// Builds the settings from the command line, the environment and the configuration file. `owner` is the
+    /// identity stored in the working directory. It takes precedence over the host name, which may have
+    /// changed.
     ///
     /// # Errors
     /// The file is unreadable or invalid, or has no node with this identity.
     pub fn from_arguments(arguments: &NodeArguments, owner: Option<String>) -> Result<Settings, String> {
         let identity = arguments.node_identity.clone().or_else(|| owner.clone());
-        let (mut config, node) = match &arguments.config_file {
-            _ if !arguments.join.is_empty() => to_join(arguments, identity)?,
-            Some(path) => {
-                let config = Config::from_files(Some(path), arguments.secret_file.as_deref())?;
-                let node = config.founder(identity.as_deref());
-                let node = node.map_err(|problem| format!("{}: {problem}", path.display()))?;
-                (config, node)
-            }
-            None => {
-                if let Some(identity) = &arguments.node_identity {
-                    return Err(format!(
-                        "the node {} needs a cluster: add --config-file (or KEVA_CONFIG_FILE), or --join (or KEVA_JOIN); \
-                         or omit --node-identity (or KEVA_NODE_IDENTITY) to run a single node",
-                        quoted(identity)
-                    ));
-                }
-                let config = Config::one_node(owner.as_deref().unwrap_or(IDENTITY_DEFAULT))?;
-                let node = config.nodes[0].clone();
-                (config, node)
-            }
+
+        let (mut config, node) = if !arguments.join.is_empty() {
+            to_join(arguments, identity)?
+        } else if let Some(path) = &arguments.config_file {
+            let config = Config::from_files(Some(path), arguments.secret_file.as_deref())?;
+            let node = config.founder(identity.as_deref());
+            let node = node.map_err(|problem| format!("{}: {problem}", path.display()))?;
+            (config, node)
+        } else {
+            single_node(arguments, owner.as_deref())?
         };
+
         let mut hints = Vec::new();
         if !arguments.join.is_empty() {
             if !config.nodes.is_empty() && !config.nodes.contains(&node) {
                 hints.push(format!(
-                    "the configuration file has no [[node]] table for {}: it listens on all addresses, on the default ports",
+                    "the configuration file has no [[node]] table for {}: it listens on all addresses, on \
+                     the default ports",
                     quoted(&node.identity)
                 ));
             }
             config.nodes = vec![node.clone()];
         }
         hints.extend(config.hints());
+
         let is_alone = arguments.config_file.is_none() && arguments.join.is_empty();
         if is_alone && Path::new(CONFIG_FILE_USUAL).exists() {
             hints.push("./keva.toml is not used: give --config-file keva.toml to use it".into());
@@ -151,26 +148,48 @@ impl Settings {
     }
 }
 
+/// The configuration of a node that is started with neither a configuration file nor `--join`.
+fn single_node(arguments: &NodeArguments, owner: Option<&str>) -> Result<(Config, NodeConfig), String> {
+    if let Some(identity) = &arguments.node_identity {
+        return Err(format!(
+            "the node {} needs a cluster: add --config-file (or KEVA_CONFIG_FILE), or --join (or KEVA_JOIN); \
+             or omit --node-identity (or KEVA_NODE_IDENTITY) to run a single node",
+            quoted(identity)
+        ));
+    }
+
+    let config = Config::one_node(owner.unwrap_or(IDENTITY_DEFAULT))?;
+    let node = config.nodes[0].clone();
+    Ok((config, node))
+}
+
 /// The configuration of a node that is started with `--join`. An optional file supplies the other settings.
 fn to_join(arguments: &NodeArguments, identity: Option<String>) -> Result<(Config, NodeConfig), String> {
     let mut config = Config::from_files(arguments.config_file.as_deref(), arguments.secret_file.as_deref())?;
     let identity = identity.unwrap_or_else(host_name);
     check_identity(&identity).map_err(|problem| format!("{problem} (--node-identity)"))?;
-    let node = config.nodes.iter().find(|node| node.identity == identity).cloned();
-    let node = node.unwrap_or_else(|| NodeConfig::anywhere(&identity));
-    let advice = "is not a valid address; write host or host:port, with commas between them";
-    let contact = |text: &String| {
-        parse_host_and_port(text.trim(), KEVA_PORT_DEFAULT)
-            .ok_or(format!("--join: {} {advice}", quoted(text)))
+    let node = match config.nodes.iter().find(|node| node.identity == identity) {
+        Some(node) => node.clone(),
+        None => NodeConfig::anywhere(&identity),
     };
-    config.contacts = arguments.join.iter().map(contact).collect::<Result<_, String>>()?;
+
+    for text in &arguments.join {
+        let Some(contact) = parse_host_and_port(text.trim(), KEVA_PORT_DEFAULT) else {
+            let advice = "is not a valid address; write host or host:port, with commas between them";
+            return Err(format!("--join: {} {advice}", quoted(text)));
+        };
+        config.contacts.push(contact);
+    }
     let count = config.contacts.len();
     if count > NODES_MAX {
         return Err(format!("--join: {count} nodes; a cluster has at most {NODES_MAX}"));
     }
+
     if arguments.config_file.is_none() && config.secrets.is_empty() {
-        return Err("--join needs the cluster's secret: add --secret-file keva.secret; for a new cluster, create it once \
-                    with keva secret keva.secret (to run without one, see trusted_network in keva help security)".into());
+        let problem = "--join needs the cluster's secret: add --secret-file keva.secret; for a new cluster, \
+                       create it once with keva secret keva.secret (to run without one, see trusted_network \
+                       in keva help security)";
+        return Err(problem.into());
     }
     config.refuse_unsafe(&node)?;
     Ok((config, node))
@@ -183,58 +202,81 @@ impl Config {
         let bytes = read_small(path).map_err(|error| {
             format!("{file}: cannot read the configuration file: {error}; check --config-file")
         })?;
-        Config::parse(&decode(&bytes).map_err(|problem| format!("{file}{problem}"))?, path)
+        let text = decode(&bytes).map_err(|problem| format!("{file}{problem}"))?;
+        Config::parse(&text, path)
     }
 
-    /// Reads the configuration (or uses the defaults) and the secret. `secret_file` overrides the file's setting.
+    /// Reads the configuration (or uses the defaults) and the secret. `secret_file` overrides the file's
+    /// setting.
     ///
     /// # Errors
     /// A file is unreadable or invalid.
     pub fn from_files(config_file: Option<&Path>, secret_file: Option<&Path>) -> Result<Config, String> {
-        let mut config = config_file.map_or_else(|| Config::parse("", Path::new("")), Config::read)?;
-        if config.trusts_network && secret_file.is_some() {
-            return Err("trusted_network is for clusters without a secret; delete it in keva.toml, or omit --secret-file".into());
+        let mut config = match config_file {
+            Some(path) => Config::read(path)?,
+            None => Config::parse("", Path::new(""))?,
+        };
+
+        if let Some(path) = secret_file {
+            if config.trusts_network {
+                let problem = "trusted_network is for clusters without a secret; delete it in keva.toml, or \
+                               omit --secret-file";
+                return Err(problem.into());
+            }
+            config.secret_file = Some(path.to_owned());
         }
-        config.secret_file = secret_file.map(Path::to_owned).or(config.secret_file);
-        config.secrets = config.secret_file.as_deref().map_or(Ok(Keyring::default()), Keyring::read)?;
+        if let Some(path) = &config.secret_file {
+            config.secrets = Keyring::read(path)?;
+        }
         Ok(config)
     }
 
-    /// Finds the node with this identity, or with the host name, and checks that it can bootstrap the cluster.
+    /// Finds the node with this identity, or with the host name, and checks that it can bootstrap the
+    /// cluster.
     fn founder(&self, identity: Option<&str>) -> Result<NodeConfig, String> {
         if self.nodes.is_empty() {
             let advice = "add a [[node]] table with identity, address, keva_port and user_port for each node";
             return Err(format!("no nodes; {advice}"));
         }
-        let (identity, owner) = match identity {
-            Some(identity) => (identity.to_owned(), ""),
-            None => (host_name(), " (the name of this host)"),
-        };
-        let Some(node) = self.nodes.iter().find(|node| node.identity == identity) else {
-            let known: Vec<&str> = self.nodes.iter().map(|node| node.identity.as_str()).collect();
-            let nearest = nearest(&identity, &known).map(|nearest| format!(", did you mean {nearest}?"));
-            return Err(format!(
-                "there is no node {}{owner}{}; choose one of {} with --node-identity (or KEVA_NODE_IDENTITY), or add a \
-                 [[node]] table for it",
-                quoted(&identity),
-                nearest.unwrap_or_default(),
-                known.join(", ")
-            ));
+
+        let node = match identity {
+            Some(identity) => self.find_node(identity, "")?,
+            None => self.find_node(&host_name(), " (the name of this host)")?,
         };
         if !self.nodes.iter().any(|node| node.votes) {
             return Err(
                 "no node votes, so the cluster cannot start; delete votes = false, or add --join".into()
             );
         }
+
         self.refuse_unsafe(node)?;
         Ok(node.clone())
+    }
+
+    /// The node with this identity. In an error, `origin` follows the identity and says where it came from.
+    fn find_node(&self, identity: &str, origin: &str) -> Result<&NodeConfig, String> {
+        if let Some(node) = self.nodes.iter().find(|node| node.identity == identity) {
+            return Ok(node);
+        }
+
+        let known: Vec<&str> = self.nodes.iter().map(|node| node.identity.as_str()).collect();
+        let suggestion = match nearest(identity, &known) {
+            Some(name) => format!(", did you mean {name}?"),
+            None => String::new(),
+        };
+        Err(format!(
+            "there is no node {}{origin}{suggestion}; choose one of {} with --node-identity (or \
+             KEVA_NODE_IDENTITY), or add a [[node]] table for it",
+            quoted(identity),
+            known.join(", ")
+        ))
     }
 
     /// Whether this node requires clients to authenticate.
     #[must_use]
     pub fn guards(&self, node: &NodeConfig) -> bool {
         let has_rules = !self.access.tokens.is_empty() || self.access.anonymous.is_some();
-        has_rules || node.is_open_to_clients() && !self.trusts_network
+        has_rules || (node.is_open_to_clients() && !self.trusts_network)
     }
 
     /// Whether clients can use `https://`.
@@ -245,25 +287,30 @@ impl Config {
     /// Refuses unsafe setups. A node that other hosts can reach, or that requires tokens, needs a secret or
     /// `trusted_network`. Tokens from other hosts need TLS or `plain_http`.
     fn refuse_unsafe(&self, node: &NodeConfig) -> Result<(), String> {
-        let (identity, is_unprotected) = (&node.identity, self.secrets.is_empty() && !self.trusts_network);
-        if let Some(address) = node.open_address().filter(|_| is_unprotected) {
+        let identity = &node.identity;
+        let is_unprotected = self.secrets.is_empty() && !self.trusts_network;
+        if is_unprotected && let Some(address) = node.open_address() {
             return Err(format!(
-                "node {identity} listens on {address} without a secret, so any host that reaches it could change all data; run \
-                 keva secret keva.secret, copy that file to every node, and write secret_file = 'keva.secret' at the top of the \
-                 configuration file, or add --secret-file keva.secret; or write trusted_network = true in that file"
+                "node {identity} listens on {address} without a secret, so any host that reaches it could \
+                 change all data; run keva secret keva.secret, copy that file to every node, and write \
+                 secret_file = 'keva.secret' at the top of the configuration file, or add --secret-file \
+                 keva.secret; or write trusted_network = true in that file"
             ));
         }
         if self.guards(node) && is_unprotected {
             return Err(format!(
-                "node {identity} asks for tokens, but any user of this host could join the cluster at its keva_port and get all \
-                 rights; run keva secret keva.secret, and write secret_file = 'keva.secret' at the top of the configuration file"
+                "node {identity} asks for tokens, but any user of this host could join the cluster at its \
+                 keva_port and get all rights; run keva secret keva.secret, and write secret_file = \
+                 'keva.secret' at the top of the configuration file"
             ));
         }
+
         let lacks_tls = !self.access.allows_plain_http && !self.offers_tls();
         if self.guards(node) && node.is_open_to_clients() && lacks_tls {
-            let reason = match cfg!(feature = "tls") {
-                true => "there is neither a secret nor a certificate for TLS",
-                false => "this program was built without TLS",
+            let reason = if cfg!(feature = "tls") {
+                "there is neither a secret nor a certificate for TLS"
+            } else {
+                "this program was built without TLS"
             };
             return Err(format!(
                 "other hosts reach user_port of node {identity}, and {reason}; write plain_http = \
@@ -276,9 +323,16 @@ impl Config {
     /// All known names of the nodes: identities, addresses, this host's name, and the hosts from `--join`.
     #[must_use]
     pub fn node_names(&self) -> Vec<String> {
-        let names = self.nodes.iter().flat_map(|node| [node.identity.clone(), node.address.clone()]);
-        let contacts = self.contacts.iter().map(|(host, _)| host.clone());
-        names.chain([host_name()]).chain(contacts).collect()
+        let mut names = Vec::new();
+        for node in &self.nodes {
+            names.push(node.identity.clone());
+            names.push(node.address.clone());
+        }
+        names.push(host_name());
+        for (host, _) in &self.contacts {
+            names.push(host.clone());
+        }
+        names
     }
 
     /// A single-node cluster that only this host can reach.
@@ -294,27 +348,42 @@ impl Config {
     /// Warnings about settings that are valid but probably mistakes.
     fn hints(&self) -> Vec<String> {
         let mut hints = Vec::new();
-        if let Some(file) = self.secret_file.as_ref().filter(|file| is_public(file).unwrap_or(false)) {
+        if let Some(file) = &self.secret_file
+            && is_public(file).unwrap_or(false)
+        {
             let file = file.display();
             hints.push(format!("{file} can be read by every user of this host; chmod o= {file}"));
         }
-        let tokens = self.access.tokens.iter().map(|token| (format!("token {}", token.name), &token.rights));
-        let anonymous = self.access.anonymous.iter().map(|rights| ("[anonymous]".to_owned(), rights));
-        for (owner, Rights { read, write }) in tokens.chain(anonymous) {
-            let patterns = read.iter().chain(write).filter_map(|prefix| pattern_hint(prefix));
-            hints.extend(patterns.map(|hint| format!("{owner}: {hint}")));
+
+        for token in &self.access.tokens {
+            hints.extend(pattern_hints(&format!("token {}", token.name), &token.rights));
         }
+        if let Some(rights) = &self.access.anonymous {
+            hints.extend(pattern_hints("[anonymous]", rights));
+        }
+
         let local = self.nodes.iter().filter(|node| node.is_loopback());
         let local: Vec<&str> = local.map(|node| node.identity.as_str()).collect();
-        if (1..self.nodes.len()).contains(&local.len()) {
+        if !local.is_empty() && local.len() < self.nodes.len() {
             hints.push(format!(
-                "{} has a loopback address, which other hosts cannot reach; give every node an address that all the \
-                 others can reach, unless you use a tunnel",
+                "{} has a loopback address, which other hosts cannot reach; give every node an address that \
+                 all the others can reach, unless you use a tunnel",
                 local.join(", ")
             ));
         }
         hints
     }
+}
+
+/// A hint for each prefix of these rights that looks like a pattern. `owner` names the table of the rights.
+fn pattern_hints(owner: &str, rights: &Rights) -> Vec<String> {
+    let mut hints = Vec::new();
+    for prefix in rights.read.iter().chain(&rights.write) {
+        if let Some(hint) = pattern_hint(prefix) {
+            hints.push(format!("{owner}: {hint}"));
+        }
+    }
+    hints
 }
 
 /// This host's name.

@@ -12,8 +12,8 @@ use crate::util::loopback::is_loopback;
 pub struct NodeConfig {
     /// The unique name: 1 to `IDENTITY_BYTES_MAX` letters, digits, dots, dashes and underscores.
     pub identity: String,
-    /// The IP address or host name at which nodes and clients reach it. `localhost` is stored as `127.0.0.1`. It is a
-    /// wildcard only for a node that learns its address from its peers: see [`ADDRESS_UNKNOWN`].
+    /// The IP address or host name at which nodes and clients reach it. `localhost` is stored as `127.0.0.1`.
+    /// It is a wildcard only for a node that learns its address from its peers: see [`ADDRESS_UNKNOWN`].
     pub address: String,
     /// The addresses to listen on, tried in order until one works. The second one is for hosts without IPv6.
     pub bind_addresses: Vec<IpAddr>,
@@ -26,12 +26,14 @@ pub struct NodeConfig {
     /// The base of its election timeout, in milliseconds, between `ELECTION_TIMEOUT_MS_MIN` and
     /// `ELECTION_TIMEOUT_MS_MAX`.
     pub wait_time_ms: u64,
-    /// Whether it is a voter. Otherwise it is a read-only node, which replicates the data but is not part of any quorum.
+    /// Whether it is a voter. Otherwise it is a read-only node, which replicates the data but is not part of
+    /// any quorum.
     pub votes: bool,
 }
 
 impl NodeConfig {
-    /// A node without a `[[node]]` table. It listens on all interfaces, and learns its address from its peers.
+    /// A node without a `[[node]]` table. It listens on all interfaces, and learns its address from its
+    /// peers.
     #[must_use]
     pub fn anywhere(identity: &str) -> NodeConfig {
         let everywhere = vec![Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()];
@@ -66,8 +68,8 @@ impl NodeConfig {
         !self.user_bind_addresses.iter().all(IpAddr::is_loopback)
     }
 
-    /// The node as a member with this node ID and process ID. Pass the default process ID for a node that has not been
-    /// contacted yet.
+    /// The node as a member with this node ID and process ID. Pass the default process ID for a node that has
+    /// not been contacted yet.
     #[must_use]
     pub fn member(&self, id: NodeId, process_id: ProcessId) -> Member {
         Member {
@@ -96,15 +98,35 @@ impl NodeConfig {
 /// Parses `host`, `host:port`, `[::1]` or `[::1]:port`.
 #[must_use]
 pub fn parse_host_and_port(text: &str, default_port: u16) -> Option<(String, u16)> {
-    let (host, port) = match text.strip_prefix('[').map(|rest| rest.split_once(']')) {
-        Some(Some((host, ""))) => (host, None),
-        Some(Some((host, rest))) => (host, Some(rest.strip_prefix(':')?)),
-        Some(None) => return None,
-        None => text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
+    let (host, port) = split_off_port(text)?;
+    let port = match port {
+        Some(digits) => digits.parse().ok()?,
+        None => default_port,
     };
-    let port = port.map_or(Some(default_port), |port| port.parse().ok())?;
-    let is_odd = |c: char| c.is_whitespace() || c.is_control() || "/?#@[]".contains(c);
-    (!host.is_empty() && !host.contains(is_odd) && port != 0).then(|| (host.to_owned(), port))
+
+    let is_odd =
+        |character: char| character.is_whitespace() || character.is_control() || "/?#@[]".contains(character);
+    if host.is_empty() || host.contains(is_odd) || port == 0 {
+        return None;
+    }
+    Some((host.to_owned(), port))
+}
+
+/// The host without brackets, and the text of the port if there is one. `None` if the brackets are malformed.
+fn split_off_port(text: &str) -> Option<(&str, Option<&str>)> {
+    let Some(bracketed) = text.strip_prefix('[') else {
+        return match text.split_once(':') {
+            Some((host, port)) => Some((host, Some(port))),
+            None => Some((text, None)),
+        };
+    };
+
+    let (host, rest) = bracketed.split_once(']')?;
+    if rest.is_empty() {
+        return Some((host, None));
+    }
+    let port = rest.strip_prefix(':')?;
+    Some((host, Some(port)))
 }
 
 /// Formats a host and a port. IPv6 addresses get brackets (RFC 3986 section 3.2.2).

@@ -1,5 +1,5 @@
-//! Detects shell syntax in settings that no shell has processed: in `keva.toml`, a container's environment file, or a
-//! systemd unit.
+//! Detects shell syntax in settings that no shell has processed: in `keva.toml`, a container's environment
+//! file, or a systemd unit.
 
 use std::env;
 use std::path::Path;
@@ -17,27 +17,59 @@ pub struct ShellSyntax {
 }
 
 impl ShellSyntax {
-    /// Looks for quotes around a value and, if it is a path, for other shell syntax. A file or directory with exactly
-    /// this name is taken to be intended.
+    /// Looks for quotes around a value and, if it is a path, for other shell syntax. A file or directory with
+    /// exactly this name is taken to be intended.
     #[must_use]
     pub fn find(text: &str, is_path: bool) -> Option<ShellSyntax> {
-        let (trimmed, unquoted) = (text.trim(), text.trim().trim_matches(QUOTES));
-        let is_variable = |rest: &str| rest.starts_with(|c: char| c == '{' || c.is_ascii_alphabetic());
-        let (problem, meant) = if unquoted != trimmed {
-            ("has quotes in its value, which only a shell removes", Some(unquoted.into()))
-        } else if !is_path {
+        let syntax = find_in(text, is_path)?;
+        if Path::new(text).exists() {
             return None;
-        } else if trimmed != text {
-            ("has a space or a line end before or after the path", Some(trimmed.into()))
-        } else if let Some((path, _)) = text.split_once(" # ") {
-            ("has a comment after the path, which only a shell removes", Some(path.trim_end().into()))
-        } else if let Some(rest) = text.strip_prefix('~') {
-            let home = env::var("HOME").ok().filter(|_| rest.is_empty() || rest.starts_with('/'));
-            ("begins with ~, which only a shell replaces", home.map(|home| home + rest))
-        } else {
-            text.split('$').skip(1).find(|rest| is_variable(rest))?;
-            ("has a variable, which only a shell replaces", None)
-        };
-        (!Path::new(text).exists()).then_some(ShellSyntax { problem, meant })
+        }
+        Some(syntax)
     }
+}
+
+/// Like [`ShellSyntax::find`], without a look at the file system.
+fn find_in(text: &str, is_path: bool) -> Option<ShellSyntax> {
+    let trimmed = text.trim();
+    let unquoted = trimmed.trim_matches(QUOTES);
+    if unquoted != trimmed {
+        let problem = "has quotes in its value, which only a shell removes";
+        return Some(ShellSyntax { problem, meant: Some(unquoted.into()) });
+    }
+    if !is_path {
+        return None;
+    }
+
+    if trimmed != text {
+        let problem = "has a space or a line end before or after the path";
+        return Some(ShellSyntax { problem, meant: Some(trimmed.into()) });
+    }
+    if let Some((path, _)) = text.split_once(" # ") {
+        let problem = "has a comment after the path, which only a shell removes";
+        return Some(ShellSyntax { problem, meant: Some(path.trim_end().into()) });
+    }
+    if let Some(rest) = text.strip_prefix('~') {
+        let problem = "begins with ~, which only a shell replaces";
+        return Some(ShellSyntax { problem, meant: expand_home(rest) });
+    }
+    if has_variable(text) {
+        return Some(ShellSyntax { problem: "has a variable, which only a shell replaces", meant: None });
+    }
+    None
+}
+
+/// What a shell makes of `~` and `rest`. `None` for the home directory of another user, as in `~name`.
+fn expand_home(rest: &str) -> Option<String> {
+    if !rest.is_empty() && !rest.starts_with('/') {
+        return None;
+    }
+    let home = env::var("HOME").ok()?;
+    Some(home + rest)
+}
+
+/// Matches `$NAME` and `${NAME}`.
+fn has_variable(text: &str) -> bool {
+    let begins_variable = |character: char| character == '{' || character.is_ascii_alphabetic();
+    text.split('$').skip(1).any(|rest| rest.starts_with(begins_variable))
 }

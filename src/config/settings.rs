@@ -7,10 +7,11 @@ use crate::limits::{
     REQUEST_TIMEOUT_MS_DEFAULT, SEGMENT_BYTES, VALUE_BYTES_DEFAULT,
 };
 
-/// Default of `snapshot_log_size`: the fewest bytes of log after which a snapshot is taken. For more data, see
-/// [`SNAPSHOT_DATA_BYTES_PER_LOG_BYTE`](crate::limits::SNAPSHOT_DATA_BYTES_PER_LOG_BYTE).
+/// Default of `snapshot_log_size`: the fewest bytes of log after which a snapshot is taken. For more data,
+/// see [`SNAPSHOT_DATA_BYTES_PER_LOG_BYTE`](crate::limits::SNAPSHOT_DATA_BYTES_PER_LOG_BYTE).
 pub const SNAPSHOT_LOG_BYTES_DEFAULT: u64 = 8 << 20;
-/// Default of `stall_timeout`: the longest pause while a client sends a body or reads a response, in milliseconds.
+/// Default of `stall_timeout`: the longest pause while a client sends a body or reads a response, in
+/// milliseconds.
 pub const STALL_TIMEOUT_MS_DEFAULT: u64 = 30_000;
 
 /// A certificate for clients, as PEM.
@@ -39,7 +40,8 @@ pub struct LimitSettings {
     pub stall_timeout_ms: u64,
     /// `history_size`: bytes of past changes that are kept for watches.
     pub history_bytes: usize,
-    /// `memory_max`: the memory that the process may use, in bytes. `None`: 90 % of the host's or container's memory.
+    /// `memory_max`: the memory that the process may use, in bytes. `None`: 90 % of the host's or container's
+    /// memory.
     pub memory_bytes_max: Option<u64>,
 }
 

@@ -29,40 +29,45 @@ const COMMENTS: [&str; 8] = ["//", ";", "--", "/*", "<!--", "%", "(", "REM "];
 impl Source<'_> {
     /// A one-line message for a parse error, with a suggestion if there is one.
     pub(super) fn parse_error(&self, error: &toml::de::Error) -> String {
-        let plain = error.message().replace('\n', ", ");
+        let plain = one_line(error);
         let Some(span) = error.span() else { return format!("{}: {plain}", self.path.display()) };
         let number = self.line(span.clone());
         let line = self.text.lines().nth(number - 1).unwrap_or_default().trim();
-        let problem = if error.message().starts_with("unknown field") {
+
+        let problem = if is_unknown_setting(error) {
             unknown_setting(error.message())
+        } else if let Some(mistake) = table_mistake(line, error) {
+            mistake
         } else {
-            table_mistake(line, error).or_else(|| self.suggest_line(number, line)).unwrap_or(plain)
+            self.suggest_line(number, line).unwrap_or(plain)
         };
-        self.error(span, problem)
+        self.describe(&self.error(span, problem))
     }
 
-    /// Suggests a corrected line for a common mistake, or reports the error that remains after the correction.
+    /// Suggests a corrected line for a common mistake, or reports the error that remains after the
+    /// correction.
     fn suggest_line(&self, number: usize, line: &str) -> Option<String> {
         if let Some(hidden) = line.chars().find(|sign| INVISIBLE.contains(sign)) {
-            let (code, plain) = (u32::from(hidden), line.replace('\u{a0}', " ").replace(INVISIBLE, ""));
+            let code = u32::from(hidden);
+            let plain = line.replace('\u{a0}', " ").replace(INVISIBLE, "");
             return Some(format!("this line has the invisible character U+{code:04X}; write {plain}"));
         }
         if line.starts_with(FENCE) {
             return Some(format!("{line} is not a part of the file; delete this line"));
         }
-        let comment = COMMENTS.iter().find_map(|mark| line.strip_prefix(mark));
-        if let Some(text) = comment.or_else(|| line.strip_suffix("*/").filter(|text| !text.contains("/*"))) {
+        if let Some(text) = foreign_comment(line) {
             return Some(format!("a comment begins with #; write # {}", text.trim_end_matches("*/").trim()));
         }
         if let Some(name) = line.strip_suffix('=') {
             return Some(format!("{} has no value; write one, or delete this line", name.trim_end()));
         }
+
         let mut problem = None;
         for better in corrections(line) {
             match self.problem_with(number, &better) {
                 None => return Some(format!("write {better}")),
                 // With quotes added, the value itself could be checked, so this error is more useful.
-                Some(left) if better.ends_with('\'') => problem = problem.or(Some(left)),
+                Some(left) if problem.is_none() && better.ends_with('\'') => problem = Some(left),
                 Some(_) => {}
             }
         }
@@ -71,31 +76,62 @@ impl Source<'_> {
 
     /// The error in line `number` if that line is replaced with `better`.
     fn problem_with(&self, number: usize, better: &str) -> Option<String> {
-        let lines = self.text.lines().enumerate();
-        let lines = lines.map(|(before, line)| if before + 1 == number { better } else { line });
-        let text = lines.collect::<Vec<_>>().join("\n");
+        let mut lines: Vec<&str> = self.text.lines().collect();
+        if let Some(line) = lines.get_mut(number - 1) {
+            *line = better;
+        }
+        let text = lines.join("\n");
         let source = Source { text: &text, path: Path::new(""), node: String::new() };
+
         match toml::from_str::<File>(&text) {
-            Ok(file) => source.config(file).err()?.strip_prefix(&format!(":{number}: ")).map(String::from),
+            Ok(file) => {
+                let mistake = source.config(file).err()?;
+                if mistake.line == number { Some(mistake.problem) } else { None }
+            }
             Err(error) => {
                 let is_here = error.span().is_none_or(|span| source.line(span) == number);
-                is_here.then(|| error.message().replace('\n', ", "))
+                if is_here { Some(one_line(&error)) } else { None }
             }
         }
     }
 }
 
-/// Explains an unknown setting. It may belong in another table, or be a typo for one of the names in the parser's message.
+fn one_line(error: &toml::de::Error) -> String {
+    error.message().replace('\n', ", ")
+}
+
+/// The parser's errors have no kind, so only their text tells them apart.
+fn is_unknown_setting(error: &toml::de::Error) -> bool {
+    error.message().starts_with("unknown field")
+}
+
+/// The text of a line that is a comment in another language, or the end of one.
+fn foreign_comment(line: &str) -> Option<&str> {
+    if let Some(text) = COMMENTS.iter().find_map(|mark| line.strip_prefix(mark)) {
+        return Some(text);
+    }
+
+    let text = line.strip_suffix("*/")?;
+    if text.contains("/*") { None } else { Some(text) }
+}
+
+/// Whether the table with this header has a setting of this name.
+fn has_setting(table: &str, name: &str) -> bool {
+    match toml::from_str::<File>(&format!("{table}\n{name} = 1")) {
+        Ok(_) => true,
+        Err(error) => !is_unknown_setting(&error),
+    }
+}
+
+/// Explains an unknown setting. It may belong in another table, or be a typo for one of the names in the
+/// parser's message.
 fn unknown_setting(message: &str) -> String {
     let mut names = message.split('`').skip(1).step_by(2);
     let name = names.next().unwrap_or_default();
-    let is_known = |table: &str| {
-        let error = toml::from_str::<File>(&format!("{table}\n{name} = 1")).err();
-        error.is_none_or(|error| !error.message().starts_with("unknown field"))
-    };
-    if let Some((_, position)) = TABLES.iter().find(|(table, _)| is_known(table)) {
+    if let Some((_, position)) = TABLES.iter().find(|(table, _)| has_setting(table, name)) {
         return format!("{name} belongs {position}; move it there");
     }
+
     let known: Vec<&str> = names.collect();
     let advice = match nearest(name, &known) {
         Some(nearest) => format!("did you mean {nearest}?"),
@@ -109,42 +145,48 @@ fn table_mistake(line: &str, error: &toml::de::Error) -> Option<String> {
     let Some(name) = line.strip_prefix('[') else {
         let is_table =
             error.message() == "invalid type: map, expected a sequence" && line.starts_with("node");
-        return is_table.then(|| NODE_TABLE.to_owned());
+        return if is_table { Some(NODE_TABLE.to_owned()) } else { None };
     };
+
     let name = name.trim_matches(['[', ']', ' ']);
-    match name {
-        _ if name == "node" || name.starts_with("node.") => Some(NODE_TABLE.to_owned()),
-        "token" => Some("a client's table begins with [[token]], with two brackets on each side".to_owned()),
-        "access" | "anonymous" | "limits" | "storage" if error.message() == "duplicate key" => {
-            Some(format!("there is a table [{name}] above; put all its settings into one"))
-        }
-        "access" | "anonymous" | "limits" | "storage" => {
-            Some(format!("write [{name}], with one bracket on each side"))
-        }
-        _ => None,
+    if name == "node" || name.starts_with("node.") {
+        return Some(NODE_TABLE.to_owned());
     }
+    if name == "token" {
+        return Some("a client's table begins with [[token]], with two brackets on each side".to_owned());
+    }
+    if !matches!(name, "access" | "anonymous" | "limits" | "storage") {
+        return None;
+    }
+
+    if error.message() == "duplicate key" {
+        return Some(format!("there is a table [{name}] above; put all its settings into one"));
+    }
+    Some(format!("write [{name}], with one bracket on each side"))
 }
 
 /// Removes the quotes, backticks, accents and separators that people put around a name or a value.
 fn unquote(text: &str) -> &str {
-    text.trim_matches(|c| QUOTES.contains(&c) || "`\u{b4},;".contains(c))
+    text.trim_matches(|sign| QUOTES.contains(&sign) || "`\u{b4},;".contains(sign))
 }
 
 /// Candidate corrections of a line, the most likely first.
 fn corrections(line: &str) -> Vec<String> {
-    if let Some((table, _)) = line.split_once(']').filter(|_| line.starts_with('[')) {
+    if line.starts_with('[')
+        && let Some((table, _)) = line.split_once(']')
+    {
         return vec![format!("{table}]"), format!("{table}]]")];
     }
-    let (name, value) = line.split_once(['=', ':']).or_else(|| line.split_once(' ')).unwrap_or((line, ""));
+
+    let (name, value) = split_setting(line);
     // Skip a leading word such as `export`, or a list dash.
     let name = unquote(name.split_whitespace().last().unwrap_or_default());
-    let comments = COMMENTS.iter().filter_map(|mark| value.find(&format!(" {mark}"))).chain(value.find('#'));
-    let value = value[..comments.min().unwrap_or(value.len())].trim_start_matches(['=', '>']).trim();
-    let value = unquote(value);
+    let value = unquote(without_comment(value).trim_start_matches(['=', '>']).trim());
     if value.is_empty() {
         let table = name.trim_matches(|sign: char| !sign.is_alphanumeric());
         return vec![format!("[{table}]"), format!("[[{table}]]")];
     }
+
     let mut values = vec![value.to_owned()];
     // Suggest quotes only if the line is not valid TOML without them.
     if line.parse::<toml::Table>().is_err() {
@@ -155,13 +197,38 @@ fn corrections(line: &str) -> Vec<String> {
         "yes" | "on" | "true" | "1" | "all" | "*" => values.extend(["true".to_owned(), "['']".to_owned()]),
         "no" | "off" | "false" | "0" | "none" => values.extend(["false".to_owned(), "[]".to_owned()]),
         _ if value.contains(['{', '\n']) || value.contains("true") => {}
-        _ => {
-            let parts = value.trim_matches(['[', ']']).split(',');
-            let parts = parts.map(|part| format!("'{}'", unquote(part.trim()).trim_end_matches('*')));
-            values.push(format!("[{}]", parts.collect::<Vec<_>>().join(", ")));
-        }
+        _ => values.push(as_list(value)),
     }
     values.iter().map(|value| format!("{name} = {value}")).collect()
+}
+
+/// Splits a line into name and value: at `=` or `:`, or else at a space.
+fn split_setting(line: &str) -> (&str, &str) {
+    if let Some(parts) = line.split_once(['=', ':']) {
+        return parts;
+    }
+    line.split_once(' ').unwrap_or((line, ""))
+}
+
+/// Cuts a value off at the first comment of any language.
+fn without_comment(value: &str) -> &str {
+    let mut end = value.find('#').unwrap_or(value.len());
+    for mark in COMMENTS {
+        if let Some(position) = value.find(&format!(" {mark}")) {
+            end = end.min(position);
+        }
+    }
+    &value[..end]
+}
+
+/// Writes a value with commas as a list of prefixes.
+fn as_list(value: &str) -> String {
+    let mut prefixes = Vec::new();
+    for part in value.trim_matches(['[', ']']).split(',') {
+        let prefix = unquote(part.trim()).trim_end_matches('*');
+        prefixes.push(format!("'{prefix}'"));
+    }
+    format!("[{}]", prefixes.join(", "))
 }
 
 /// Quotes a user's value for a message: escaped, on one line, and shortened.

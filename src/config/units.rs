@@ -21,7 +21,8 @@ pub enum UnitError {
 const TIMES: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 const SIZES: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// Parses a duration into milliseconds. Units are `ms`, `s` (the default), `m`, `h` and `d`. Fractions are exact.
+/// Parses a duration into milliseconds. Units are `ms`, `s` (the default), `m`, `h` and `d`. Fractions are
+/// exact.
 ///
 /// # Errors
 /// The text is malformed, or not a whole number of milliseconds.
@@ -37,12 +38,13 @@ pub fn parse_duration_ms(text: &str) -> Result<u64, UnitError> {
 /// The text is malformed, or not a whole number of bytes.
 pub fn parse_bytes(text: &str) -> Result<u64, UnitError> {
     let (number, unit) = split(text, "B");
-    match SIZES.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)) {
-        Some((_, factor)) => scaled(number, *factor),
-        None => Err(match unit.to_ascii_lowercase().as_str() {
-            "k" | "kb" | "m" | "mb" | "g" | "gb" => UnitError::AmbiguousUnit,
-            _ => UnitError::Malformed,
-        }),
+    if let Some((_, factor)) = SIZES.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)) {
+        return scaled(number, *factor);
+    }
+
+    match unit.to_ascii_lowercase().as_str() {
+        "k" | "kb" | "m" | "mb" | "g" | "gb" => Err(UnitError::AmbiguousUnit),
+        _ => Err(UnitError::Malformed),
     }
 }
 
@@ -67,7 +69,7 @@ fn show(number: u64, units: &[(&str, u64)]) -> String {
 /// Splits a text into number and unit. `usual` is the default unit.
 fn split<'a>(text: &'a str, usual: &'a str) -> (&'a str, &'a str) {
     let text = text.trim();
-    match text.find(|c: char| !c.is_ascii_digit() && c != '.') {
+    match text.find(|character: char| !character.is_ascii_digit() && character != '.') {
         Some(end) => (&text[..end], text[end..].trim_start()),
         None => (text, usual),
     }
@@ -80,12 +82,18 @@ fn scaled(number: &str, factor: u64) -> Result<u64, UnitError> {
     if !is_number(whole) || !is_number(fraction) {
         return Err(UnitError::Malformed);
     }
+
     let whole: u64 = whole.parse().map_err(|_| UnitError::TooLarge)?;
     let whole = whole.checked_mul(factor).ok_or(UnitError::TooLarge)?;
+
     // Multiply the fraction from its last digit to its first, carrying the partial result.
-    let fraction = fraction.bytes().rev().try_fold(0, |carry, digit| {
-        let tenfold = u64::from(digit - b'0') * factor + carry;
-        if tenfold.is_multiple_of(10) { Ok(tenfold / 10) } else { Err(UnitError::TooFine) }
-    })?;
-    whole.checked_add(fraction).ok_or(UnitError::TooLarge)
+    let mut carry = 0;
+    for digit in fraction.bytes().rev() {
+        let tenfold: u64 = u64::from(digit - b'0') * factor + carry;
+        if !tenfold.is_multiple_of(10) {
+            return Err(UnitError::TooFine);
+        }
+        carry = tenfold / 10;
+    }
+    whole.checked_add(carry).ok_or(UnitError::TooLarge)
 }

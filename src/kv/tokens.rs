@@ -13,7 +13,7 @@ use crate::util::pack::unpack;
 /// The format level from which a cluster stores tokens.
 pub const TOKENS_LEVEL: u16 = 2;
 /// The administrator's token. It has all rights, and can be replaced but not removed.
-const ROOT: &str = "root";
+const ROOT: &str = crate::limits::ROOT_TOKEN_NAME;
 
 /// One token. The token itself is known only to its client.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -1,39 +1,54 @@
-//! The limits that several files share or that depend on each other, and the defaults and ranges of the settings in
-//! `config`. The module `relations` checks at compile time that they fit together. A limit with one user stands beside it.
+//! The limits that several files share or that depend on each other, and the defaults and ranges of the
+//! settings in `config`. The module `relations` checks at compile time that they fit together. A limit with
+//! one user stands beside it.
 //!
 //! A name contains its unit: `BYTES`, or `MS` for milliseconds. All other limits are counts.
+//!
+//! The first section has no limits, but names and formats for modules that must not import each other.
 
 mod moved;
 mod relations;
 
 pub use moved::*;
 
-// ---- limits that must be equal on all nodes -------------------------------------------------------------------------
+// ---- names and formats that modules share -----------------------------------------------------------------
+
+/// The name of the administrator's token.
+pub(crate) const ROOT_TOKEN_NAME: &str = "root";
+/// The first bytes of every backup. The version of its format follows.
+pub(crate) const BACKUP_BEGINNING: &str = "{\"keva_snapshot\":";
+/// The only version of the format of a backup.
+pub(crate) const BACKUP_FORMAT_VERSION: u32 = 1;
+
+// ---- limits that must be equal on all nodes ---------------------------------------------------------------
 //
-// These limits decide the result of a command that is already in the log, or whether commands and snapshots can be decoded.
-// Nodes with different values would diverge after the same log, or one would stop at an entry that the others accept. To
-// change one, add a new payload version (`kv::payload`), and a new snapshot version (`kv::snapshot`) if the limit affects
-// snapshots. The old version must keep the old value. A test next to the payload version pins the values.
+// These limits decide the result of a command that is already in the log, or whether commands and snapshots
+// can be decoded. Nodes with different values would diverge after the same log, or one would stop at an entry
+// that the others accept. To change one, add a new payload version (`kv::payload`), and a new snapshot
+// version (`kv::snapshot`) if the limit affects snapshots. The old version must keep the old value. A test
+// next to the payload version pins the values.
 
 /// Longest key, in bytes of UTF-8. Percent-encoded keys must fit in a request line.
 pub const KEY_BYTES_MAX: usize = 1024;
-/// Largest `max_value_size`, in bytes. A value is one log entry, and delays all later entries while it is sent and synced.
+/// Largest `max_value_size`, in bytes. A value is one log entry, and delays all later entries while it is
+/// sent and synced.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 /// Longest content type stored with a value, in bytes. Type and subtype have at most 127 characters each.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 256;
-/// Most revisions in one `If-Match` or `If-None-Match` header. They are part of [`COMMAND_OVERHEAD_BYTES_MAX`].
+/// Most revisions in one `If-Match` or `If-None-Match` header. They are part of
+/// [`COMMAND_OVERHEAD_BYTES_MAX`].
 pub const CONDITION_REVISIONS_MAX: usize = 16;
 /// Longest `Idempotency-Key`, in bytes. A UUID or a SHA-256 in hexadecimal fits.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
-/// How long an outcome is kept under its idempotency key, in milliseconds of logical time, unless a limit below evicts it
-/// first. Clients must stop retrying before then.
+/// How long an outcome is kept under its idempotency key, in milliseconds of logical time, unless a limit
+/// below evicts it first. Clients must stop retrying before then.
 pub const IDEMPOTENCY_MS_MIN: u64 = 10 * 60 * 1000;
 /// Most stored outcomes, to bound memory and snapshots. Above this, the oldest is evicted.
 pub const IDEMPOTENCY_RECORDS_MAX: usize = 64 << 10;
 /// Most bytes of all stored outcomes. Above this, the oldest is evicted.
 pub const IDEMPOTENCY_BYTES_MAX: usize = 16 << 20;
-/// Largest stored outcome, in bytes, so that one outcome cannot evict all others. A transaction with an idempotency key
-/// that would read more is refused.
+/// Largest stored outcome, in bytes, so that one outcome cannot evict all others. A transaction with an
+/// idempotency key that would read more is refused.
 pub const IDEMPOTENT_OUTCOME_BYTES_MAX: usize = 2 << 20;
 /// Longest time to live, in milliseconds: ten years.
 pub const TTL_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
@@ -45,33 +60,34 @@ pub const TOKENS_MAX: usize = 1_000;
 pub const TOKEN_PREFIXES_MAX: usize = 64;
 /// Most bytes in all prefixes of one stored token.
 pub const TOKEN_PREFIX_BYTES_MAX: usize = 4_096;
-/// Most operations in a transaction (`then` and `else` together), and most conditions. A transaction is applied in one
-/// step.
+/// Most operations in a transaction (`then` and `else` together), and most conditions. A transaction is
+/// applied in one step.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 1000;
 /// Most bytes of values that one transaction may read. The largest value fits.
 pub const TRANSACTION_READ_BYTES_MAX: usize = 16 << 20;
-/// Most bytes that a command adds to its key, value and content type: numbers, field names, conditions, the idempotency
-/// key.
+/// Most bytes that a command adds to its key, value and content type: numbers, field names, conditions, the
+/// idempotency key.
 pub const COMMAND_OVERHEAD_BYTES_MAX: usize = 1024;
 /// Largest payload of a log entry, in bytes: a write of the largest key and value.
 pub const PAYLOAD_BYTES_MAX: usize =
     VALUE_BYTES_MAX + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX + COMMAND_OVERHEAD_BYTES_MAX;
-/// Largest term, index, start counter or file number that is accepted from a disk or a peer. No node ever reaches it, and
-/// it leaves headroom so that incrementing cannot overflow.
+/// Largest term, index, start counter or file number that is accepted from a disk or a peer. No node ever
+/// reaches it, and it leaves headroom so that incrementing cannot overflow.
 pub const COUNTER_MAX: u64 = u64::MAX >> 1;
 
-// ---- limits that may differ between nodes ---------------------------------------------------------------------------
+// ---- limits that may differ between nodes -----------------------------------------------------------------
 
 /// Default of `max_value_size`, in bytes. Small hosts handle it without delaying other writes much.
 pub const VALUE_BYTES_DEFAULT: usize = 1 << 20;
-/// A transaction's JSON may have `max_value_size` bytes, but always at least this many. `keva restore` relies on it.
+/// A transaction's JSON may have `max_value_size` bytes, but always at least this many. `keva restore` relies
+/// on it.
 pub const TRANSACTION_BODY_BYTES_MIN: usize = 1 << 20;
 /// Default number of keys in one page of a listing.
 pub const PAGE_KEYS_DEFAULT: usize = 1000;
 /// Most keys that a client may request in one page. A page is built in one turn.
 pub const PAGE_KEYS_MAX: usize = 10_000;
-/// Most bytes of a range that must be read at one revision, counted as for a page, and of its response. The largest
-/// value fits, and the response is no larger than the reserve of memory.
+/// Most bytes of a range that must be read at one revision, counted as for a page, and of its response. The
+/// largest value fits, and the response is no larger than the reserve of memory.
 pub const WHOLE_RANGE_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
 /// Default of `history_size`: bytes of past changes that a node keeps for watches.
 pub const HISTORY_BYTES_DEFAULT: usize = 8 << 20;
@@ -89,7 +105,8 @@ pub const KEVA_PORT_DEFAULT: u16 = 8370;
 /// The default port for HTTP clients.
 pub const USER_PORT_DEFAULT: u16 = 8380;
 
-/// Most bytes of entries in one AppendEntries, so that building it does not stall a turn. A larger entry is sent alone.
+/// Most bytes of entries in one AppendEntries, so that building it does not stall a turn. A larger entry is
+/// sent alone.
 pub const APPEND_ENTRIES_BYTES_MAX: usize = 512 << 10;
 /// Most unacknowledged bytes of entries for one peer. One message is always allowed. Must stay well below
 /// [`PEER_SEND_BYTES_MAX`].
@@ -101,30 +118,33 @@ pub const READ_CONTEXTS_ASKED_MAX: usize = 8;
 /// Most bytes of forwarded proposals in one message. A larger proposal is sent alone.
 pub const FORWARD_BYTES_MAX: usize = 512 << 10;
 
-/// Most payload bytes of unanswered client writes on one node. Above this, clients get 503. The largest value must fit.
+/// Most payload bytes of unanswered client writes on one node. Above this, clients get 503. The largest value
+/// must fit.
 pub const WRITES_IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 /// Most unanswered client writes on one node, to bound memory. Above this, clients get 503.
 pub const WRITES_IN_FLIGHT_MAX: usize = 16 << 10;
 /// Most payload bytes of forwarded writes that a leader holds while it cannot propose them. More are dropped.
 pub const FORWARDS_HELD_BYTES_MAX: usize = 64 << 20;
-/// Most bytes of committed entries applied in one turn, to keep turns short. At least one entry is always applied.
+/// Most bytes of committed entries applied in one turn, to keep turns short. At least one entry is always
+/// applied.
 pub const APPLY_BYTES_PER_TURN_MAX: usize = 4 << 20;
 
 /// Longest request head (request line and headers), in bytes. Above this, clients get 431.
 pub const REQUEST_HEAD_BYTES_MAX: usize = 16 << 10;
-/// Longest request line, in bytes without CRLF. Above this, clients get 414. A listing names up to four keys, and
-/// percent-encoding triples their length, so every page can be requested.
+/// Longest request line, in bytes without CRLF. Above this, clients get 414. A listing names up to four keys,
+/// and percent-encoding triples their length, so every page can be requested.
 pub const REQUEST_LINE_BYTES_MAX: usize = 4 * 3 * KEY_BYTES_MAX + (1 << 10);
 /// Most headers in a request. Above this, clients get 431. Browsers and proxies send far fewer.
 pub const REQUEST_HEADERS_MAX: usize = 64;
 /// Most unanswered requests on one connection. Above this, the node stops reading from it.
 pub const PIPELINED_REQUESTS_MAX: usize = 64;
-/// After the last response, input is discarded until the client has been silent for this many milliseconds. Closing earlier
-/// could reset the connection before the client reads the response.
+/// After the last response, input is discarded until the client has been silent for this many milliseconds.
+/// Closing earlier could reset the connection before the client reads the response.
 pub const LINGER_MS: u64 = 5_000;
 /// Default of `request_timeout`, in milliseconds. It is longer than the default election timeout.
 pub const REQUEST_TIMEOUT_MS_DEFAULT: u64 = 5_000;
-/// A node trusts its copy of the stored tokens for this many milliseconds after it was known to be up to date.
+/// A node trusts its copy of the stored tokens for this many milliseconds after it was known to be up to
+/// date.
 pub const TOKENS_TRUSTED_MS: u64 = 900;
 /// Longest request timeout, in milliseconds.
 pub const REQUEST_TIMEOUT_MS_MAX: u64 = 300_000;
@@ -133,7 +153,8 @@ pub const REQUEST_TIMEOUT_MS_MAX: u64 = 300_000;
 pub const FRAME_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + (1 << 20);
 /// Largest frame header, in bytes. The header is the whole message except its entries and payloads.
 pub const FRAME_HEADER_BYTES_MAX: usize = 4 << 10;
-/// Largest greeting on a peer link, in bytes without its fixed prefix. It is small because the sender is not yet trusted.
+/// Largest greeting on a peer link, in bytes without its fixed prefix. It is small because the sender is not
+/// yet trusted.
 pub const GREETING_BYTES_MAX: usize = 2 << 10;
 /// Longest version text or refusal reason in a greeting, in bytes.
 pub const GREETING_TEXT_BYTES_MAX: usize = 512;
@@ -142,35 +163,40 @@ pub const GREETING_TIMEOUT_MS: u64 = 2_000;
 /// A broken peer link is dialled again at once, then after this many milliseconds. The pause doubles up to
 /// [`PEER_REDIAL_MS_MAX`].
 pub const PEER_REDIAL_MS_MIN: u64 = 5;
-/// After a peer has been unreachable for this many milliseconds, the node tries its last seen address and asks other nodes
-/// for its address.
+/// After a peer has been unreachable for this many milliseconds, the node tries its last seen address and
+/// asks other nodes for its address.
 pub const ADDRESS_TIMEOUT_MS: u64 = 10_000;
-/// Longest pause between two attempts to dial a peer, in milliseconds. A restarted peer is found within this time.
+/// Longest pause between two attempts to dial a peer, in milliseconds. A restarted peer is found within this
+/// time.
 pub const PEER_REDIAL_MS_MAX: u64 = 1_000;
 /// A link that closes within this many milliseconds counts as a failed attempt, so the backoff keeps growing.
 pub const PEER_SETTLED_MS: u64 = 1_000;
-/// A peer whose host acknowledges no data for this many heartbeat intervals is dialled again, within the bounds below. TCP
-/// doubles its retransmission timeout, and would notice late that the network is back.
+/// A peer whose host acknowledges no data for this many heartbeat intervals is dialled again, within the
+/// bounds below. TCP doubles its retransmission timeout, and would notice late that the network is back.
 pub const PEER_SILENCE_HEARTBEATS: u64 = 3;
-/// Upper bound for [`PEER_SILENCE_HEARTBEATS`], in milliseconds. A host that sends nothing for this long and ignores
-/// keepalive probes also counts as gone.
+/// Upper bound for [`PEER_SILENCE_HEARTBEATS`], in milliseconds. A host that sends nothing for this long and
+/// ignores keepalive probes also counts as gone.
 pub const PEER_SILENCE_MS_MAX: u64 = 10_000;
-/// When links time out repeatedly, their timeout grows by up to this factor. The result stays below an election timeout.
-/// Otherwise, after a longer partition, queued heartbeats would make followers wait for a leader that has stepped down.
+/// When links time out repeatedly, their timeout grows by up to this factor. The result stays below an
+/// election timeout. Otherwise, after a longer partition, queued heartbeats would make followers wait for a
+/// leader that has stepped down.
 pub const PEER_SILENCE_FACTOR_MAX: u64 = 3;
 
-/// Milliseconds that a connection above the limit gets for its handshake and request while others wait to be accepted.
+/// Milliseconds that a connection above the limit gets for its handshake and request while others wait to be
+/// accepted.
 pub const SURPLUS_TIMEOUT_MS: u64 = 200;
 /// Most bytes read from all clients in one turn. Peers are served first, so this bounds how long they wait.
 pub const CLIENTS_READ_BYTES_PER_TURN_MAX: usize = 4 << 20;
 /// Most bytes written to one client in one turn, so that one client cannot delay the others.
 pub const CLIENT_WRITE_BYTES_PER_TURN_MAX: usize = 1 << 20;
-/// Most connections above the configured limit that are accepted to get an error. Further ones wait in the listen queue.
+/// Most connections above the configured limit that are accepted to get an error. Further ones wait in the
+/// listen queue.
 pub const CLIENTS_REFUSED_MAX: usize = 64;
-/// Most bytes of unsent events for one watcher. Further events stay in the history until the watcher reads. A larger event
-/// is sent alone.
+/// Most bytes of unsent events for one watcher. Further events stay in the history until the watcher reads. A
+/// larger event is sent alone.
 pub const WATCH_BUFFER_BYTES_MAX: usize = 64 << 10;
-/// Most bytes of events delivered to all watchers in one turn, counting [`WATCH_CHANGE_BYTES`] for each change examined.
+/// Most bytes of events delivered to all watchers in one turn, counting [`WATCH_CHANGE_BYTES`] for each
+/// change examined.
 pub const WATCH_BYTES_PER_TURN_MAX: usize = 4 << 20;
 /// The cost of examining one change, in bytes of that budget.
 pub const WATCH_CHANGE_BYTES: usize = 64;
@@ -178,14 +204,16 @@ pub const WATCH_CHANGE_BYTES: usize = 64;
 pub const WATCHERS_PER_TURN_MAX: usize = 256;
 /// Most changes that one lagging watcher examines before the next watcher is served.
 pub const WATCH_CHANGES_PER_SLICE_MAX: usize = 1024;
-/// A watcher that received nothing for this many milliseconds gets a comment with the revision. Users rely on one within 15
-/// seconds.
+/// A watcher that received nothing for this many milliseconds gets a comment with the revision. Users rely on
+/// one within 15 seconds.
 pub const WATCH_COMMENT_MS: u64 = 10_000;
-/// These comments are due at multiples of this many milliseconds, so that many watchers share one read barrier.
+/// These comments are due at multiples of this many milliseconds, so that many watchers share one read
+/// barrier.
 pub const WATCH_COMMENT_GRID_MS: u64 = 250;
 /// Bytes of a backup that are encoded for its client at once. One large value can exceed this.
 pub const BACKUP_PIECE_BYTES: usize = 64 << 10;
-/// Most watches and waiting requests on one node. Above this, clients get 503. Every connection must be able to watch.
+/// Most watches and waiting requests on one node. Above this, clients get 503. Every connection must be able
+/// to watch.
 pub const WATCHERS_MAX: usize = 128 << 10;
 /// Longest time that a request may wait for a change, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 300_000;
@@ -193,59 +221,62 @@ pub const WAIT_MS_MAX: u64 = 300_000;
 pub const READ_BYTES_MAX: usize = 64 << 10;
 /// Interval between two rounds of maintenance, in milliseconds.
 pub const MAINTENANCE_PAUSE_MS: u64 = 1_000;
-/// A process that has not polled its sockets for this many milliseconds was stalled. Even an idle process polls in every
-/// round of maintenance.
+/// A process that has not polled its sockets for this many milliseconds was stalled. Even an idle process
+/// polls in every round of maintenance.
 pub const STANDSTILL_MS: u64 = 2 * MAINTENANCE_PAUSE_MS;
 /// Longest clean shutdown, in milliseconds. Then the process exits, even if requests are still waiting.
 pub const SHUTDOWN_MS_MAX: u64 = 8_000;
-/// During a clean shutdown, an idle connection stays open for this many milliseconds. A request that is already on its way
-/// then gets a reply instead of an unknown outcome.
+/// During a clean shutdown, an idle connection stays open for this many milliseconds. A request that is
+/// already on its way then gets a reply instead of an unknown outcome.
 pub const SHUTDOWN_GRACE_MS: u64 = 200;
-/// Most nodes that are remembered as refused, refusing, or members of a related cluster. It bounds the memory that unknown
-/// nodes can use.
+/// Most nodes that are remembered as refused, refusing, or members of a related cluster. It bounds the memory
+/// that unknown nodes can use.
 pub const REFUSALS_REMEMBERED_MAX: usize = 3 * NODES_MAX;
 
 /// Most unsent bytes for one peer. Above this, the link is reset and the protocol starts again on a new one.
 pub const PEER_SEND_BYTES_MAX: usize = 64 << 20;
 
-/// Largest snapshot content, in bytes. A larger one is handled like a full disk. Snapshot files are memory-mapped: a 32-bit
-/// process has at most 4 GiB of address space, and maps two snapshots while one replaces the other.
+/// Largest snapshot content, in bytes. A larger one is handled like a full disk. Snapshot files are
+/// memory-mapped: a 32-bit process has at most 4 GiB of address space, and maps two snapshots while one
+/// replaces the other.
 pub const SNAPSHOT_BYTES_MAX: u64 = if cfg!(target_pointer_width = "32") { 1 << 30 } else { 1 << 42 };
-/// Bytes in one snapshot chunk: the unit of checksums, of messages and, unless the log grows fast, of syncs. Larger chunks
-/// slow down the log's syncs.
+/// Bytes in one snapshot chunk: the unit of checksums, of messages and, unless the log grows fast, of syncs.
+/// Larger chunks slow down the log's syncs.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
-/// Backoff after a peer refuses entries or a snapshot, in milliseconds. It doubles with each further refusal, up to
-/// the maximum.
+/// Backoff after a peer refuses entries or a snapshot, in milliseconds. It doubles with each further refusal,
+/// up to the maximum.
 pub const REFUSAL_PAUSE_MS_MIN: u64 = 100;
 /// Bytes of a new snapshot that one turn normally writes. This needs at most one sync.
 pub const SNAPSHOT_SLICE_BYTES: usize = 256 << 10;
 /// Most bytes of a new snapshot that one turn writes while the log grows fast.
 pub const SNAPSHOT_PART_BYTES_MAX: usize = 1 << 20;
-/// At least this many bytes of a new snapshot are written for each byte of log growth, so that the snapshot keeps up.
+/// At least this many bytes of a new snapshot are written for each byte of log growth, so that the snapshot
+/// keeps up.
 pub const SNAPSHOT_BYTES_PER_LOG_BYTE: usize = 4;
 /// A node that must read at least this many bytes at startup logs that, so that it does not seem to hang.
 pub const RECOVERY_NOTICE_BYTES_MIN: u64 = 64 << 20;
-/// With much data, a snapshot is taken when the log has one byte for this many bytes of data. The disk then holds two
-/// snapshots, and the log grows by up to one byte per [`SNAPSHOT_BYTES_PER_LOG_BYTE`] of data while the new one is written
-/// and verified.
+/// With much data, a snapshot is taken when the log has one byte for this many bytes of data. The disk then
+/// holds two snapshots, and the log grows by up to one byte per [`SNAPSHOT_BYTES_PER_LOG_BYTE`] of data while
+/// the new one is written and verified.
 pub const SNAPSHOT_DATA_BYTES_PER_LOG_BYTE: u64 = 3;
-/// While a peer catches up from a snapshot, the next snapshot waits until the log has this many eighths of the data size.
-/// With two snapshots and further log growth, disk use stays within three times the data.
+/// While a peer catches up from a snapshot, the next snapshot waits until the log has this many eighths of
+/// the data size. With two snapshots and further log growth, disk use stays within three times the data.
 pub const SNAPSHOT_DELAY_EIGHTHS: u64 = 5;
-/// Each further snapshot that fails verification doubles the pause and the log growth before a retry, at most this many
-/// times: up to 17 minutes and 64 MiB.
+/// Each further snapshot that fails verification doubles the pause and the log growth before a retry, at most
+/// this many times: up to 17 minutes and 64 MiB.
 pub const SNAPSHOT_DAMAGE_DOUBLINGS_MAX: u32 = 10;
 /// Smallest `snapshot_log_size`, in bytes.
 pub const SNAPSHOT_LOG_BYTES_MIN: u64 = 1 << 20;
-/// Bytes of entries that stay in the log although the snapshot covers them, so that a slightly lagging peer needs no
-/// snapshot.
+/// Bytes of entries that stay in the log although the snapshot covers them, so that a slightly lagging peer
+/// needs no snapshot.
 pub const LOG_MARGIN_BYTES: u64 = 4 << 20;
 /// Interval between a new node's join requests, in milliseconds.
 pub const JOIN_PAUSE_MS: u64 = 250;
-/// A member that has been silent for this many milliseconds is replaced by a new node with the same identity. A new node at
-/// the same address replaces it at once.
+/// A member that has been silent for this many milliseconds is replaced by a new node with the same identity.
+/// A new node at the same address replaces it at once.
 pub const REPLACEMENT_SILENCE_MS: u64 = 30_000;
-/// Bytes per second that the scrubber reads to verify files. The rate is low so that requests are not delayed.
+/// Bytes per second that the scrubber reads to verify files. The rate is low so that requests are not
+/// delayed.
 pub const SCRUB_BYTES_PER_SECOND: usize = 1 << 20;
 
 /// Default size of a log segment file, in bytes. A larger record gets a segment of its own size.
@@ -257,13 +288,15 @@ pub const SEGMENT_BYTES_MAX: usize = 256 << 20;
 /// `segment_size` is a multiple of this many bytes, so that two segments never share a disk block.
 pub const SEGMENT_BYTES_UNIT: usize = 4096;
 
-/// Default of `client_connections`. It stays well below the 1,024 open files that most systems allow a process.
+/// Default of `client_connections`. It stays well below the 1,024 open files that most systems allow a
+/// process.
 pub const CLIENT_CONNECTIONS_DEFAULT: usize = 512;
 /// Largest `client_connections`.
 pub const CLIENT_CONNECTIONS_MAX: usize = 65_536;
 /// Smallest `request_timeout`, in milliseconds.
 pub const REQUEST_TIMEOUT_MS_MIN: u64 = 10;
-/// Default of `idle_timeout`: milliseconds for a client to begin its next request before its connection is closed.
+/// Default of `idle_timeout`: milliseconds for a client to begin its next request before its connection is
+/// closed.
 pub const IDLE_TIMEOUT_MS_DEFAULT: u64 = 120_000;
 /// Default of `head_timeout`: milliseconds for a client to send a whole request head.
 pub const HEAD_TIMEOUT_MS_DEFAULT: u64 = 10_000;
@@ -272,7 +305,8 @@ pub const CLIENT_TIMEOUT_MS_MIN: u64 = 100;
 /// Largest idle, head or stall timeout, in milliseconds.
 pub const CLIENT_TIMEOUT_MS_MAX: u64 = 3_600_000;
 
-/// Most bytes of appended records that are buffered for the turn's single write. Above this, they are written at once.
+/// Most bytes of appended records that are buffered for the turn's single write. Above this, they are written
+/// at once.
 pub const LOG_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// Smallest `wait_time`, the base of the election timeout, in milliseconds.
@@ -283,6 +317,7 @@ pub const ELECTION_TIMEOUT_MS_MAX: u64 = 300_000;
 pub const ELECTION_TIMEOUT_MS_DEFAULT: u64 = 3_000;
 /// Heartbeats per election timeout, so that a few lost heartbeats do not start an election.
 pub const HEARTBEATS_PER_ELECTION_TIMEOUT: u64 = 10;
-/// When the leader's process is known to have exited, the first pre-vote starts after one to two times this many
-/// milliseconds. Each further attempt waits up to twice as long, until the normal election timeout is reached.
+/// When the leader's process is known to have exited, the first pre-vote starts after one to two times this
+/// many milliseconds. Each further attempt waits up to twice as long, until the normal election timeout is
+/// reached.
 pub const LEADER_LOST_PAUSE_MS: u64 = 20;

@@ -47,7 +47,8 @@ const _: () = {
     assert!(SNAPSHOT_DAMAGE_DOUBLINGS_MAX < u32::BITS, "the doubling must not overflow");
     // A peer that is catching up delays the next snapshot.
     assert!(SNAPSHOT_DELAY_EIGHTHS * SNAPSHOT_DATA_BYTES_PER_LOG_BYTE > 8);
-    // In 64ths of the data: two snapshots with slack, the log, and its growth during a snapshot fit in three times the data.
+    // In 64ths of the data: two snapshots with slack, the log, and its growth during a snapshot fit in three
+    // times the data.
     assert!(2 * 17 * 4 + 8 * SNAPSHOT_DELAY_EIGHTHS + 64 / SNAPSHOT_BYTES_PER_LOG_BYTE as u64 <= 3 * 64);
 
     // Clients.
