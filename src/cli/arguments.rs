@@ -1,7 +1,7 @@
 //! The command line and its environment variables.
 
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 use clap::builder::Resettable;
@@ -171,6 +171,9 @@ pub struct StoppedNode {
 /// Options that every client command accepts, but a node does not.
 const ACCESS_OPTIONS: [&str; 3] = ["--endpoint", "--timeout", "--access-file"];
 
+/// The commands that run a command of the user, and pass its exit code on.
+const RUNNERS: [&str; 3] = ["lock", "once", "hold"];
+
 /// Command names that users know from other tools, for "did you mean" hints.
 const OTHER_NAMES: [(&str, &[&str]); 13] = [
     ("keva put", &["write", "create", "store", "add", "incr"]),
@@ -189,91 +192,131 @@ const OTHER_NAMES: [(&str, &[&str]); 13] = [
 ];
 
 impl Arguments {
-    /// Parses the command line (starting with the program name) and the environment. Prints help or the version on request.
+    /// Parses the command line (starting with the program name) and the environment. Prints help or the
+    /// version on request.
     ///
     /// # Errors
     /// The program should exit now. After help or the version, the exit code is 0.
     pub fn read(words: impl IntoIterator<Item = OsString>) -> Result<Arguments, Failure> {
         let words = with_command_first(words.into_iter().collect());
-        let matches = without_empty_variables(Arguments::command()).try_get_matches_from(&words);
-        if let Some(problem) = matches.as_ref().ok().and_then(|it| access_conflict(it).or(shell_error(it))) {
+        let parser = without_empty_variables(Arguments::command());
+        let matches = parser.try_get_matches_from(&words).map_err(|error| parser_exit(&error, &words))?;
+
+        if let Some(problem) = access_conflict(&matches) {
             return Err(Failure::usage(problem));
         }
-        matches.and_then(|matches| Arguments::from_arg_matches(&matches)).map_err(|error| {
-            let word = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
-            let asks = |word: &OsString| ["-h", "--help", "-V", "--version"].iter().any(|it| word == it);
-            let has_comma = |word: &OsString| word.as_encoded_bytes().ends_with(b",");
-            let is_split = words.windows(2).any(|pair| pair[0] == "--join" && has_comma(&pair[1]));
-            let failure = if error.use_stderr() && is_split {
-                Failure::usage("write the hosts without spaces, as in --join host1,host2,host3")
-            } else if error.use_stderr() {
-                Failure::usage(usage_line(&error, word))
-            } else if words.iter().take_while(|word| *word != "--").any(asks) {
-                // The reader may have closed the pipe already, as in `keva --help | head -1`.
-                let _ = error.print();
-                return Failure::output_closed();
-            } else {
-                // The parser reads "-hello" as -h. Printing help and exiting with 0 would look like success to a script.
-                Failure::usage("use --help for help; put -- before keys and values that begin with a dash")
-            };
-            if ["lock", "once", "hold"].contains(&word) { failure.of_runner() } else { failure }
-        })
+        if let Some(problem) = shell_error(&matches) {
+            return Err(Failure::usage(problem));
+        }
+        Arguments::from_arg_matches(&matches).map_err(|error| parser_exit(&error, &words))
     }
 }
 
-/// Refuses a cluster option together with `--working-directory`. Environment variables do not count, because they may be
-/// set for other commands.
+/// How the program exits after the parser has stopped. The parser also stops for `--help` and `--version`.
+fn parser_exit(error: &clap::Error, words: &[OsString]) -> Failure {
+    let is_mistake = error.use_stderr();
+    if !is_mistake && asks_for_help(words) {
+        // The reader may have closed the pipe already, as in `keva --help | head -1`.
+        let _ = error.print();
+        return Failure::output_closed();
+    }
+
+    let first_word = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
+    let failure = if !is_mistake {
+        // The parser reads "-hello" as -h. Printing help and exiting with 0 would look like success to a
+        // script.
+        Failure::usage("use --help for help; put -- before keys and values that begin with a dash")
+    } else if has_space_in_hosts(words) {
+        Failure::usage("write the hosts without spaces, as in --join host1,host2,host3")
+    } else {
+        Failure::usage(usage_line(error, first_word))
+    };
+    if RUNNERS.contains(&first_word) { failure.of_runner() } else { failure }
+}
+
+/// Whether a whole word before `--` asks for help or for the version.
+fn asks_for_help(words: &[OsString]) -> bool {
+    let mut options = words.iter().take_while(|word| *word != "--");
+    options.any(|word| matches!(word.to_str(), Some("-h" | "--help" | "-V" | "--version")))
+}
+
+/// Matches `--join host1, host2`.
+fn has_space_in_hosts(words: &[OsString]) -> bool {
+    words.windows(2).any(|pair| pair[0] == "--join" && pair[1].as_encoded_bytes().ends_with(b","))
+}
+
+/// Refuses a cluster option together with `--working-directory`. Environment variables do not count, because
+/// they may be set for other commands.
 fn access_conflict(matches: &ArgMatches) -> Option<String> {
     let (_, command) = matches.subcommand()?;
     let is_given = |option: &str| {
         let id = option.trim_start_matches('-').replace('-', "_");
         command.try_contains_id(&id).is_ok() && command.value_source(&id) == Some(ValueSource::CommandLine)
     };
-    let option = ACCESS_OPTIONS.into_iter().find(|it| is_given(it) && is_given("--working-directory"))?;
+    if !is_given("--working-directory") {
+        return None;
+    }
+
+    let option = ACCESS_OPTIONS.into_iter().find(|option| is_given(option))?;
     Some(format!(
         "{option} is for a running cluster and --working-directory for a stopped node; use only one"
     ))
 }
 
-/// Refuses the first setting that contains unexpanded shell syntax. Otherwise a node would create a directory with that
-/// literal name and start without its data.
+/// Refuses the first setting that contains unexpanded shell syntax. Otherwise a node would create a directory
+/// with that literal name and start without its data.
 fn shell_error(matches: &ArgMatches) -> Option<String> {
     let program = Arguments::command();
-    let (command, matches) = match matches.subcommand() {
-        Some((name, matches)) => (program.find_subcommand(name)?, matches),
-        None => (&program, matches),
-    };
-    command.get_arguments().find_map(|option| {
-        let id = option.get_id().as_str();
-        let is_path = id.ends_with("_file") || id.ends_with("_directory");
-        let (name, value) = match matches.value_source(id)? {
-            ValueSource::EnvVariable => {
-                let name = option.get_env()?;
-                (name.to_string_lossy().into_owned(), env::var_os(name)?)
-            }
-            ValueSource::CommandLine if is_path => {
-                (format!("--{}", option.get_long()?), matches.get_raw(id)?.next()?.to_owned())
-            }
-            _ => return None,
-        };
-        let ShellSyntax { problem, meant } = ShellSyntax::find(value.to_str()?, is_path)?;
-        Some(format!("{name} {problem}; write {}", meant.as_deref().unwrap_or("the whole path")))
-    })
+    let mut command = &program;
+    let mut matches = matches;
+    if let Some((name, subcommand_matches)) = matches.subcommand() {
+        command = program.find_subcommand(name)?;
+        matches = subcommand_matches;
+    }
+    command.get_arguments().find_map(|option| shell_error_in(option, matches))
+}
+
+/// Checks one option. On the command line, only paths are checked.
+fn shell_error_in(option: &Arg, matches: &ArgMatches) -> Option<String> {
+    let id = option.get_id().as_str();
+    let is_path = id.ends_with("_file") || id.ends_with("_directory");
+
+    match matches.value_source(id)? {
+        ValueSource::EnvVariable => {
+            let variable = option.get_env()?;
+            let value = env::var_os(variable)?;
+            describe_shell_syntax(&variable.to_string_lossy(), &value, is_path)
+        }
+        ValueSource::CommandLine if is_path => {
+            let name = format!("--{}", option.get_long()?);
+            let value = matches.get_raw(id)?.next()?;
+            describe_shell_syntax(&name, value, is_path)
+        }
+        _ => None,
+    }
+}
+
+fn describe_shell_syntax(name: &str, value: &OsStr, is_path: bool) -> Option<String> {
+    let ShellSyntax { problem, meant } = ShellSyntax::find(value.to_str()?, is_path)?;
+    Some(format!("{name} {problem}; write {}", meant.as_deref().unwrap_or("the whole path")))
 }
 
 /// Treats empty environment variables as unset. Compose files often have them.
 fn without_empty_variables(command: clap::Command) -> clap::Command {
-    let is_empty = |option: &Arg| option.get_env().and_then(env::var_os).is_some_and(|it| it.is_empty());
-    command
-        .mut_args(|option| if is_empty(&option) { option.env(Resettable::Reset) } else { option })
-        .mut_subcommands(without_empty_variables)
+    command.mut_args(without_empty_variable).mut_subcommands(without_empty_variables)
+}
+
+fn without_empty_variable(option: Arg) -> Arg {
+    let value = option.get_env().and_then(env::var_os);
+    if value.is_some_and(|value| value.is_empty()) { option.env(Resettable::Reset) } else { option }
 }
 
 /// Allows cluster options before the subcommand, as many tools do: `keva --endpoint host1 get a`.
 fn with_command_first(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut position = 1;
     while let Some(word) = words.get(position).and_then(|word| word.to_str()) {
-        let (name, has_value) = word.split_once('=').map_or((word, false), |(name, _)| (name, true));
+        let name = word.split_once('=').map_or(word, |(name, _)| name);
+        let has_value = word.contains('=');
         if !ACCESS_OPTIONS.contains(&name) {
             if !word.starts_with('-') {
                 words[1..=position].rotate_right(1);
@@ -285,36 +328,54 @@ fn with_command_first(mut words: Vec<OsString>) -> Vec<OsString> {
     words
 }
 
-/// Formats a usage error and its hints as one line, without the usage summary. `word` is the first argument, which may be a
-/// subcommand with its own help.
+/// Formats a usage error and its hints as one line, without the usage summary. `word` is the first argument,
+/// which may be a subcommand with its own help.
 fn usage_line(error: &clap::Error, word: &str) -> String {
     if error.kind() == ErrorKind::InvalidSubcommand
         && let Some((meant, _)) = OTHER_NAMES.iter().find(|(_, names)| names.contains(&word))
     {
         return format!("there is no command '{word}'; did you mean {meant}? See keva --help");
     }
+
     let known = Arguments::command();
     let command = known.find_subcommand(word).map(clap::Command::get_name);
-    let help = command.map_or(String::from("keva --help"), |name| format!("keva {name} --help"));
+    let help = match command {
+        Some(name) => format!("keva {name} --help"),
+        None => String::from("keva --help"),
+    };
     if error.kind() == ErrorKind::UnknownArgument
         && let Some(ContextValue::String(surplus)) = error.get(ContextKind::InvalidArg)
         && let Some(advice) = position_advice(surplus, command)
     {
         return format!("unexpected argument '{surplus}' found; {advice}; see {help}");
     }
+
+    format!("{}; see {help}", one_line(error))
+}
+
+/// The parser's message and its tips, joined. The parser offers them only as finished text.
+fn one_line(error: &clap::Error) -> String {
     let text = error.render().to_string();
-    let lines = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));
-    let parts: Vec<&str> = lines
-        .filter(|line| !line.is_empty() && !line.starts_with("For more information"))
-        .map(|line| line.strip_prefix("error: ").or(line.strip_prefix("tip: ")).unwrap_or(line))
-        .collect();
-    format!("{}; see {help}", parts.join("; ").replace(":; ", ": "))
+    let mut parts = Vec::new();
+    for line in text.lines().map(str::trim) {
+        if line.starts_with("Usage:") {
+            break;
+        }
+        if line.is_empty() || line.starts_with("For more information") {
+            continue;
+        }
+        let without_label = line.strip_prefix("error: ").or(line.strip_prefix("tip: "));
+        parts.push(without_label.unwrap_or(line));
+    }
+    parts.join("; ").replace(":; ", ": ")
 }
 
 /// Advice for an argument in the wrong position.
 fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
     match command {
-        Some("lock" | "once" | "hold") if !word.starts_with('-') => Some("put -- before the command to run"),
+        Some(command) if RUNNERS.contains(&command) && !word.starts_with('-') => {
+            Some("put -- before the command to run")
+        }
         None if ACCESS_OPTIONS.contains(&word) => {
             Some("it needs a command, as in keva status --endpoint host1:8380")
         }

@@ -92,28 +92,34 @@ impl ClientCommand {
     /// The command failed, or found nothing.
     pub fn run(&self, signals: &Signals, stopped: &impl StoppedNodes) -> Result<(), Failure> {
         match self {
-            ClientCommand::Get(it) => it.run(Get::run),
-            ClientCommand::Put(it) => it.run(Put::run),
-            ClientCommand::Delete(it) => it.run(Delete::run),
-            ClientCommand::Keys(it) => it.run(Keys::run),
-            ClientCommand::Edit(it) => it.run_with(signals, Edit::run),
-            ClientCommand::Watch(it) => it.run_with(signals, Watch::run),
-            ClientCommand::Txn(it) => it.run(Txn::run),
-            ClientCommand::Status(it) => it.run(Status::run),
-            ClientCommand::Remove(it) => it.run(Remove::run),
-            ClientCommand::Access(it) => it.run(),
-            ClientCommand::Backup(it) => match &it.command.working_directory {
-                Some(directory) => it.command.save_stopped(directory, stopped, signals),
-                None => it.run_with(signals, Backup::run),
+            ClientCommand::Get(arguments) => arguments.run(Get::run),
+            ClientCommand::Put(arguments) => arguments.run(Put::run),
+            ClientCommand::Delete(arguments) => arguments.run(Delete::run),
+            ClientCommand::Keys(arguments) => arguments.run(Keys::run),
+            ClientCommand::Edit(arguments) => arguments.run_with(signals, Edit::run),
+            ClientCommand::Watch(arguments) => arguments.run_with(signals, Watch::run),
+            ClientCommand::Txn(arguments) => arguments.run(Txn::run),
+            ClientCommand::Status(arguments) => arguments.run(Status::run),
+            ClientCommand::Remove(arguments) => arguments.run(Remove::run),
+            ClientCommand::Access(arguments) => arguments.run(),
+            ClientCommand::Backup(arguments) => match &arguments.command.working_directory {
+                Some(directory) => arguments.command.save_stopped(directory, stopped, signals),
+                None => arguments.run_with(signals, Backup::run),
             },
-            ClientCommand::Restore(it) => match &it.command.working_directory {
-                Some(directory) => it.command.bootstrap(directory, stopped),
-                None => it.run(Restore::run),
+            ClientCommand::Restore(arguments) => match &arguments.command.working_directory {
+                Some(directory) => arguments.command.bootstrap(directory, stopped),
+                None => arguments.run(Restore::run),
             },
-            ClientCommand::Lock(it) => it.run_with(signals, Lock::run).map_err(Failure::of_runner),
-            ClientCommand::Hold(it) => it.run_with(signals, Hold::run).map_err(Failure::of_runner),
-            ClientCommand::Once(it) => it.run_with(signals, Once::run).map_err(Failure::of_runner),
-            ClientCommand::Bench(it) => it.run(Bench::run),
+            ClientCommand::Lock(arguments) => {
+                arguments.run_with(signals, Lock::run).map_err(Failure::of_runner)
+            }
+            ClientCommand::Hold(arguments) => {
+                arguments.run_with(signals, Hold::run).map_err(Failure::of_runner)
+            }
+            ClientCommand::Once(arguments) => {
+                arguments.run_with(signals, Once::run).map_err(Failure::of_runner)
+            }
+            ClientCommand::Bench(arguments) => arguments.run(Bench::run),
         }
     }
 }

@@ -9,19 +9,27 @@ use crate::limits::TTL_MS_MAX;
 pub const LOCK_TTL_MS_MIN: u64 = 1_000;
 
 pub(super) fn duration_or_zero(text: &str) -> Result<Duration, String> {
-    let advice = |error| format!("it {error}; write 500ms, 30s, 5m, 2h or 7d");
-    parse_duration_ms(text).map(Duration::from_millis).map_err(advice)
+    match parse_duration_ms(text) {
+        Ok(millis) => Ok(Duration::from_millis(millis)),
+        Err(error) => Err(format!("it {error}; write 500ms, 30s, 5m, 2h or 7d")),
+    }
 }
 
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let time = duration_or_zero(text)?;
-    if time.is_zero() { Err(String::from("it must be greater than zero")) } else { Ok(time) }
+    if time.is_zero() {
+        return Err(String::from("it must be greater than zero"));
+    }
+    Ok(time)
 }
 
 /// A key's time to live.
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
     let time = duration(text)?;
-    if time > Duration::from_millis(TTL_MS_MAX) { Err("it must be at most 3650d".into()) } else { Ok(time) }
+    if time > Duration::from_millis(TTL_MS_MAX) {
+        return Err(String::from("it must be at most 3650d"));
+    }
+    Ok(time)
 }
 
 /// A lock's time to live, which must be long enough for several requests.

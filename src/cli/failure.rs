@@ -41,7 +41,8 @@ impl Failure {
         Failure { code: EXIT_USAGE, reason: reason.to_string() }
     }
 
-    /// This node was removed from the cluster, so a restart is useless. The systemd unit depends on this code.
+    /// This node was removed from the cluster, so a restart is useless. The systemd unit depends on this
+    /// code.
     pub fn removed(reason: impl ToString) -> Failure {
         Failure { code: EXIT_REMOVED, reason: reason.to_string() }
     }
@@ -55,8 +56,8 @@ impl Failure {
         Failure { code: 0, reason: String::new() }
     }
 
-    /// For `lock`, `hold` and `once`: maps Keva's own exit codes to 125, so that they differ from those of the user's
-    /// command. A failure of that command has no message.
+    /// For `lock`, `hold` and `once`: maps Keva's own exit codes to 125, so that they differ from those of
+    /// the user's command. A failure of that command has no message.
     pub(super) fn of_runner(self) -> Failure {
         let is_own = [EXIT_FAILED, EXIT_USAGE].contains(&self.code) && !self.reason.is_empty();
         if is_own { Failure { code: EXIT_RUNNER_FAILED, ..self } } else { self }

@@ -21,25 +21,30 @@ pub fn print_manual(name: Option<&str>) -> Result<(), Failure> {
             .find_subcommand(name)
             .ok_or_else(|| Failure::usage(format!("there is no command '{name}'; see keva --help")))?,
     };
-    let mut text = Vec::new();
-    Man::new(page.clone()).render(&mut text).map_err(Failure::failed)?;
-    let (mut text, mut sections) = (String::from_utf8_lossy(&text).into_owned(), String::new());
+
+    let mut rendered = Vec::new();
+    Man::new(page.clone()).render(&mut rendered).map_err(Failure::failed)?;
+    let mut text = String::from_utf8_lossy(&rendered).into_owned();
+
     // The commands of a command have no pages of their own.
+    let mut sections = String::new();
     if let Some(name) = name {
         for command in page.get_subcommands() {
             let word = command.get_name();
-            text =
-                text.replace(&format!("keva\\-{name}\\-{word}(1)"), &format!("\\fBkeva {name} {word}\\fR"));
+            let reference = format!("keva\\-{name}\\-{word}(1)");
+            text = text.replace(&reference, &format!("\\fBkeva {name} {word}\\fR"));
             sections += &own_options(command)?.replace(".SH OPTIONS", &format!(".SS keva {name} {word}"));
         }
     }
+
     // Users copy commands from the examples, so turn hyphenation and justification off.
-    print(text.replace("\n.SH EXTRA\n", &format!("\n{sections}.SH NOTES\n.nh\n.ad l\n")).as_bytes())
+    let text = text.replace("\n.SH EXTRA\n", &format!("\n{sections}.SH NOTES\n.nh\n.ad l\n"));
+    print(text.as_bytes())
 }
 
 /// The section with the arguments of a command, without those that it inherits.
 fn own_options(command: &Command) -> Result<String, Failure> {
-    let own = command.get_arguments().filter(|it| !it.is_global_set() && it.get_id() != "help");
+    let own = command.get_arguments().filter(|option| !option.is_global_set() && option.get_id() != "help");
     let mut text = Vec::new();
     Man::new(Command::new("").disable_help_flag(true).args(own))
         .render_options_section(&mut text)
@@ -52,7 +57,8 @@ fn own_options(command: &Command) -> Result<String, Failure> {
 /// # Errors
 /// The output is closed.
 pub fn print_completions(shell: Shell) -> Result<(), Failure> {
-    let (mut program, mut text) = (Arguments::command(), Vec::new());
+    let mut program = Arguments::command();
+    let mut text = Vec::new();
     match shell {
         Shell::Bash => generate(shells::Bash, &mut program, "keva", &mut text),
         Shell::Zsh => generate(shells::Zsh, &mut program, "keva", &mut text),

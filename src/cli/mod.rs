@@ -1,10 +1,22 @@
 //! The command line, and the client commands such as `keva get` and `keva put`.
 //!
-//! Each command has a file with its `clap` arguments and a `run` method. That method talks to the cluster through `Client`
-//! and prints to standard output. The [`Failure`] that it returns gives the error message and the exit code.
+//! | folder | what it holds |
+//! |---|---|
+//! | `keys` | `get`, `put`, `delete`, `keys`, `edit`, `watch` and `txn` |
+//! | `lock` | `lock`, `hold` and `once`, which tie a key to a running command |
+//! | `backup` | `backup` and `restore`, and the reader of a backup file |
+//! | `admin` | `status`, `remove`, `access`, `token`, `secret` and `bench` |
+//! | `client` | the HTTP client that these commands share: endpoints, requests, retries and failover |
+//! | `process` | what they need from the operating system: input, output, signals, child processes, time |
 //!
-//! Every write has an idempotency key, so it takes effect once even if it is sent many times. This lets commands retry on
-//! all known nodes until their timeout.
+//! `arguments` parses the command line, and `command` passes it to one of these commands.
+//!
+//! Each command has a file with its `clap` arguments and a `run` method. That method talks to the cluster
+//! through `Client` and prints to standard output. The [`Failure`] that it returns gives the error message
+//! and the exit code.
+//!
+//! Every write has an idempotency key, so it takes effect once even if it is sent many times. This lets
+//! commands retry on all known nodes until their timeout.
 
 pub(crate) mod admin;
 mod arguments;

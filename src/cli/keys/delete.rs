@@ -35,8 +35,10 @@ impl Delete {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         if let Some(key) = &self.key {
             let request = Request::delete(&key_path(key)).maybe_parameter("if_rev", self.if_rev);
-            return client.execute(&request).map(|_| ());
+            client.execute(&request)?;
+            return Ok(());
         }
+
         let reply = client.execute(&Request::delete(KEYS_PATH).prefix(self.prefix.as_ref()))?;
         print_line(reply.parse::<DeletedJson>()?.deleted)
     }

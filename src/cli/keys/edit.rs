@@ -2,10 +2,9 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{Write as _, pipe};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -19,8 +18,11 @@ use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::input::{memory_file, read_input, read_output, refuse_empty};
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
+use crate::util::files::create_private;
 
 const EDITOR: &str = "vi";
+/// Most bytes of the key in the name of the editor's file.
+const NAME_BYTES_MAX: usize = 100;
 /// The content types that a node reports for values that were stored without one.
 const GUESSED_TYPES: [&str; 3] =
     ["text/plain; charset=utf-8", "application/json; charset=utf-8", "application/octet-stream"];
@@ -28,11 +30,12 @@ const GUESSED_TYPES: [&str; 3] =
 /// The arguments of `keva edit`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
-Without a command, keva opens $VISUAL, $EDITOR or vi. A missing key starts with an empty value. The key keeps its content type \
-and its remaining time to live.
+Without a command, keva opens $VISUAL, $EDITOR or vi. A missing key starts with an empty value. The key \
+keeps its content type and its remaining time to live.
 
-Nothing is written if the value is unchanged or the command fails. If another client changes the key in the meantime, the \
-command runs again on the new value. Text from an editor is not written in that case: it is kept in a file.
+Nothing is written if the value is unchanged or the command fails. If another client changes the key in the \
+meantime, the command runs again on the new value. Text from an editor is not written in that case: it is \
+kept in a file.
 
   keva edit app/config
   keva edit app/config -- jq '.workers = 4'
@@ -53,27 +56,36 @@ pub struct Edit {
 impl Edit {
     /// Changes a value with compare-and-swap. After a conflict, a command runs again, but an editor does not.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
-        if !self.command.is_empty() {
-            let end = BootTime::now() + client.timeout;
-            while !self.attempt(&mut client, |value| self.filter(value, signals))? {
-                if end.has_passed() {
-                    let reason = "other clients keep changing the key, so nothing was written; try again with a longer --timeout";
-                    return Err(Failure::failed(reason));
-                }
-            }
-            return Ok(());
+        if self.command.is_empty() {
+            self.edit_with_editor(&mut client, signals)
+        } else {
+            self.edit_with_command(&mut client, signals)
         }
-        // The file name ends like the key, so that editors can detect the file type.
-        let name: String =
-            self.key.chars().map(|c| if c == '/' || c.is_control() { '-' } else { c }).collect();
-        let name = name.get(name.len().saturating_sub(100)..).unwrap_or_default();
-        let temp = env::temp_dir().join(format!("keva-{}-{name}", random_name()));
-        let result = self.attempt(&mut client, |value| open_editor(&temp, value, signals));
-        let conflict = || Failure::failed("another client changed the key meanwhile, so nothing was written");
-        let Err(mut failure) = result.and_then(|is_done| is_done.then_some(()).ok_or_else(conflict)) else {
-            let _ = fs::remove_file(&temp);
-            return Ok(());
+    }
+
+    fn edit_with_command(&self, client: &mut Client, signals: &Signals) -> Result<(), Failure> {
+        let deadline = BootTime::now() + client.timeout;
+        while !self.attempt(client, |value| self.filter(value, signals))? {
+            if deadline.has_passed() {
+                let reason = "other clients keep changing the key, so nothing was written; try again with a \
+                              longer --timeout";
+                return Err(Failure::failed(reason));
+            }
+        }
+        Ok(())
+    }
+
+    fn edit_with_editor(&self, client: &mut Client, signals: &Signals) -> Result<(), Failure> {
+        let temp = self.temp_path();
+        let mut failure = match self.attempt(client, |value| open_editor(&temp, value, signals)) {
+            Ok(true) => {
+                let _ = fs::remove_file(&temp);
+                return Ok(());
+            }
+            Ok(false) => Failure::failed("another client changed the key meanwhile, so nothing was written"),
+            Err(failure) => failure,
         };
+
         // The user's text must not be lost.
         if temp.exists() {
             failure.reason += &format!("; your text is in {}", temp.display());
@@ -81,21 +93,30 @@ impl Edit {
         Err(failure)
     }
 
+    /// A file for the editor. Its name ends like the key, so that editors can detect the file type.
+    fn temp_path(&self) -> PathBuf {
+        let name = self.key.replace(|character: char| character == '/' || character.is_control(), "-");
+        let ending = name.get(name.len().saturating_sub(NAME_BYTES_MAX)..).unwrap_or_default();
+        env::temp_dir().join(format!("keva-{}-{ending}", random_name()))
+    }
+
     /// Pipes a value through the command.
     fn filter(&self, value: &[u8], signals: &Signals) -> Result<Vec<u8>, Failure> {
         let input = memory_file(value)?;
         let cannot = |error| Failure::failed(format!("cannot read the command's output: {error}"));
         // Use a pipe: with a file, a command that opens /dev/stdout would overwrite its earlier output.
-        let (output, ours) = pipe().map_err(cannot)?;
+        let (reader, writer) = pipe().map_err(cannot)?;
+
         let has_ended = AtomicBool::new(false);
         let (command, changed) = thread::scope(|scope| {
-            let reading = scope.spawn(|| read_output(output, &has_ended));
+            let reading = scope.spawn(|| read_output(reader, &has_ended));
             let command =
-                RunningCommand::run(&self.command, signals, |command| command.stdin(input).stdout(ours));
+                RunningCommand::run(&self.command, signals, |command| command.stdin(input).stdout(writer));
             has_ended.store(true, Ordering::SeqCst);
             (command, reading.join().expect("reading does not panic"))
         });
-        check(&command?)?;
+
+        check_success(&command?)?;
         let changed = changed.map_err(cannot)?;
         if !self.allow_empty && !value.is_empty() {
             refuse_empty(&changed, &self.key)?;
@@ -112,6 +133,7 @@ impl Edit {
         let since = BootTime::now();
         let before = client.execute(&Request::get(&key_path(&self.key)))?;
         client.disconnect();
+
         let value = change(&before.body)?;
         let etag = before.head.header("etag");
         if etag.is_none() && value.is_empty() && !self.allow_empty {
@@ -120,6 +142,7 @@ impl Edit {
         if etag.is_some() && value == before.body {
             return Ok(true);
         }
+
         let mut request = Request::write("PUT", &key_path(&self.key), value)
             .flag_if("if_absent", etag.is_none())
             .maybe_header("If-Match", etag);
@@ -127,39 +150,70 @@ impl Edit {
             let end = since + Duration::from_secs(seconds);
             request = request.parameter("ttl", in_millis(end.time_left().max(Duration::from_millis(1))));
         }
-        let given = before.head.header("content-type").filter(|it| !GUESSED_TYPES.contains(it));
-        client.fetch(&request.maybe_header("Content-Type", given))?.condition_held()
+        if let Some(content_type) = before.head.header("content-type")
+            && !GUESSED_TYPES.contains(&content_type)
+        {
+            request = request.header("Content-Type", content_type);
+        }
+        client.fetch(&request)?.condition_held()
     }
 }
 
 /// Writes the value to the file `temp`, opens it in the editor and returns the result.
 fn open_editor(temp: &Path, value: &[u8], signals: &Signals) -> Result<Vec<u8>, Failure> {
-    let cannot = |error| Failure::cannot_write(temp, &error);
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(temp);
-    file.and_then(|mut file| file.write_all(value)).map_err(cannot)?;
-    let named = |name| env::var(name).ok().filter(|editor| !editor.is_empty());
-    let editor = named("VISUAL").or_else(|| named("EDITOR")).unwrap_or_else(|| EDITOR.into());
-    // Run it through a shell, as git does, because the variable may contain options.
-    let words = ["sh", "-c", &format!("{editor} \"$1\""), "sh"].map(OsString::from);
-    let words = [&words[..], &[temp.into()]].concat();
-    let ended = RunningCommand::run(&words, signals, |command| command).and_then(|editor| check(&editor));
+    let cannot_write = |error| Failure::cannot_write(temp, &error);
+    let mut file = create_private(temp).map_err(cannot_write)?;
+    file.write_all(value).map_err(cannot_write)?;
+    drop(file);
+
+    let ended = run_editor(temp, signals);
     let mut text = read_input(Some(temp));
-    if let Ok(text) = &mut text
-        && !value.is_empty()
-        && !value.ends_with(b"\n")
-    {
-        // Editors add a final newline, but the value had none.
-        let rest = text.strip_suffix(b"\r\n").or(text.strip_suffix(b"\n"));
-        text.truncate(rest.unwrap_or(text).len());
+    if let Ok(text) = &mut text {
+        // Editors add a final newline, even if the value had none.
+        if !value.is_empty() && !value.ends_with(b"\n") {
+            remove_final_newline(text);
+        }
+        if text.as_slice() == value {
+            // Nothing was changed, perhaps because the editor does not exist.
+            let _ = fs::remove_file(temp);
+        }
     }
-    if text.as_ref().is_ok_and(|text| text == value) {
-        // Nothing was changed, perhaps because the editor does not exist.
-        let _ = fs::remove_file(temp);
-    }
-    ended.and(text)
+
+    ended?;
+    text
 }
 
-fn check(command: &RunningCommand) -> Result<(), Failure> {
-    let failure = || Failure::failed("the command failed, so nothing was written");
-    command.has_succeeded().then_some(()).ok_or_else(failure)
+/// Runs the editor through a shell, as git does, because its variable may contain options.
+fn run_editor(file: &Path, signals: &Signals) -> Result<(), Failure> {
+    let script = format!("{} \"$1\"", editor());
+    let words: [OsString; 5] = ["sh".into(), "-c".into(), script.into(), "sh".into(), file.into()];
+    let command = RunningCommand::run(&words, signals, |command| command)?;
+    check_success(&command)
+}
+
+/// The user's editor.
+fn editor() -> String {
+    for variable in ["VISUAL", "EDITOR"] {
+        if let Ok(editor) = env::var(variable)
+            && !editor.is_empty()
+        {
+            return editor;
+        }
+    }
+    EDITOR.to_owned()
+}
+
+fn remove_final_newline(text: &mut Vec<u8>) {
+    if text.ends_with(b"\r\n") {
+        text.truncate(text.len() - 2);
+    } else if text.ends_with(b"\n") {
+        text.pop();
+    }
+}
+
+fn check_success(command: &RunningCommand) -> Result<(), Failure> {
+    if !command.has_succeeded() {
+        return Err(Failure::failed("the command failed, so nothing was written"));
+    }
+    Ok(())
 }

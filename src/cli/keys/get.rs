@@ -7,10 +7,11 @@ use clap::Args;
 use serde_json::Value;
 
 use crate::cli::client::Client;
+use crate::cli::client::reply::Reply;
 use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
-use crate::cli::keys::list::each_page;
+use crate::cli::keys::list::{PageJson, each_page};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::{print, print_json, print_line};
 use crate::util::text::for_terminal;
@@ -35,7 +36,8 @@ pub struct Get {
     stale: bool,
 
     /// Print this value if the key does not exist; if no node answers, the command still fails
-    #[arg(long, value_name = "VALUE", conflicts_with_all = ["prefix", "stale", "revision"], allow_hyphen_values = true)]
+    #[arg(long, value_name = "VALUE", conflicts_with_all = ["prefix", "stale", "revision"])]
+    #[arg(allow_hyphen_values = true)]
     default: Option<String>,
 
     /// How long to wait for the key to exist [default: do not wait]
@@ -46,34 +48,53 @@ pub struct Get {
 impl Get {
     /// Prints a key's value or revision, or all keys with a prefix.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        let Some(key) = &self.key else {
-            let request = Request::get(KEYS_PATH).prefix(self.prefix.as_ref());
-            return each_page(&mut client, request.flag("values").consistency(self.stale), |page| {
-                print_json(
-                    page.keys.iter().map(|key: &Value| format!("{key}\n")).collect::<String>().as_bytes(),
-                )
-            });
-        };
+        let Some(key) = &self.key else { return self.print_all(&mut client) };
+
         let request = Request::get(&key_path(key)).consistency(self.stale);
         let reply = match self.wait {
             Some(time) => client.wait(&request, 204, Some(BootTime::now() + time))?,
             None => client.fetch(&request)?,
         };
-        match (reply.head.status, reply.head.header("etag")) {
-            (200, Some(etag)) if self.revision => print_line(etag.trim_matches('"')),
-            (200, _) => print_value(&reply.body),
-            // Other servers send 204 too, but without this header.
-            (204, _) if self.default.is_some() && reply.head.header("keva-revision").is_some() => {
-                print_value(self.default.as_deref().unwrap_or_default().as_bytes())
-            }
-            (204, _) => Err(Failure::failed(format!("there is no key \"{key}\""))),
+
+        match reply.head.status {
+            200 => self.print_found(&reply),
+            204 => self.print_default(key, &reply),
             _ => Err(reply.into_failure()),
         }
     }
+
+    fn print_found(&self, reply: &Reply) -> Result<(), Failure> {
+        if self.revision
+            && let Some(etag) = reply.head.header("etag")
+        {
+            return print_line(etag.trim_matches('"'));
+        }
+        print_value(&reply.body)
+    }
+
+    /// Prints `--default` for a key that does not exist, or fails.
+    fn print_default(&self, key: &str, reply: &Reply) -> Result<(), Failure> {
+        // Other servers send 204 too, but without this header.
+        let is_from_keva = reply.head.header("keva-revision").is_some();
+        if is_from_keva && let Some(default) = &self.default {
+            return print_value(default.as_bytes());
+        }
+        Err(Failure::failed(format!("there is no key \"{key}\"")))
+    }
+
+    /// Prints all keys with the prefix, and their values.
+    fn print_all(&self, client: &mut Client) -> Result<(), Failure> {
+        let request =
+            Request::get(KEYS_PATH).prefix(self.prefix.as_ref()).flag("values").consistency(self.stale);
+        each_page(client, request, |page: PageJson<Value>| {
+            let lines: String = page.keys.iter().map(|key| format!("{key}\n")).collect();
+            print_json(lines.as_bytes())
+        })
+    }
 }
 
-/// Prints a value unchanged. A terminal gets it without control characters, and with a newline so that the prompt starts on
-/// its own line.
+/// Prints a value unchanged. A terminal gets it without control characters, and with a newline so that the
+/// prompt starts on its own line.
 fn print_value(value: &[u8]) -> Result<(), Failure> {
     if !stdout().is_terminal() {
         return print(value);

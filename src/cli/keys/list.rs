@@ -1,7 +1,7 @@
 //! `keva keys`.
 //!
-//! Keys are fetched and printed page by page, so only one page is in memory. Each page is consistent in itself, but two
-//! pages may show different revisions.
+//! Keys are fetched and printed page by page, so only one page is in memory. Each page is consistent in
+//! itself, but two pages may show different revisions.
 
 use std::io::{IsTerminal as _, Write as _, stdout};
 
@@ -25,8 +25,8 @@ pub struct Keys {
     #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "prefix", hide = true)]
     same_prefix: Option<String>,
 
-    /// End each key with a NUL byte, for xargs -0; without this option, keys that contain a newline are skipped and the
-    /// exit code is 1
+    /// End each key with a NUL byte, for xargs -0; without this option, keys that contain a newline are
+    /// skipped and the exit code is 1
     #[arg(short = '0', long)]
     null: bool,
 
@@ -67,12 +67,12 @@ impl Keys {
         let prefix = self.same_prefix.as_ref().unwrap_or(&self.prefix);
         let request = Request::get(KEYS_PATH).prefix(Some(prefix));
         if self.count {
-            let request = if self.json { request.header("Accept", "application/json") } else { request };
-            return print(&client.execute(&request.flag("count"))?.body);
+            return self.print_count(&mut client, request);
         }
         if self.json {
             return print_listing(&mut client, request);
         }
+
         let mut left_out = 0;
         each_page(&mut client, request, |page| {
             let (text, count) = self.lines(&page.keys);
@@ -82,19 +82,32 @@ impl Keys {
         if left_out == 0 {
             return Ok(());
         }
-        let why = match self.null {
-            false => "a newline in them; --null shows them",
-            true => "a NUL byte in them; shells cannot handle them, but GET /v1/storage/keys shows them",
+
+        let why = if self.null {
+            "a NUL byte in them; shells cannot handle them, but GET /v1/storage/keys shows them"
+        } else {
+            "a newline in them; --null shows them"
         };
         Err(Failure::failed(format!("left out {left_out} keys that have {why}")))
     }
 
-    /// Formats keys, and counts those that are skipped. A script would read a key that contains the separator as two keys.
+    fn print_count(&self, client: &mut Client, mut request: Request) -> Result<(), Failure> {
+        if self.json {
+            request = request.header("Accept", "application/json");
+        }
+        let reply = client.execute(&request.flag("count"))?;
+        print(&reply.body)
+    }
+
+    /// Formats keys, and counts those that are skipped. A script would read a key that contains the separator
+    /// as two keys.
     fn lines(&self, keys: &[KeyJson]) -> (Vec<u8>, usize) {
         let end = if self.null { '\0' } else { '\n' };
         // A key may contain terminal escape sequences.
-        let is_shown = stdout().is_terminal();
-        let (mut text, mut left_out) = (Vec::new(), 0);
+        let is_terminal = stdout().is_terminal();
+
+        let mut text = Vec::new();
+        let mut left_out = 0;
         for KeyJson { key, revision, size, ttl } in keys {
             if key.contains(end) {
                 left_out += 1;
@@ -104,7 +117,7 @@ impl Keys {
                 let ttl = ttl.map_or(String::from("-"), |seconds| seconds.to_string());
                 write!(text, "{revision}\t{size}\t{ttl}\t").expect("writing to memory cannot fail");
             }
-            let key = if is_shown { &key.replace(char::is_control, "?") } else { key };
+            let key = if is_terminal { &key.replace(char::is_control, "?") } else { key };
             text.extend_from_slice(key.as_bytes());
             text.push(end as u8);
         }
@@ -112,17 +125,25 @@ impl Keys {
     }
 }
 
-/// Prints a listing as one JSON object. It has the revision of the first page, so a watch from there misses no change. After
-/// a failure the object stays open, so that a part of the keys cannot be mistaken for all of them.
+/// Prints a listing as one JSON object. It has the revision of the first page, so a watch from there misses
+/// no change. After a failure the object stays open, so that a part of the keys cannot be mistaken for all of
+/// them.
 fn print_listing(client: &mut Client, request: Request) -> Result<(), Failure> {
-    let (mut has_begun, mut separator) = (false, "");
+    let mut has_begun = false;
+    let mut has_keys = false;
     each_page(client, request, |page: PageJson<Value>| {
-        let mut text =
-            if has_begun { String::new() } else { format!("{{\"revision\":{},\"keys\":[", page.revision) };
-        has_begun = true;
+        let mut text = String::new();
+        if !has_begun {
+            text += &format!("{{\"revision\":{},\"keys\":[", page.revision);
+            has_begun = true;
+        }
+
         for key in page.keys {
-            text += std::mem::replace(&mut separator, ",");
+            if has_keys {
+                text.push(',');
+            }
             text += &key.to_string();
+            has_keys = true;
         }
         print_json(text.as_bytes())
     })?;

@@ -26,8 +26,8 @@ pub struct Put {
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 
-    /// Allow an empty file or empty standard input; by default they are refused, because they usually mean that an earlier
-    /// command failed. '' as VALUE always works
+    /// Allow an empty file or empty standard input; by default they are refused, because they usually mean
+    /// that an earlier command failed. '' as VALUE always works
     #[arg(long)]
     allow_empty: bool,
 
@@ -36,7 +36,8 @@ pub struct Put {
     append: bool,
 
     /// Add this integer to the current value, and print the sum
-    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true, conflicts_with_all = ["value", "file", "append"])]
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    #[arg(conflicts_with_all = ["value", "file", "append"])]
     add: Option<i64>,
 
     /// Time to live: the key expires after this time [default: never, even if it had a time to live]
@@ -61,9 +62,12 @@ impl Put {
             None if self.append => Request::write("POST", &path, self.value()?).flag("append"),
             None => Request::write("PUT", &path, self.value()?),
         };
-        let ttl = self.ttl.map(in_millis);
-        let request = request.maybe_parameter("ttl", ttl).maybe_parameter("if_rev", self.if_rev);
-        let mut reply = client.execute(&request.flag_if("if_absent", self.if_absent))?;
+        let request = request
+            .maybe_parameter("ttl", self.ttl.map(in_millis))
+            .maybe_parameter("if_rev", self.if_rev)
+            .flag_if("if_absent", self.if_absent);
+
+        let mut reply = client.execute(&request)?;
         if self.add.is_none() {
             return Ok(());
         }
@@ -76,6 +80,7 @@ impl Put {
         if let Some(value) = &self.value {
             return Ok(value.clone().into_bytes());
         }
+
         let value = read_input(self.file.as_deref())?;
         if !self.allow_empty && !self.append {
             refuse_empty(&value, &self.key)?;

@@ -15,7 +15,8 @@ use crate::cli::process::output::print_json;
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
 Example:
-  echo '{\"if\": [{\"key\": \"a\", \"absent\": true}], \"then\": [{\"put\": \"a\", \"value\": \"1\"}]}' | keva txn
+  echo '{\"if\": [{\"key\": \"a\", \"absent\": true}], \"then\": [{\"put\": \"a\", \"value\": \"1\"}]}' | \
+keva txn
 
 Exit codes:
   0  all conditions were true, and \"then\" was run
@@ -38,8 +39,12 @@ impl Txn {
         let transaction = read_input(self.file.as_deref())?;
         let reply = client.execute(&Request::write("POST", TXN_PATH, transaction))?;
         let OutcomeJson { succeeded } = reply.parse()?;
+
         let printed = print_json(&reply.body);
         // A closed output must not hide a failed condition.
-        if succeeded { printed } else { Err(Failure::failed("a condition does not hold: \"else\" was done")) }
+        if !succeeded {
+            return Err(Failure::failed("a condition does not hold: \"else\" was done"));
+        }
+        printed
     }
 }

@@ -27,16 +27,17 @@ const SILENCE_MAX: Duration = Duration::from_millis(2 * WATCH_COMMENT_MS);
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
 Each change is one line of JSON. Changes arrive in order, without gaps or duplicates, even when nodes fail. \
-\"more\":true means that more changes of the same revision follow. After \"reset\", forget what you knew: all current keys \
-follow, up to \"sync\".
+\"more\":true means that more changes of the same revision follow. After \"reset\", forget what you knew: \
+all current keys follow, up to \"sync\".
 
 If the access file stops working, keva reads it again, and waits for a new one for --timeout.
 
 keva exits when its output is closed, or with code 1 when no node could continue the watch for --timeout.
 
-With a command, keva runs it for the current value and then for each new value, one at a time, so the latest value is never \
-missed. With --prefix, it runs for every change. keva keeps running until you stop it, and warns when no node has answered for \
---timeout. The command gets the value on standard input, and these environment variables:
+With a command, keva runs it for the current value and then for each new value, one at a time, so the latest \
+value is never missed. With --prefix, it runs for every change. keva keeps running until you stop it, and \
+warns when no node has answered for --timeout. The command gets the value on standard input, and these \
+environment variables:
   KEVA_EVENT     put; with --prefix also delete, expire, and reset (all current keys follow)
   KEVA_KEY       the key
   KEVA_REVISION  the revision of the change
@@ -51,7 +52,8 @@ pub struct Watch {
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
 
-    /// Start after this revision; 0 starts with all current keys [default: the next change; with a command, 0]
+    /// Start after this revision; 0 starts with all current keys [default: the next change; with a command,
+    /// 0]
     #[arg(long, value_name = "REVISION")]
     since: Option<u64>,
 
@@ -78,19 +80,27 @@ impl Watch {
             None => Request::get(KEYS_PATH).prefix(self.prefix.as_ref()),
         };
         let request = request.flag("watch").header("Accept", "application/x-ndjson");
+
         let has_command = !self.command.is_empty();
-        let mut progress = WatchProgress::new(self.since.or(has_command.then_some(0)));
+        let mut since = self.since;
         if has_command {
+            // The command runs for the current value first.
+            since = since.or(Some(0));
             client.retry_forever();
         } else {
             exit_when_output_closes();
         }
+
+        let mut progress = WatchProgress::new(since);
         let mut last = 0;
         loop {
-            let (head, connection) =
-                client.open(&request.clone().maybe_parameter("since", progress.since), SILENCE_MAX)?;
-            let missing = || Failure::failed("the reply has no revision; is this Keva?");
-            progress.begin(head.number("keva-revision").ok_or_else(missing)?);
+            let resumed = request.clone().maybe_parameter("since", progress.since);
+            let (head, connection) = client.open(&resumed, SILENCE_MAX)?;
+            let Some(revision) = head.number("keva-revision") else {
+                return Err(Failure::failed("the reply has no revision; is this Keva?"));
+            };
+
+            progress.begin(revision);
             follow(connection, &mut progress, |line| {
                 if has_command { self.handle(line, &mut last, signals) } else { print_json(line) }
             })?;
@@ -98,24 +108,34 @@ impl Watch {
         }
     }
 
-    /// Runs the command for a change. For a single key, deletions are skipped, so that the command does not write an empty
-    /// file. `last` is the revision handled last: a node that lacks the history sends that value again.
+    /// Runs the command for a change. For a single key, deletions are skipped, so that the command does not
+    /// write an empty file. `last` is the revision handled last: a node that lacks the history sends that
+    /// value again.
     fn handle(&self, line: &[u8], last: &mut u64, signals: &Signals) -> Result<(), Failure> {
         let change: ChangeJson = parse(line)?;
-        let (event, key) = (change.event.as_str(), change.key.as_deref().unwrap_or_default());
-        if event == "sync" || self.key.is_some() && (event != "put" || *last == change.revision) {
+        let event = change.event.as_str();
+        if event == "sync" {
+            return Ok(());
+        }
+        let is_new_value = event == "put" && change.revision != *last;
+        if self.key.is_some() && !is_new_value {
             return Ok(());
         }
         *last = change.revision;
+
+        let key = change.key.as_deref().unwrap_or_default();
         if key.contains('\0') {
             warn(&format!("left out {key:?}: a key with a NUL byte cannot be passed to a command"));
             return Ok(());
         }
+
         let value = decode_value(change.value, change.value_base64).map_err(Failure::failed)?;
         let input = memory_file(&value.unwrap_or_default())?;
         let revision = change.revision.to_string();
         let environment = [("KEVA_EVENT", event), ("KEVA_KEY", key), ("KEVA_REVISION", &revision)];
-        let command = RunningCommand::run(&self.command, signals, |it| it.envs(environment).stdin(input))?;
+
+        let command =
+            RunningCommand::run(&self.command, signals, |command| command.envs(environment).stdin(input))?;
         if let Err(Failure { code, .. }) = command.exit_result() {
             warn(&format!("the command failed for \"{key}\" at revision {revision} ({code}); continuing"));
         }
@@ -141,6 +161,7 @@ fn follow(
         if read.is_err() || !line.ends_with(b"\n") {
             return Ok(());
         }
+
         let event: EventJson<'_> = parse(&line)?;
         if progress.take(&event) {
             take(&line)?;
@@ -165,11 +186,13 @@ mod tests {
             .chain(&br#"","revision":9223372036854775807,"value":""#[..])
             .chain(bytes(VALUE_BYTES_MAX))
             .chain(&b"\",\"more\":true}\n{\"event\":\"delete\",\"key\":\"k\",\"revision\":2}\n"[..]);
+
         let mut count = 0;
         let followed = follow(stream, &mut WatchProgress::new(None), |_| {
             count += 1;
             Ok(())
         });
-        assert_eq!((followed, count), (Ok(()), 2));
+        assert_eq!(followed, Ok(()));
+        assert_eq!(count, 2);
     }
 }

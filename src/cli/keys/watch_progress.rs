@@ -1,8 +1,9 @@
 //! Tracks how much of a watch was printed, so that it can resume on another node.
 //!
-//! A watch can resume only after a complete revision. If the stream breaks inside a revision, the next stream repeats that
-//! revision, and the lines that were already printed are skipped. This works because the changes of one revision have the
-//! same order on every node. A full listing (`reset` to `sync`) has no such order, so it starts again.
+//! A watch can resume only after a complete revision. If the stream breaks inside a revision, the next stream
+//! repeats that revision, and the lines that were already printed are skipped. This works because the changes
+//! of one revision have the same order on every node. A full listing (`reset` to `sync`) has no such order,
+//! so it starts again.
 
 use serde::Deserialize;
 
@@ -45,30 +46,38 @@ impl WatchProgress {
     /// Records the next event. Returns whether to print it.
     pub(crate) fn take(&mut self, event: &EventJson<'_>) -> bool {
         match event.event {
-            "bookmark" => self.since = Some(event.revision),
+            "bookmark" => {
+                self.since = Some(event.revision);
+                false
+            }
             "reset" => {
-                // If this stream breaks, force a new listing. Another node might resume from the old revision and skip the
-                // remaining keys.
+                // If this stream breaks, force a new listing. Another node might resume from the old revision
+                // and skip the remaining keys.
                 self.since = Some(0);
                 self.is_listing = true;
+                true
             }
             "sync" => {
                 self.since = Some(event.revision);
                 self.is_listing = false;
+                true
             }
-            _ if self.is_listing => {}
-            _ => return self.take_change(event),
+            _ if self.is_listing => true,
+            _ => self.take_change(event),
         }
-        event.event != "bookmark"
     }
 
     fn take_change(&mut self, event: &EventJson<'_>) -> bool {
         if event.revision != self.revision {
-            (self.revision, self.printed, self.seen) = (event.revision, 0, 0);
+            self.revision = event.revision;
+            self.printed = 0;
+            self.seen = 0;
         }
+
         self.seen += 1;
         let is_new = self.seen > self.printed;
         self.printed = self.printed.max(self.seen);
+
         if !event.more {
             self.since = Some(event.revision);
         }
@@ -82,12 +91,15 @@ mod tests {
 
     /// Takes lines like `put 7 more` and gives those that are printed.
     fn take<'a>(progress: &mut WatchProgress, lines: &[&'a str]) -> Vec<&'a str> {
-        let is_printed = |line: &&&str| {
+        let mut printed = Vec::new();
+        for line in lines {
             let words: Vec<&str> = line.split(' ').collect();
             let revision = words[1].parse().expect("a number");
-            progress.take(&EventJson { event: words[0], revision, more: words.len() > 2 })
-        };
-        lines.iter().filter(is_printed).copied().collect()
+            if progress.take(&EventJson { event: words[0], revision, more: words.len() > 2 }) {
+                printed.push(*line);
+            }
+        }
+        printed
     }
 
     #[test]
@@ -99,6 +111,7 @@ mod tests {
         assert_eq!(take(&mut progress, &["bookmark 6", "put 8"]), ["put 8"]);
         assert_eq!(progress.since, Some(8));
         assert!(take(&mut progress, &["bookmark 20"]).is_empty());
+
         progress.begin(99);
         assert_eq!(progress.since, Some(20), "only the first stream says where it begins");
     }
@@ -126,6 +139,7 @@ mod tests {
         let lines = ["reset 50 more", "put 12 more", "put 51 more"];
         assert_eq!(take(&mut progress, &lines), lines);
         assert_eq!(progress.since, Some(0));
+
         progress.begin(52);
         let lines = ["reset 52 more", "put 12 more", "put 51 more", "put 51 more", "sync 52", "put 53"];
         assert_eq!(take(&mut progress, &lines), lines);

@@ -12,6 +12,7 @@ use crate::cli::client::Client;
 use crate::cli::duration::lock_ttl;
 use crate::cli::failure::Failure;
 use crate::cli::lock::lock_key::{LockKey, RELEASE_TIMEOUT};
+use crate::cli::lock::renewer::socket_pair;
 use crate::cli::process::boot_time::wait_readable;
 use crate::cli::process::output::warn;
 use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
@@ -23,11 +24,12 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The arguments of `keva hold`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
-The key shows that the command is running. keva writes the key, renews it while the command runs, and deletes it at the end. \
-If this host fails or loses its connection, the key expires. When the connection is back, keva writes the key again.
+The key shows that the command is running. keva writes the key, renews it while the command runs, and \
+deletes it at the end. If this host fails or loses its connection, the key expires. When the connection is \
+back, keva writes the key again.
 
-If several processes hold the same key, for example during a restart, the newest value wins. An older process does not \
-overwrite it, but writes its own value again if the key disappears.
+If several processes hold the same key, for example during a restart, the newest value wins. An older \
+process does not overwrite it, but writes its own value again if the key disappears.
 
   keva hold services/web/$(hostname) 192.0.2.7:80 -- nginx -g 'daemon off;'
 
@@ -51,8 +53,7 @@ pub struct Hold {
 impl Hold {
     /// Keeps a key alive while a command runs.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
-        let (pause, paused) = UnixStream::pair()
-            .map_err(|error| Failure::failed(format!("cannot create a socket pair: {error}")))?;
+        let (pause, paused) = socket_pair()?;
         let mut key = LockKey::new(client, &self.key, self.ttl);
         // Unlike a lock's value, this value need not be unique.
         key.value.clone_from(&self.value);
@@ -61,7 +62,6 @@ impl Hold {
         signals.end_at_once(false);
         let mut command = RunningCommand::start(&self.command, |command| command);
         key.disable_notices();
-        let mut is_asked = false;
         if let Ok(command) = &mut command {
             let has_ended = AtomicBool::new(false);
             // A renewal may take long, and signals must not wait for it.
@@ -71,11 +71,11 @@ impl Hold {
                 has_ended.store(true, Ordering::SeqCst);
                 drop(pause);
             });
-            is_asked = command.asked.is_some();
         }
 
-        // After a signal, the deletion gets only a short time. Otherwise a new signal cuts the wait for it short.
-        is_asked |= signals.is_pending();
+        // After a signal, the deletion gets only a short time. Otherwise a new signal cuts the wait for it
+        // short.
+        let is_asked = signals.is_pending() || command.as_ref().is_ok_and(RunningCommand::was_asked_to_stop);
         signals.end_at_once(!is_asked);
         let timeout = if is_asked { RELEASE_TIMEOUT } else { key.timeout };
         if let Err(reason) = key.delete_own(timeout) {
@@ -89,7 +89,8 @@ impl Hold {
 fn keep_alive(key: &mut LockKey, paused: &UnixStream, has_ended: &dyn Fn() -> bool) {
     let mut has_failed = false;
     while !has_ended() {
-        wait_readable(paused, if has_failed { PAUSE } else { key.until_renewal() });
+        let pause = if has_failed { PAUSE } else { key.until_renewal() };
+        wait_readable(paused, pause);
         if has_ended() || !key.until_renewal().is_zero() {
             continue;
         }

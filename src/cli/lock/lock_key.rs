@@ -5,8 +5,8 @@
 //!  |-- TTL / 3 ----------|-- TTL / 3 ----------|-- TTL / 3 ----|
 //! ```
 //!
-//! The client counts from just before it sends the request, on a clock that keeps running during suspend. The cluster
-//! starts counting later, so the lock lasts at least as long as the client assumes.
+//! The client counts from just before it sends the request, on a clock that keeps running during suspend. The
+//! cluster starts counting later, so the lock lasts at least as long as the client assumes.
 
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
@@ -40,14 +40,27 @@ pub(crate) struct LockKey {
     since: BootTime,
     /// The revision that [`LockKey::keep`] last wrote. `None` if another client has written the key since.
     revision: Option<String>,
-    /// A write by [`LockKey::keep`] that has no reply yet, and when it was first sent.
-    unanswered: Option<(Request, BootTime)>,
+    /// A write by [`LockKey::keep`] that has no reply yet.
+    unanswered: Option<SentWrite>,
+}
+
+/// A write that may have to be sent again.
+#[derive(Clone, Debug)]
+struct SentWrite {
+    request: Request,
+    first_sent_at: BootTime,
+}
+
+impl SentWrite {
+    fn new(request: Request) -> SentWrite {
+        SentWrite { request, first_sent_at: BootTime::now() }
+    }
 }
 
 /// A unique lock value that identifies this process: host, process ID and a random part.
 fn holder_name() -> String {
-    let plain = |c: char| if c.is_ascii_alphanumeric() || "-._".contains(c) { c } else { '-' };
-    let host: String = host_name().chars().map(plain).collect();
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-._".contains(character);
+    let host = host_name().replace(|character| !is_plain(character), "-");
     format!("{host}:{}:{}", std::process::id(), random_name())
 }
 
@@ -68,41 +81,49 @@ impl LockKey {
 
     /// Writes the key unconditionally.
     pub(crate) fn put(&mut self) -> Result<(), Failure> {
-        self.unanswered = Some((self.write_value(), BootTime::now()));
+        self.unanswered = Some(SentWrite::new(self.write_value()));
         self.client.retry_for(self.timeout);
         self.write_own(&|| false)
     }
 
-    /// Renews the key, or writes it again if it is gone. Never overwrites another client's write, even of the same value.
+    /// Renews the key, or writes it again if it is gone. Never overwrites another client's write, even of the
+    /// same value.
     pub(crate) fn keep(&mut self, is_cancelled: &dyn Fn() -> bool) -> Result<(), Failure> {
         // While the key can be saved, every node gets its turn before it expires.
         let until_expiry = (self.since + self.ttl).time_left();
-        self.client.retry_for(if until_expiry > self.ttl / 3 { until_expiry } else { self.timeout });
+        let timeout = if until_expiry > self.ttl / 3 { until_expiry } else { self.timeout };
+        self.client.retry_for(timeout);
         self.write_own(is_cancelled)
     }
 
+    /// Finishes the unanswered write, or sends a new one, until this client or another one has the key.
     fn write_own(&mut self, is_cancelled: &dyn Fn() -> bool) -> Result<(), Failure> {
         loop {
-            // Resend a write unchanged until it succeeds or its condition fails: only its own reply tells its revision.
+            // Resend a write unchanged until it succeeds or its condition fails: only its own reply tells its
+            // revision.
             if self.unanswered.is_none() {
-                let request = self.write_value().maybe_parameter("if_rev", self.revision.as_ref());
-                self.unanswered =
-                    Some((request.flag_if("if_absent", self.revision.is_none()), BootTime::now()));
+                self.unanswered = Some(SentWrite::new(self.conditional_write()));
             }
-            let (request, since) = self.unanswered.clone().expect("it was just set");
+            let SentWrite { request, first_sent_at } = self.unanswered.clone().expect("it was just set");
+
             let reply = self.client.fetch_unless(&request, is_cancelled)?;
             let revision = reply.head.header("etag").map(|tag| tag.trim_matches('"').to_owned());
             let is_written = reply.condition_held()?;
             self.unanswered = None;
 
-            let was_own = self.revision.take().is_some();
             if is_written {
                 self.revision = revision;
-            }
-            if is_written || !was_own {
-                self.since = since;
+                self.since = first_sent_at;
                 return Ok(());
             }
+            if self.revision.is_none() {
+                // Another client has the key. The next attempt is due when a renewal would be.
+                self.since = first_sent_at;
+                return Ok(());
+            }
+
+            // The key was overwritten or is gone. The next round writes it only if it is gone.
+            self.revision = None;
         }
     }
 
@@ -112,20 +133,26 @@ impl LockKey {
         if self.unanswered.is_some() && self.client.is_in_doubt {
             self.write_own(&|| false)?;
         }
+
         let Some(revision) = &self.revision else { return Ok(()) };
         let request = Request::delete(&key_path(&self.key)).parameter("if_rev", revision);
-        self.client.fetch(&request)?.condition_held().map(|_| ())
+        self.client.fetch(&request)?.condition_held()?;
+        Ok(())
     }
 
     /// Takes the lock. Waits for it up to `wait`, or without a limit.
     pub(crate) fn take(&mut self, wait: Option<Duration>, signals: &Signals) -> Result<(), Failure> {
         let deadline = wait.map(|time| BootTime::now() + time);
-        let mut has_warned = !stderr().is_terminal();
+        let mut should_warn = stderr().is_terminal();
+
         loop {
             signals.end_at_once(false);
-            // After a slow reply, little of the TTL may be left.
-            if self.try_take(signals)? && (!self.until_renewal().is_zero() || self.confirm(signals)?) {
-                return Ok(());
+            if self.try_take(signals)? {
+                // After a slow reply, little of the TTL may be left.
+                let is_fresh = !self.until_renewal().is_zero();
+                if is_fresh || self.confirm(signals)? {
+                    return Ok(());
+                }
             }
 
             // No lock is held, so a signal may end the process at once.
@@ -135,8 +162,9 @@ impl LockKey {
                 Some(deadline) => self.client.retry_until(deadline + self.timeout),
                 None => self.client.retry_forever(),
             }
-            if !has_warned && deadline.is_none_or(|deadline| !deadline.has_passed()) {
-                has_warned = true;
+
+            if should_warn && !deadline.is_some_and(BootTime::has_passed) {
+                should_warn = false;
                 warn(&format!("{} has the lock \"{}\"; waiting for it", self.holder(), self.key));
             }
             self.wait_until_gone(deadline)?;
@@ -148,8 +176,12 @@ impl LockKey {
         if self.acquire(&self.write_value().flag("if_absent"), signals)? {
             return Ok(true);
         }
+
         // The existing key may be from an earlier attempt whose idempotency key the cluster has forgotten.
-        Ok(self.client.is_in_doubt && self.confirm(signals)?)
+        if self.client.is_in_doubt {
+            return self.confirm(signals);
+        }
+        Ok(false)
     }
 
     /// Renews the key before the command starts. Returns whether it was held.
@@ -157,31 +189,42 @@ impl LockKey {
         self.acquire(&self.renewal(), signals)
     }
 
-    /// Sends a conditional write of the key until a signal arrives, and returns whether it was applied. If the outcome is
-    /// unknown, tries to delete the key so that it does not block other clients.
+    /// Sends a conditional write of the key until a signal arrives, and returns whether it was applied. If
+    /// the outcome is unknown, tries to delete the key so that it does not block other clients.
     fn acquire(&mut self, request: &Request, signals: &Signals) -> Result<bool, Failure> {
         let since = BootTime::now();
-        let written = loop {
-            match self.client.fetch_unless(request, &|| signals.is_pending()) {
-                // The client gives up when a repetition could be applied again. For this write, that does no harm.
-                Err(_) if self.client.outlasts_outages() && !signals.is_pending() => {}
-                reply => break reply.and_then(|reply| self.is_written(reply, since)),
-            }
+        let written = match self.send_until_signal(request, signals) {
+            Ok(reply) => self.record_write(reply, since),
+            Err(failure) => Err(failure),
         };
+
         if written.is_err() && self.client.is_in_doubt {
             self.withdraw(request);
         }
         written
     }
 
+    fn send_until_signal(&mut self, request: &Request, signals: &Signals) -> Result<Reply, Failure> {
+        loop {
+            let result = self.client.fetch_unless(request, &|| signals.is_pending());
+            // The client gives up when a repetition could be applied again. For this write, that does no
+            // harm.
+            let should_retry = result.is_err() && self.client.outlasts_outages() && !signals.is_pending();
+            if !should_retry {
+                return result;
+            }
+        }
+    }
+
     /// Undoes a write whose outcome is unknown. If this fails, the key expires.
     fn withdraw(&mut self, request: &Request) {
-        // A slow node may still hold the write, and apply it after the release. Once a repetition has a reply, the cluster
-        // knows the idempotency key, and the late copy has no effect.
+        // A slow node may still hold the write, and apply it after the release. Once a repetition has a
+        // reply, the cluster knows the idempotency key, and the late copy has no effect.
         self.client.retry_for(RELEASE_TIMEOUT);
         let is_answered = self.client.fetch(request).is_ok();
 
-        let _ = self.release(if is_answered { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT });
+        let timeout = if is_answered { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT };
+        let _ = self.release(timeout);
     }
 
     /// Renews the lock. Returns whether it was still held.
@@ -189,19 +232,19 @@ impl LockKey {
         let since = BootTime::now();
         self.client.retry_for(timeout);
         let reply = self.client.fetch(&self.renewal())?;
-        self.is_written(reply, since)
+        self.record_write(reply, since)
     }
 
     fn renewal(&self) -> Request {
         let key = json(&self.key);
         let value = json(&self.value);
         let ttl = self.ttl.as_millis();
-        self.change(&format!("{{\"put\":{key},\"value\":{value},\"ttl\":\"{ttl}ms\"}}"))
+        self.while_held(&format!("{{\"put\":{key},\"value\":{value},\"ttl\":\"{ttl}ms\"}}"))
     }
 
     /// Releases the lock. Returns whether it was still held.
     pub(crate) fn release(&mut self, timeout: Duration) -> Result<bool, Failure> {
-        let request = self.change(&format!("{{\"delete\":{}}}", json(&self.key)));
+        let request = self.while_held(&format!("{{\"delete\":{}}}", json(&self.key)));
         self.client.retry_for(timeout);
         self.client.fetch(&request)?.condition_held()
     }
@@ -232,16 +275,26 @@ impl LockKey {
         request.parameter("ttl", in_millis(self.ttl))
     }
 
-    /// A transaction that runs `operation` only while this lock is held. It compares the value, not the revision, because a
-    /// renewal may have succeeded without a reply.
-    fn change(&self, operation: &str) -> Request {
-        let (key, value) = (json(&self.key), json(&self.value));
+    /// Like [`LockKey::write_value`], but only over this client's own last write, or if the key does not
+    /// exist.
+    fn conditional_write(&self) -> Request {
+        match &self.revision {
+            Some(revision) => self.write_value().parameter("if_rev", revision),
+            None => self.write_value().flag("if_absent"),
+        }
+    }
+
+    /// A transaction that runs `operation` only while this lock is held. It compares the value, not the
+    /// revision, because a renewal may have succeeded without a reply.
+    fn while_held(&self, operation: &str) -> Request {
+        let key = json(&self.key);
+        let value = json(&self.value);
         let body = format!("{{\"if\":[{{\"key\":{key},\"value\":{value}}}],\"then\":[{operation}]}}");
         Request::write("POST", TXN_PATH, body.into_bytes())
     }
 
     /// Whether a conditional write succeeded. If so, the TTL now counts from `since`.
-    fn is_written(&mut self, reply: Reply, since: BootTime) -> Result<bool, Failure> {
+    fn record_write(&mut self, reply: Reply, since: BootTime) -> Result<bool, Failure> {
         let is_written = reply.condition_held()?;
         if is_written {
             self.since = since;
@@ -289,28 +342,32 @@ mod tests {
     use super::*;
     use crate::cli::client::ClientOptions;
 
+    /// Answers one request with 200, and returns when it arrived.
+    fn answer_once(node: &TcpListener) -> BootTime {
+        let (mut stream, _) = node.accept().expect("a client");
+        let _ = stream.read(&mut [0; 4096]).expect("a request");
+        let heard_at = BootTime::now();
+
+        let reply = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+        stream.write_all(reply).expect("the client waits");
+        heard_at
+    }
+
     /// The cluster counts the TTL from the write, not from the arrival of the reply.
     #[test]
     fn a_late_reply_does_not_extend_the_lock() {
         let node = TcpListener::bind("127.0.0.1:0").expect("a port");
         let endpoint = vec![node.local_addr().expect("it listens").to_string()];
-        let node = std::thread::spawn(move || {
-            [(); 2].map(|()| {
-                let (mut stream, _) = node.accept().expect("a client");
-                let _ = stream.read(&mut [0; 4096]).expect("a request");
-                let heard_at = BootTime::now();
-                let reply = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
-                stream.write_all(reply).expect("the client waits");
-                heard_at
-            })
-        });
+        let node = std::thread::spawn(move || [answer_once(&node), answer_once(&node)]);
         let access = ClientOptions { endpoint, access_file: None, timeout: 60 * RELEASE_TIMEOUT };
         let client = Client::new(&access).expect("an address with a port");
         let mut lock = LockKey::new(client, "k", Duration::from_secs(60));
         let signals = Signals::new().expect("a pair of sockets");
+
         assert_eq!(lock.try_take(&signals), Ok(true));
         let taken = lock.since;
         assert_eq!(lock.renew(60 * RELEASE_TIMEOUT), Ok(true));
+
         let heard_at = node.join().expect("it was asked twice");
         assert!(taken <= heard_at[0] && lock.since <= heard_at[1], "{taken:?} {lock:?} {heard_at:?}");
         assert!(lock.give_up_at() < lock.kill_at() && lock.kill_at() < lock.since + lock.ttl);

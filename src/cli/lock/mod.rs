@@ -1,4 +1,4 @@
-//! `keva lock`.
+//! `keva lock`. The modules `hold` and `once` are the other commands that tie a key to a running command.
 
 pub(crate) mod hold;
 pub(crate) mod lock_key;
@@ -19,23 +19,25 @@ use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
 
 const HELP: &str = "\
-The lock is a key. keva creates it if it does not exist, renews it while the command runs, and deletes it at the end. Its value \
-is unique for each run. The command gets these environment variables:
+The lock is a key. keva creates it if it does not exist, renews it while the command runs, and deletes it at \
+the end. Its value is unique for each run. The command gets these environment variables:
   KEVA_LOCK_KEY    the key
   KEVA_LOCK_VALUE  the value; a transaction that requires it succeeds only while the lock is held
 
-If the lock cannot be renewed, keva stops the command and its child processes (SIGTERM, then SIGKILL) before the lock expires. \
-If the host was suspended for too long, keva stops them when it wakes up.
+If the lock cannot be renewed, keva stops the command and its child processes (SIGTERM, then SIGKILL) before \
+the lock expires. If the host was suspended for too long, keva stops them when it wakes up.
 
-A signal that asks keva to stop is passed to the command and its child processes. The children get 5 more seconds after the command \
-exits. Other signals that would end keva, such as SIGHUP, go only to the command. If the command exits by itself, its children continue without the lock.
+A signal that asks keva to stop is passed to the command and its child processes. The children get 5 more \
+seconds after the command exits. Other signals that would end keva, such as SIGHUP, go only to the command. \
+If the command exits by itself, its children continue without the lock.
 
 If keva is killed with SIGKILL, Linux kills the command: with its process group, unless it runs in a terminal.
 
 keva cannot stop processes of other users, such as those under sudo. It waits until they exit.
 
-In a terminal, Ctrl-C and Ctrl-Z reach the command directly. A job that is suspended for longer than --ttl loses the lock, and \
-is stopped when it resumes. If only keva is suspended, as with kill -STOP or kill -TSTP, the command runs on without the lock.
+In a terminal, Ctrl-C and Ctrl-Z reach the command directly. A job that is suspended for longer than --ttl \
+loses the lock, and is stopped when it resumes. If only keva is suspended, as with kill -STOP or kill -TSTP, \
+the command runs on without the lock.
 
 Exit codes (as for env and timeout): the command's own code, or 128 + the signal that ended it, or
   124  another client holds the lock, and --wait has run out
@@ -53,7 +55,8 @@ pub struct Lock {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = lock_ttl)]
     ttl: Duration,
 
-    /// How long to wait for the lock (0s: do not wait); up to --timeout longer if no majority answers [default: no limit]
+    /// How long to wait for the lock (0s: do not wait); up to --timeout longer if no majority answers
+    /// [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
     wait: Option<Duration>,
 
@@ -66,11 +69,15 @@ impl Lock {
     /// Runs a command while holding a lock.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         let timeout = client.timeout;
-        let started = self.start(client, signals).inspect_err(|_| {
-            // If a signal prevented the start, exit with that signal.
-            signals.end_at_once(true);
-        });
-        let (renewer, mut command) = started?;
+        let (renewer, mut command) = match self.start(client, signals) {
+            Ok(started) => started,
+            Err(failure) => {
+                // If a signal prevented the start, exit with that signal.
+                signals.end_at_once(true);
+                return Err(failure);
+            }
+        };
+
         let kill_switch = command.kill_switch();
         if !command.wait(signals, || renewer.time_left()) {
             // The lock cannot be kept.
@@ -80,7 +87,8 @@ impl Lock {
         // Processes that the command has left in the background continue.
         drop(kill_switch);
 
-        renewer.release(if command.asked.is_some() { RELEASE_TIMEOUT } else { timeout }, signals)?;
+        let timeout = if command.was_asked_to_stop() { RELEASE_TIMEOUT } else { timeout };
+        renewer.release(timeout, signals)?;
         command.exit_result()
     }
 
@@ -90,6 +98,7 @@ impl Lock {
         lock.take(self.wait, signals)?;
         let value = lock.value.clone();
         let renewer = Renewer::start(lock, signals)?;
+
         let environment = [("KEVA_LOCK_KEY", self.key.as_str()), ("KEVA_LOCK_VALUE", &value)];
         let command = if signals.is_pending() || renewer.time_left().is_none() {
             let key = &self.key;
@@ -97,6 +106,7 @@ impl Lock {
         } else {
             RunningCommand::start(&self.command, |command| command.envs(environment))
         };
+
         match command {
             Ok(command) => Ok((renewer, command)),
             Err(failure) => {

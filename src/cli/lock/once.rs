@@ -14,11 +14,13 @@ use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
 use crate::cli::process::signals::Signals;
 
 const HELP: &str = "\
-Use this for a job that is in the crontab of many hosts. The first host to create the key runs the command. The other hosts do \
-nothing and exit with 0. The key stays until it expires, even if that host fails, so the command does not run twice.
+Use this for a job that is in the crontab of many hosts. The first host to create the key runs the command. \
+The other hosts do nothing and exit with 0. The key stays until it expires, even if that host fails, so the \
+command does not run twice.
 
---ttl must be shorter than the time between two runs, and longer than any host may be late. The default suits a daily job. \
-For other jobs, set --ttl, or put the time of the run into the key and use a long --ttl. In a crontab, write % as \\%:
+--ttl must be shorter than the time between two runs, and longer than any host may be late. The default \
+suits a daily job. For other jobs, set --ttl, or put the time of the run into the key and use a long --ttl. \
+In a crontab, write % as \\%:
   keva once \"report/$(date -u +%F-%H)\" --ttl 7d -- make-report
 
 To get one successful run a day, let all hosts try every hour:
@@ -54,30 +56,37 @@ impl Once {
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         let timeout = client.timeout;
         let mut key = LockKey::new(client, &self.key, self.ttl);
+
         // A signal must not leave the key behind without the command having run.
         signals.end_at_once(false);
         let taken = key.try_take(signals);
-        let is_first = matches!(taken, Ok(true));
-        if signals.is_pending() || !is_first {
-            if is_first {
-                release(&mut key, RELEASE_TIMEOUT);
-            }
+        if !matches!(taken, Ok(true)) {
             signals.end_at_once(true);
             return taken.map(|_| ());
         }
+        if signals.is_pending() {
+            release(&mut key, RELEASE_TIMEOUT);
+            signals.end_at_once(true);
+            return Ok(());
+        }
+
         let mut command = RunningCommand::start(&self.command, |command| command);
         if let Ok(command) = &mut command {
             // There is no time limit.
             command.wait(signals, || Some(IDLE_WAIT));
         }
-        let is_to_be_repeated =
-            command.as_ref().map_or(true, |command| self.until_success && !command.has_succeeded());
+
+        let is_to_be_repeated = match &command {
+            Ok(command) => self.until_success && !command.has_succeeded(),
+            Err(_) => true,
+        };
         if is_to_be_repeated {
             let is_asked =
-                signals.is_pending() || command.as_ref().is_ok_and(|command| command.asked.is_some());
+                signals.is_pending() || command.as_ref().is_ok_and(RunningCommand::was_asked_to_stop);
             // No host retries until the key is gone. A new signal cuts the wait for the deletion short.
             signals.end_at_once(!is_asked);
-            release(&mut key, if is_asked { RELEASE_TIMEOUT } else { timeout });
+            let timeout = if is_asked { RELEASE_TIMEOUT } else { timeout };
+            release(&mut key, timeout);
         }
         command?.exit_result()
     }

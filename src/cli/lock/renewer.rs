@@ -1,4 +1,5 @@
-//! A thread that renews a lock. The main thread never waits for the network, so it can stop the command in time.
+//! A thread that renews a lock. The main thread never waits for the network, so it can stop the command in
+//! time.
 
 use std::io::Write as _;
 use std::os::unix::net::UnixStream;
@@ -14,8 +15,8 @@ use crate::cli::process::signals::Signals;
 
 /// Shortest pause before a renewal. It limits retries after a temporary error, such as a full disk.
 const PAUSE: Duration = Duration::from_millis(200);
-/// A signal within this time after the command's exit may be the one that ended the command. A later signal means that the
-/// user does not want to wait for the release.
+/// A signal within this time after the command's exit may be the one that ended the command. A later signal
+/// means that the user does not want to wait for the release.
 const ABORT_AFTER: Duration = Duration::from_secs(1);
 const OVERWRITTEN: &str = "another client deleted or overwrote the key";
 
@@ -36,8 +37,8 @@ struct SharedState {
     kill_at: BootTime,
     /// Set when the main thread wants the lock released: the timeout for that.
     release_within: Option<Duration>,
-    /// The thread's result. `Ok(true)`: the lock was released. `Ok(false)`: another client deleted or overwrote the key. An
-    /// error: no node replied in time.
+    /// The thread's result. `Ok(true)`: the lock was released. `Ok(false)`: another client deleted or
+    /// overwrote the key. An error: no node replied in time.
     end: Option<Result<bool, Failure>>,
 }
 
@@ -46,13 +47,17 @@ impl Renewer {
     pub(crate) fn start(mut lock: LockKey, signals: &Signals) -> Result<Renewer, Failure> {
         let waker = signals.waker()?;
         lock.disable_notices();
-        let (pause, paused) = UnixStream::pair()
-            .map_err(|error| Failure::failed(format!("cannot create a socket pair: {error}")))?;
-        let (give_up_at, kill_at) = (lock.give_up_at(), lock.kill_at());
-        let state =
-            Arc::new(Mutex::new(SharedState { give_up_at, kill_at, release_within: None, end: None }));
-        let (key, own) = (lock.key.clone(), Arc::clone(&state));
-        thread::spawn(move || renew_loop(lock, &own, &paused, waker));
+        let (pause, paused) = socket_pair()?;
+
+        let key = lock.key.clone();
+        let state = Arc::new(Mutex::new(SharedState {
+            give_up_at: lock.give_up_at(),
+            kill_at: lock.kill_at(),
+            release_within: None,
+            end: None,
+        }));
+        let thread_state = Arc::clone(&state);
+        thread::spawn(move || renew_loop(lock, &thread_state, &paused, waker));
         Ok(Renewer { key, state, pause })
     }
 
@@ -60,7 +65,10 @@ impl Renewer {
     pub(crate) fn time_left(&self) -> Option<Duration> {
         let state = lock_state(&self.state);
         let left = state.give_up_at.time_left();
-        Some(left).filter(|left| state.end.is_none() && !left.is_zero())
+        if state.end.is_some() || left.is_zero() {
+            return None;
+        }
+        Some(left)
     }
 
     /// The time at which the command must be killed.
@@ -88,29 +96,40 @@ impl Renewer {
     pub(crate) fn release(self, timeout: Duration, signals: &Signals) -> Result<(), Failure> {
         let begun = BootTime::now();
         // A renewal in progress may retry for much longer than this.
-        let end = begun + 2 * timeout;
+        let deadline = begun + 2 * timeout;
         lock_state(&self.state).release_within = Some(timeout);
         drop(self.pause);
+
         loop {
-            // After `kill_at` the lock is about to expire anyway.
-            let left = match &*lock_state(&self.state) {
-                SharedState { end: Some(Ok(true)), .. } => return Ok(()),
-                SharedState { end: Some(Ok(false)), .. } => {
-                    let lost = format!("lost the lock \"{}\" while the command ran", self.key);
-                    return Err(Failure::failed(format!("{lost}: {OVERWRITTEN}")));
+            let left = {
+                let state = lock_state(&self.state);
+                match state.end {
+                    Some(Ok(true)) => return Ok(()),
+                    Some(Ok(false)) => {
+                        let lost = format!("lost the lock \"{}\" while the command ran", self.key);
+                        return Err(Failure::failed(format!("{lost}: {OVERWRITTEN}")));
+                    }
+                    Some(Err(_)) => break,
+                    // After `kill_at` the lock is about to expire anyway.
+                    None => state.kill_at.min(deadline).time_left(),
                 }
-                SharedState { end: Some(Err(_)), .. } => break,
-                state => state.kill_at.min(end).time_left(),
             };
+
             let is_aborted = signals.is_pending() && (begun + ABORT_AFTER).has_passed();
             if left.is_zero() || is_aborted {
                 break;
             }
             signals.pause(left);
         }
+
         warn(&format!("cannot release the lock \"{}\"; it will expire", self.key));
         Ok(())
     }
+}
+
+/// Two connected sockets. A thread pauses by waiting for the second; closing the first wakes it.
+pub(crate) fn socket_pair() -> Result<(UnixStream, UnixStream), Failure> {
+    UnixStream::pair().map_err(|error| Failure::failed(format!("cannot create a socket pair: {error}")))
 }
 
 fn lock_state(state: &Mutex<SharedState>) -> MutexGuard<'_, SharedState> {
@@ -126,15 +145,18 @@ fn renew_loop(mut lock: LockKey, state: &Mutex<SharedState>, paused: &UnixStream
         if let Some(timeout) = release_within {
             break lock.release(timeout);
         }
+
         match lock.renew(lock.give_up_at().time_left()) {
             Ok(true) => {
                 let mut state = lock_state(state);
-                (state.give_up_at, state.kill_at) = (lock.give_up_at(), lock.kill_at());
+                state.give_up_at = lock.give_up_at();
+                state.kill_at = lock.kill_at();
             }
             Err(_) if lock.give_up_at().time_left() > PAUSE => {}
             end => break end,
         }
     };
+
     lock_state(state).end = Some(end);
     // The main thread may have stopped listening.
     let _ = waker.write_all(&[0]);

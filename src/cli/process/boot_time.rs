@@ -1,5 +1,5 @@
-//! A clock that keeps running while the host is suspended. Locks expire during a suspend, but `Instant` and socket timeouts
-//! stand still.
+//! A clock that keeps running while the host is suspended. Locks expire during a suspend, but `Instant` and
+//! socket timeouts stand still.
 
 use std::ops::Add;
 use std::os::fd::AsFd;
@@ -63,6 +63,7 @@ fn poll_until(source: impl AsFd, time: Duration) -> Result<(), Errno> {
     let time = time.max(Duration::from_millis(1));
     let it_value = Timespec::try_from(time).unwrap_or(Timespec { tv_sec: i64::MAX, tv_nsec: 0 });
     timerfd_settime(&timer, TimerfdTimerFlags::empty(), &Itimerspec { it_interval: nothing, it_value })?;
+
     poll(&mut [PollFd::new(&source, PollFlags::IN), PollFd::new(&timer, PollFlags::IN)], None)?;
     Ok(())
 }

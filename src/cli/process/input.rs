@@ -1,7 +1,7 @@
 //! Reads values from files and standard input, and exchanges them with child processes.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, PipeReader, Read as _, Seek as _, Write as _};
+use std::io::{self, ErrorKind, PipeReader, Read, Seek as _, Write as _};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -23,16 +23,20 @@ const QUIET: Duration = Duration::from_secs(1);
 /// # Errors
 /// The input cannot be read.
 pub(crate) fn read_input(file: Option<&Path>) -> Result<Vec<u8>, Failure> {
-    let file = file.filter(|path| *path != Path::new("-"));
+    match file {
+        Some(path) if path != Path::new("-") => File::open(path)
+            .and_then(read_value)
+            .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display()))),
+        _ => read_value(io::stdin().lock())
+            .map_err(|error| Failure::usage(format!("cannot read standard input: {error}"))),
+    }
+}
+
+/// Reads one byte more than the limit, so that the node reports the error.
+fn read_value(input: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    // Read one byte more than the limit, so that the node reports the error.
-    let most = VALUE_BYTES_MAX as u64 + 1;
-    let read = match file {
-        Some(path) => File::open(path).and_then(|file| file.take(most).read_to_end(&mut bytes)),
-        None => io::stdin().lock().take(most).read_to_end(&mut bytes),
-    };
-    let name = file.unwrap_or(Path::new("standard input")).display();
-    read.map(|_| bytes).map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))
+    input.take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Refuses an empty value. It usually means that the program that should produce the value has failed.
@@ -47,18 +51,21 @@ pub(crate) fn refuse_empty(value: &[u8], key: &str) -> Result<(), Failure> {
     Err(Failure::usage(format!("the input is empty, so \"{key}\" was not changed; {advice}")))
 }
 
-/// An in-memory file with these bytes, as a command's standard input. Unlike a pipe, it never blocks the writer.
+/// An in-memory file with these bytes, as a command's standard input. Unlike a pipe, it never blocks the
+/// writer.
 ///
 /// # Errors
 /// There is not enough memory.
 pub(crate) fn memory_file(bytes: &[u8]) -> Result<File, Failure> {
-    let write = || {
-        let mut file = File::from(memfd_create("value", MemfdFlags::CLOEXEC)?);
-        file.write_all(bytes)?;
-        file.rewind()?;
-        Ok(file)
-    };
-    write().map_err(|error: io::Error| Failure::failed(format!("cannot keep a value in memory: {error}")))
+    create_memory_file(bytes)
+        .map_err(|error| Failure::failed(format!("cannot keep a value in memory: {error}")))
+}
+
+fn create_memory_file(bytes: &[u8]) -> io::Result<File> {
+    let mut file = File::from(memfd_create("value", MemfdFlags::CLOEXEC)?);
+    file.write_all(bytes)?;
+    file.rewind()?;
+    Ok(file)
 }
 
 /// Reads a command's output until the command exits, even if its children keep the pipe open.
@@ -67,7 +74,10 @@ pub(crate) fn memory_file(bytes: &[u8]) -> Result<File, Failure> {
 /// The pipe cannot be read.
 pub(crate) fn read_output(mut pipe: PipeReader, has_ended: &AtomicBool) -> io::Result<Vec<u8>> {
     ioctl_fionbio(&pipe, true)?;
-    let (mut bytes, mut part, mut is_quiet) = (Vec::new(), [0; 16 << 10], false);
+    let mut bytes = Vec::new();
+    let mut part = [0; 16 << 10];
+    let mut is_quiet = false;
+
     loop {
         let is_over = has_ended.load(Ordering::SeqCst);
         match pipe.read(&mut part) {
@@ -86,7 +96,8 @@ pub(crate) fn read_output(mut pipe: PipeReader, has_ended: &AtomicBool) -> io::R
             Err(_) => {
                 // A child of the command may still be writing.
                 is_quiet = is_over;
-                wait_readable(&pipe, if is_over { QUIET } else { POLL_INTERVAL });
+                let pause = if is_over { QUIET } else { POLL_INTERVAL };
+                wait_readable(&pipe, pause);
             }
         }
     }

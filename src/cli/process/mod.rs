@@ -2,6 +2,7 @@
 
 pub(crate) mod boot_time;
 pub(crate) mod input;
+pub(crate) mod leftover;
 pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod running_command;

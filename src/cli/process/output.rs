@@ -18,10 +18,12 @@ use crate::logging::write_warning;
 /// The reader has closed the pipe, or the write fails.
 pub(crate) fn print(bytes: &[u8]) -> Result<(), Failure> {
     let mut output = io::stdout().lock();
-    output.write_all(bytes).and_then(|()| output.flush()).map_err(|error| match error.kind() {
-        ErrorKind::BrokenPipe => Failure::output_closed(),
-        _ => Failure::failed(format!("cannot write to standard output: {error}")),
-    })
+    let written = output.write_all(bytes).and_then(|()| output.flush());
+    match written {
+        Ok(()) => Ok(()),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::output_closed()),
+        Err(error) => Err(Failure::failed(format!("cannot write to standard output: {error}"))),
+    }
 }
 
 /// Like [`print()`], with a newline.
@@ -34,8 +36,8 @@ pub(crate) fn print_json(json: &[u8]) -> Result<(), Failure> {
     print(&escape_json(json))
 }
 
-/// JSON allows the control characters from U+007F on unescaped, but a terminal may obey them. In valid JSON they occur only
-/// in strings, and no other control character but whitespace occurs at all.
+/// JSON allows the control characters from U+007F on unescaped, but a terminal may obey them. In valid JSON
+/// they occur only in strings, and no other control character but whitespace occurs at all.
 pub(crate) fn escape_json(json: &[u8]) -> Vec<u8> {
     let mut escaped = String::with_capacity(json.len());
     for character in String::from_utf8_lossy(json).chars() {
@@ -48,15 +50,16 @@ pub(crate) fn escape_json(json: &[u8]) -> Vec<u8> {
     escaped.into_bytes()
 }
 
-/// Whether standard output is a terminal that shows colours, and the user has not turned them off (<https://no-color.org>).
+/// Whether standard output is a terminal that shows colours, and the user has not turned them off
+/// (<https://no-color.org>).
 pub(crate) fn has_colours() -> bool {
     io::stdout().is_terminal()
         && env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
         && env::var_os("TERM").is_none_or(|name| name != "dumb")
 }
 
-/// Exits as soon as the reader closes standard output, even while there is nothing to print. Otherwise `keva watch | head
-/// -1` would run until the next change.
+/// Exits as soon as the reader closes standard output, even while there is nothing to print. Otherwise
+/// `keva watch | head -1` would run until the next change.
 pub(crate) fn exit_when_output_closes() {
     thread::spawn(|| {
         let output = io::stdout();
@@ -77,8 +80,8 @@ pub(crate) fn warn(line: &str) {
 pub(crate) fn warn_unless_private(path: &Path) {
     if path.metadata().is_ok_and(|metadata| metadata.mode() & 0o044 != 0) {
         warn(&format!(
-            "other users can read {}, because it could not be made private there; protect it in another way, or move it \
-             and run chmod 600",
+            "other users can read {}, because it could not be made private there; protect it in another way, \
+             or move it and run chmod 600",
             path.display()
         ));
     }

@@ -20,7 +20,8 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub(crate) fn start(task: &'static str) -> Progress {
-        Progress { task, due: stderr().is_terminal().then(|| Instant::now() + DELAY) }
+        let due = if stderr().is_terminal() { Some(Instant::now() + DELAY) } else { None };
+        Progress { task, due }
     }
 
     /// Prints a message if one is due.

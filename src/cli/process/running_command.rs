@@ -1,10 +1,10 @@
 //! Supervises the user's command: forwards signals to it, and can stop it with all its descendants.
 //!
-//! This process is a child subreaper, so orphans become its children instead of children of process 1. All descendants can
-//! therefore be found, and none is left once this process has no children.
+//! This process is a child subreaper, so orphans become its children instead of children of process 1. All
+//! descendants can therefore be found, and none is left once this process has no children.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::{self, DirEntry, File};
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -30,6 +30,8 @@ pub(crate) const IDLE_WAIT: Duration = Duration::from_secs(3600);
 const CHILD_GRACE: Duration = Duration::from_secs(5);
 /// The signals that ask a process to stop.
 const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
+/// The signals of `Ctrl-C` and `Ctrl-\`.
+const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
 /// A child process and its descendants.
 #[derive(Debug)]
@@ -38,11 +40,12 @@ pub(crate) struct RunningCommand {
     name: String,
     /// Set when the command has exited.
     status: Option<WaitStatus>,
-    /// With a terminal, the command stays in the shell's job, so that it can read input and gets Ctrl-C and Ctrl-Z. Without
-    /// one, it has its own process group, so that a signal to this process's group does not reach it twice.
+    /// With a terminal, the command stays in the shell's job, so that it can read input and gets Ctrl-C and
+    /// Ctrl-Z. Without one, it has its own process group, so that a signal to this process's group does not
+    /// reach it twice.
     terminal: Option<File>,
     /// The last signal that asked it to stop.
-    pub(crate) asked: Option<Signal>,
+    asked: Option<Signal>,
     /// Processes that were already sent SIGTERM. Many programs skip their cleanup on a second one.
     terminated: Vec<Pid>,
     /// Descendants that existed before the command, such as a daemon that an earlier command started.
@@ -62,6 +65,7 @@ impl RunningCommand {
         if terminal.is_none() {
             command.process_group(0);
         }
+
         // Needed to find orphans. It cannot fail on Linux.
         let _ = set_child_subreaper(Some(getpid()));
         let name = program.to_string_lossy().into_owned();
@@ -70,6 +74,7 @@ impl RunningCommand {
             let code = if error.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_STARTED };
             Failure { code, reason: format!("cannot start {name}: {error}; nothing was done") }
         })?;
+
         let pid = Pid::from_child(&child);
         Ok(RunningCommand {
             pid,
@@ -91,35 +96,45 @@ impl RunningCommand {
         signals.end_at_once(false);
         let mut command = RunningCommand::start(words, prepare)?;
         command.wait(signals, || Some(IDLE_WAIT));
-        // The command may have handled Ctrl-C from the terminal and then succeeded.
-        let is_typed = |signal| [Signal::INT, Signal::QUIT].contains(&signal) && command.is_in_foreground();
-        if let Some(signal) = command.asked.filter(|signal| !(is_typed(*signal) && command.has_succeeded())) {
-            end_by(signal);
+
+        if let Some(signal) = command.asked {
+            // The command may have handled Ctrl-C from the terminal and then succeeded.
+            let is_handled = command.is_typed(signal) && command.has_succeeded();
+            if !is_handled {
+                end_by(signal);
+            }
         }
         signals.end_at_once(true);
         Ok(command)
     }
 
-    /// Makes Linux kill the command if this process dies, for as long as the result exists. That includes its process
-    /// group, except in a terminal: there the group also holds the user's shell script or pipeline.
+    /// Makes Linux kill the command if this process dies, for as long as the result exists. That includes its
+    /// process group, except in a terminal: there the group also holds the user's shell script or pipeline.
     pub(crate) fn kill_switch(&self) -> Option<KillSwitch> {
         let pid = self.pid.as_raw_nonzero().get();
+        let target = if self.terminal.is_some() { pid } else { -pid };
         // This is only a last resort, and some sandboxes do not offer it.
-        KillSwitch::new(if self.terminal.is_some() { pid } else { -pid }).ok()
+        KillSwitch::new(target).ok()
     }
 
-    /// Waits for the command and forwards signals. `watch` returns the time until it must be called again, or `None` to
-    /// stop waiting. Returns whether the command has exited.
+    /// Waits for the command and forwards signals. `watch` returns the time until it must be called again, or
+    /// `None` to stop waiting. Returns whether the command has exited.
     pub(crate) fn wait(&mut self, signals: &Signals, mut watch: impl FnMut() -> Option<Duration>) -> bool {
         loop {
             while let Some(signal) = signals.take() {
                 self.forward(signal);
             }
+
             let has_more = self.has_more();
-            // A command that was ended by a signal could not clean up its children, so that is done below.
-            if self.status.is_some_and(|status| !has_more || self.asked.is_none() && !status.signaled()) {
-                return true;
+            if let Some(status) = self.status {
+                // A command that was ended by a signal could not clean up its children, so that is done
+                // below.
+                let has_exited_by_itself = self.asked.is_none() && !status.signaled();
+                if has_exited_by_itself || !has_more {
+                    return true;
+                }
             }
+
             let Some(time) = watch() else { return false };
             if self.status.is_some() {
                 self.end(signals, BootTime::now() + time.min(CHILD_GRACE));
@@ -129,11 +144,12 @@ impl RunningCommand {
         }
     }
 
-    /// Stops the command and its descendants: SIGTERM now, SIGKILL at `kill_at`. Processes that start in between, perhaps
-    /// to clean up, get no SIGTERM. Returns `false` if a process of another user could not be killed and had to be waited
-    /// for.
+    /// Stops the command and its descendants: SIGTERM now, SIGKILL at `kill_at`. Processes that start in
+    /// between, perhaps to clean up, get no SIGTERM. Returns `false` if a process of another user could not
+    /// be killed and had to be waited for.
     pub(crate) fn end(&mut self, signals: &Signals, kill_at: BootTime) -> bool {
         self.terminate();
+
         let mut is_refused = false;
         while self.has_more() {
             // Further signals change nothing.
@@ -143,6 +159,7 @@ impl RunningCommand {
                 signals.pause(left);
                 continue;
             }
+
             for pid in self.process_tree() {
                 if kill_process(pid, Signal::KILL) == Err(Errno::PERM) && !is_refused {
                     is_refused = true;
@@ -154,6 +171,11 @@ impl RunningCommand {
         !is_refused
     }
 
+    /// Whether a signal has asked the command to stop.
+    pub(crate) fn was_asked_to_stop(&self) -> bool {
+        self.asked.is_some()
+    }
+
     pub(crate) fn has_succeeded(&self) -> bool {
         self.status.is_some_and(|status| status.exit_status() == Some(0))
     }
@@ -161,24 +183,28 @@ impl RunningCommand {
     /// Turns the command's exit status into this process's result.
     pub(crate) fn exit_result(&self) -> Result<(), Failure> {
         let Some(status) = self.status else { return Ok(()) };
-        let code = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
-        match (status.exit_status(), status.terminating_signal()) {
-            (Some(0), _) => Ok(()),
-            (Some(number), _) => Err(Failure { code: code(number), reason: String::new() }),
-            (None, number) => {
-                let number = number.unwrap_or_default();
-                let signal = signal_of(number);
-                let is_typed = signal == Some(Signal::INT) && self.is_in_foreground();
-                // Die from the same signal. Then a shell stops its script after Ctrl-C, and a service manager sees a clean
-                // stop.
-                if let Some(signal) = signal.filter(|_| is_typed || signal == self.asked) {
-                    end_by(signal);
-                }
-                let reason =
-                    format!("{} was ended by {}", self.name, signal.map_or(number.to_string(), signal_text));
-                Err(Failure { code: EXIT_SIGNAL + code(number), reason })
-            }
+        match status.exit_status() {
+            Some(0) => Ok(()),
+            Some(number) => Err(Failure { code: exit_code(number), reason: String::new() }),
+            None => Err(self.signal_failure(status.terminating_signal().unwrap_or_default())),
         }
+    }
+
+    /// The result for a command that a signal has ended. Does not return if the user has sent that signal.
+    fn signal_failure(&self, number: i32) -> Failure {
+        let mut signal_name = number.to_string();
+        if let Some(signal) = signal_of(number) {
+            // Die from the same signal. Then a shell stops its script after Ctrl-C, and a service manager
+            // sees a clean stop.
+            let is_ctrl_c = signal == Signal::INT && self.is_in_foreground();
+            if is_ctrl_c || self.asked == Some(signal) {
+                end_by(signal);
+            }
+            signal_name = signal_text(signal);
+        }
+
+        let reason = format!("{} was ended by {signal_name}", self.name);
+        Failure { code: EXIT_SIGNAL + exit_code(number), reason }
     }
 
     /// Reaps exited children. Returns whether any of the command's processes remain.
@@ -196,21 +222,31 @@ impl RunningCommand {
     }
 
     fn forward(&mut self, signal: Signal) {
-        self.asked = Some(signal).filter(|signal| STOP_SIGNALS.contains(signal)).or(self.asked);
-        let is_typed = [Signal::INT, Signal::QUIT].contains(&signal);
-        // The terminal has sent Ctrl-C and Ctrl-\ to the command already.
-        if is_typed && self.is_in_foreground() {
+        if STOP_SIGNALS.contains(&signal) {
+            self.asked = Some(signal);
+        }
+
+        // The terminal has sent it to the command already.
+        if self.is_typed(signal) {
             return;
         }
         if signal == Signal::TERM {
             self.terminated.clear();
-            return self.terminate();
+            self.terminate();
+            return;
         }
+
         // Signals such as SIGHUP may mean "reload", and would kill children that do not handle them.
-        for pid in if is_typed { self.process_tree() } else { vec![self.pid] } {
+        let receivers = if KEYBOARD_SIGNALS.contains(&signal) { self.process_tree() } else { vec![self.pid] };
+        for pid in receivers {
             // The process may have just exited.
             let _ = kill_process(pid, signal);
         }
+    }
+
+    /// Whether the user has probably typed this signal in the command's terminal.
+    fn is_typed(&self, signal: Signal) -> bool {
+        KEYBOARD_SIGNALS.contains(&signal) && self.is_in_foreground()
     }
 
     /// Whether the command is in the terminal's foreground job.
@@ -222,8 +258,10 @@ impl RunningCommand {
     fn terminate(&mut self) {
         for pid in self.process_tree() {
             if !self.terminated.contains(&pid) {
-                // A suspended process handles the signal only after SIGCONT.
-                let _ = kill_process(pid, Signal::TERM).and_then(|()| kill_process(pid, Signal::CONT));
+                if kill_process(pid, Signal::TERM).is_ok() {
+                    // A suspended process handles the signal only after SIGCONT.
+                    let _ = kill_process(pid, Signal::CONT);
+                }
                 self.terminated.push(pid);
             }
         }
@@ -237,32 +275,55 @@ impl RunningCommand {
     }
 }
 
-/// All descendants of this process, parents first, in any process group or session. Skips `unrelated` and their
-/// descendants. Empty if `/proc` is missing.
+fn exit_code(number: i32) -> u8 {
+    u8::try_from(number).unwrap_or(u8::MAX)
+}
+
+/// All descendants of this process, parents first, in any process group or session. Skips `unrelated` and
+/// their descendants. Empty if `/proc` is missing.
 fn descendants(unrelated: &[Pid]) -> Vec<Pid> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
-    let pairs: Vec<(Pid, Pid)> = entries
-        .filter_map(|entry| {
-            let pid = entry.ok()?.file_name().to_str()?.parse().ok().and_then(Pid::from_raw)?;
-            // The kernel truncates process names, even in the middle of a UTF-8 character.
-            let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-            Some((pid, parent(&String::from_utf8_lossy(&stat))?))
-        })
-        .filter(|(pid, _)| !unrelated.contains(pid))
-        .collect();
-    let (mut process_tree, mut next) = (vec![getpid()], 0);
+    let mut processes: Vec<Process> = entries.flatten().filter_map(|entry| Process::read(&entry)).collect();
+    processes.retain(|process| !unrelated.contains(&process.pid));
+
+    let mut process_tree = vec![getpid()];
+    let mut next = 0;
     while let Some(parent) = process_tree.get(next).copied() {
-        process_tree.extend(pairs.iter().filter(|(_, its)| *its == parent).map(|(pid, _)| *pid));
+        for process in &processes {
+            if process.parent == parent {
+                process_tree.push(process.pid);
+            }
+        }
         next += 1;
     }
     process_tree.split_off(1)
 }
 
-/// The parent process ID in `/proc/PID/stat`. It follows the process ID, the name (which may contain any character) and the
-/// state.
+/// A process of this host.
+struct Process {
+    pid: Pid,
+    parent: Pid,
+}
+
+impl Process {
+    /// Reads an entry of `/proc`. `None` if it is not a process, has no parent, or is gone.
+    fn read(entry: &DirEntry) -> Option<Process> {
+        let number = entry.file_name().to_str()?.parse().ok()?;
+        let pid = Pid::from_raw(number)?;
+
+        // The kernel truncates process names, even in the middle of a UTF-8 character.
+        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+        let parent = parent(&String::from_utf8_lossy(&stat))?;
+        Some(Process { pid, parent })
+    }
+}
+
+/// The parent process ID in `/proc/PID/stat`. It follows the process ID, the name (which may contain any
+/// character) and the state.
 fn parent(stat: &str) -> Option<Pid> {
     let (_, rest) = stat.rsplit_once(") ")?;
-    rest.split(' ').nth(1)?.parse().ok().and_then(Pid::from_raw)
+    let number = rest.split(' ').nth(1)?.parse().ok()?;
+    Pid::from_raw(number)
 }
 
 #[cfg(test)]
@@ -275,9 +336,12 @@ mod tests {
         let directory = tempfile::tempdir().expect("a scratch directory");
         let program = directory.path().join("fourteen-bytesé");
         std::os::unix::fs::symlink("/bin/sleep", &program).expect("a name that is free");
+
         let mut child = std::process::Command::new(&program).arg("60").spawn().expect("it starts");
         assert!(descendants(&[]).contains(&Pid::from_child(&child)));
-        child.kill().and_then(|()| child.wait()).expect("it ends");
+
+        child.kill().expect("it can be killed");
+        child.wait().expect("it ends");
     }
 
     #[test]

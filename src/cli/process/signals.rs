@@ -1,7 +1,8 @@
-//! Signal handling for commands: delays termination while cleanup is needed, and offers a pause that any signal interrupts.
+//! Signal handling for commands: delays termination while cleanup is needed, and offers a pause that any
+//! signal interrupts.
 //!
-//! A separate thread receives the signals, whatever the main thread is doing. Default actions are not used, because process
-//! 1 (as in a container) has none.
+//! A separate thread receives the signals, whatever the main thread is doing. Default actions are not used,
+//! because process 1 (as in a container) has none.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -62,6 +63,7 @@ impl Signals {
         // The signal thread must not block on a full socket, and a pause must not outlast its time.
         waker.set_nonblocking(true)?;
         wakes.set_nonblocking(true)?;
+
         let state =
             Arc::new(Mutex::new(SignalState { pending: VecDeque::new(), ends_at_once: true, temp: None }));
         Ok(Signals { state, wakes, waker })
@@ -71,25 +73,32 @@ impl Signals {
         let ignored = IgnoredSignals::read();
         let is_wanted = |signal: &Signal| !ignored.contains(*signal);
         let mut caught = [&ENDING[..], &DEFECTS].concat();
-        // In a terminal, Ctrl-Z suspends the whole job. Elsewhere the user's command would run on while its lock expires.
+        // In a terminal, Ctrl-Z suspends the whole job. Elsewhere the user's command would run on while its
+        // lock expires.
         if File::open("/dev/tty").is_err() {
             caught.extend(SUSPENDING);
         }
-        let mut incoming = iterator::Signals::new(caught.into_iter().filter(is_wanted).map(Signal::as_raw))?;
+        caught.retain(is_wanted);
+
+        let mut incoming = iterator::Signals::new(caught.into_iter().map(Signal::as_raw))?;
         for signal in real_time_signals().filter(is_wanted) {
             // Valgrind and emulators reserve some of these signals.
             let _ = incoming.add_signal(signal.as_raw());
         }
         incoming.add_signal(Signal::CHILD.as_raw())?;
-        FAULTS.into_iter().filter(is_wanted).try_for_each(catch_if_sent)?;
+        for fault in FAULTS.into_iter().filter(is_wanted) {
+            catch_if_sent(fault)?;
+        }
 
         let signals = Signals::new()?;
-        let (state, waker) = (Arc::clone(&signals.state), signals.waker.try_clone()?);
+        let state = Arc::clone(&signals.state);
+        let waker = signals.waker.try_clone()?;
         thread::spawn(move || {
             for signal in incoming.forever().filter_map(signal_of) {
-                for signal in take_sent_fault().into_iter().chain([signal]) {
-                    lock(&state).receive(signal);
+                if let Some(fault) = take_sent_fault() {
+                    lock(&state).receive(fault);
                 }
+                lock(&state).receive(signal);
                 let _ = (&waker).write(&[0]);
             }
         });
@@ -103,8 +112,8 @@ impl Signals {
         state.maybe_end();
     }
 
-    /// Creates a temporary file that is removed if a signal ends the process. No signal is handled between creation and
-    /// registration.
+    /// Creates a temporary file that is removed if a signal ends the process. No signal is handled between
+    /// creation and registration.
     pub(crate) fn create_temp(
         &self,
         temp: &Path,
@@ -164,6 +173,7 @@ impl SignalState {
         if !self.ends_at_once {
             return;
         }
+
         // SIGXFSZ is skipped, because the write that caused it returns an error.
         let Some(signal) = self.pending.drain(..).find(|signal| *signal != Signal::XFSZ) else { return };
         if let Some(temp) = &self.temp {
@@ -187,7 +197,10 @@ pub(crate) fn end_by(signal: Signal) -> ! {
 /// A signal's name, or its number.
 pub(crate) fn signal_text(signal: Signal) -> String {
     let number = signal.as_raw();
-    low_level::signal_name(number).map_or_else(|| format!("signal {number}"), String::from)
+    match low_level::signal_name(number) {
+        Some(name) => name.to_owned(),
+        None => format!("signal {number}"),
+    }
 }
 
 fn lock(state: &Mutex<SignalState>) -> MutexGuard<'_, SignalState> {

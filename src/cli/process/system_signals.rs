@@ -1,5 +1,5 @@
-//! What the commands need of Linux's signals, and no safe crate offers: real-time signals, fault signals that another
-//! process has sent, and a SIGKILL for the user's command when this process dies.
+//! What the commands need of Linux's signals, and no safe crate offers: real-time signals, fault signals that
+//! another process has sent, and a SIGKILL for the user's command when this process dies.
 
 #![allow(unsafe_code, reason = "no safe crate has these functions; see the SAFETY comments")]
 
@@ -13,7 +13,8 @@ use rustix::process::Signal;
 /// The signals with which the processor reports a fault. Their handlers must not simply return.
 pub(crate) const FAULTS: [Signal; 4] = [Signal::ILL, Signal::FPE, Signal::SEGV, Signal::BUS];
 
-/// The command of fcntl(2) that chooses the signal for `O_ASYNC`. It has this number on all processors but PA-RISC.
+/// The command of fcntl(2) that chooses the signal for `O_ASYNC`. It has this number on all processors but
+/// PA-RISC.
 const F_SETSIG: c_int = 10;
 
 /// The last fault signal that a process has sent, or 0.
@@ -30,10 +31,11 @@ pub(crate) fn signal_of(number: i32) -> Option<Signal> {
     Signal::from_named_raw(number).or_else(|| real_time_signals().find(|signal| signal.as_raw() == number))
 }
 
-/// Catches one of the [`FAULTS`] if a process sends it: this process then gets SIGCHLD, and [`take_sent_fault`] returns the
-/// signal. A real fault still ends the process.
+/// Catches one of the [`FAULTS`] if a process sends it: this process then gets SIGCHLD, and
+/// [`take_sent_fault`] returns the signal. A real fault still ends the process.
 pub(crate) fn catch_if_sent(signal: Signal) -> io::Result<()> {
-    // SAFETY: all zeros are a valid `sigaction` with an empty mask, and the handler has the form for `SA_SIGINFO`.
+    // SAFETY: all zeros are a valid `sigaction` with an empty mask, and the handler has the form for
+    // `SA_SIGINFO`.
     let result = unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = on_fault as *const () as usize;
@@ -44,7 +46,8 @@ pub(crate) fn catch_if_sent(signal: Signal) -> io::Result<()> {
 }
 
 extern "C" fn on_fault(number: c_int, info: *mut libc::siginfo_t, _context: *mut c_void) {
-    // SAFETY: the kernel passes a valid `info`. All calls are async-signal-safe, and cannot fail and change `errno`.
+    // SAFETY: the kernel passes a valid `info`. All calls are async-signal-safe, and cannot fail and change
+    // `errno`.
     unsafe {
         let is_from_kernel = (*info).si_code > 0;
         if is_from_kernel {
@@ -62,10 +65,11 @@ pub(crate) fn take_sent_fault() -> Option<Signal> {
     Signal::from_named_raw(SENT_FAULT.swap(0, Ordering::SeqCst))
 }
 
-/// Makes Linux kill a process or a process group if this process ends while the value exists, even by `kill -9`.
+/// Makes Linux kill a process or a process group if this process ends while the value exists, even by
+/// `kill -9`.
 ///
-/// `PR_SET_PDEATHSIG` would reach only the command, not the programs that its script runs. So this uses a pipe: when one
-/// end closes, Linux sends the chosen signal to the owner of the other end.
+/// `PR_SET_PDEATHSIG` would reach only the command, not the programs that its script runs. So this uses a
+/// pipe: when one end closes, Linux sends the chosen signal to the owner of the other end.
 #[derive(Debug)]
 pub(crate) struct KillSwitch {
     reader: PipeReader,
