@@ -5,20 +5,20 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde::Deserialize;
-use serde_json::json;
 
 use crate::cli::admin::founding::fetch_after_founding;
 use crate::cli::admin::pending_file::PendingFile;
 use crate::cli::admin::token::{ClusterFiles, RightsOptions, is_derived_root, pins, warn_of_readers};
+use crate::cli::admin::token_request::{list_tokens, put_token, remove_token};
 use crate::cli::client::endpoint::Endpoint;
 use crate::cli::client::request::Request;
 use crate::cli::client::{Client, ClientOptions};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print, print_json, print_line, warn};
-use crate::config::{ROOT, check_identity};
+use crate::config::check::check_token_name;
+use crate::config::{Config, ROOT};
 use crate::secrets::{AccessFile, Keyring, Pin, Token};
 
-const ACCESS_PATH: &str = "/v1/access";
 /// The status for a missing or unknown token.
 const UNAUTHORIZED: u16 = 401;
 
@@ -101,16 +101,49 @@ impl TokenJson {
         self.sha256 == token.hash().to_string()
     }
 
-    /// Names the rights of this token that the given prefixes do not cover. The right to write includes reading.
+    /// Names the rights of this token that the given prefixes do not cover. The right to write includes
+    /// reading.
     fn rights_beyond(&self, read: &[String], write: &[String]) -> Option<String> {
-        let beyond = |verb: &str, old: &[String], new: &[String]| {
-            let lost = old.iter().filter(|old| !new.iter().any(|new| old.starts_with(new)));
-            let lost: Vec<String> = lost.cloned().collect();
-            (!lost.is_empty()).then(|| format!("{verb} {}", prefixes(&lost)))
-        };
-        let lost = [beyond("read", &self.read, &[read, write].concat()), beyond("write", &self.write, write)];
-        lost.into_iter().flatten().reduce(|read, write| format!("{read} and {write}"))
+        let lost_read = uncovered(&self.read, &[read, write].concat());
+        let lost_write = uncovered(&self.write, write);
+
+        let mut lost = Vec::new();
+        if !lost_read.is_empty() {
+            lost.push(format!("read {}", prefixes(&lost_read)));
+        }
+        if !lost_write.is_empty() {
+            lost.push(format!("write {}", prefixes(&lost_write)));
+        }
+        if lost.is_empty() { None } else { Some(lost.join(" and ")) }
     }
+}
+
+/// The prefixes among `old` that no prefix of `new` includes.
+fn uncovered(old: &[String], new: &[String]) -> Vec<String> {
+    let is_covered = |prefix: &str| new.iter().any(|wider| prefix.starts_with(wider.as_str()));
+    old.iter().filter(|prefix| !is_covered(prefix)).cloned().collect()
+}
+
+/// The rights that `keva access add` gives its token.
+#[derive(Clone, Copy)]
+struct NewRights<'a> {
+    read: &'a [String],
+    write: &'a [String],
+}
+
+impl NewRights<'_> {
+    fn differ_from(self, known: &TokenJson) -> bool {
+        known.read != self.read || known.write != self.write
+    }
+}
+
+/// A client whose token the nodes accept.
+struct Session {
+    client: Client,
+    /// The cluster's tokens.
+    tokens: Vec<TokenJson>,
+    /// The same, as the node has sent them.
+    json: Vec<u8>,
 }
 
 /// What identifies the administrator to the nodes, and the nodes to the administrator.
@@ -125,62 +158,86 @@ struct Credentials {
 
 impl Access {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let (credentials, options) = (self.credentials()?, &self.options);
+        let credentials = self.credentials()?;
         match &self.command {
-            AccessCommand::Add(add) => add.run(credentials, options),
+            AccessCommand::Add(add) => add.run(credentials, &self.options),
             AccessCommand::List { json } => {
-                let (_, tokens, body) = credentials.log_in(options)?;
-                if *json { print_json(&body) } else { print(table(&tokens).as_bytes()) }
+                let session = credentials.log_in(&self.options)?;
+                if *json { print_json(&session.json) } else { print(table(&session.tokens).as_bytes()) }
             }
             AccessCommand::Remove { name } => {
-                let request = Request::delete(&token_path(name)?);
-                credentials.log_in(options)?.0.execute(&request)?;
+                check_token_name(name).map_err(Failure::usage)?;
+                let mut session = credentials.log_in(&self.options)?;
+                session.client.execute(&remove_token(name))?;
                 print_line(format!("removed {name}"))
             }
         }
     }
 
-    /// Prefers the secret to an access file, but an option to a variable, which may be set for other commands.
+    /// Prefers the secret to an access file, but an option to a variable, which may be set for other
+    /// commands.
     fn credentials(&self) -> Result<Credentials, Failure> {
-        let is_option = |path: &Option<PathBuf>, variable| {
-            path.as_ref().is_some_and(|path| env::var_os(variable).is_none_or(|it| it != path.as_os_str()))
+        let prefers_file = is_option(self.options.access_file.as_deref(), "KEVA_ACCESS_FILE")
+            && !is_option(self.cluster.secret_file.as_deref(), "KEVA_SECRET_FILE")
+            && !is_option(self.cluster.config_file.as_deref(), "KEVA_CONFIG_FILE");
+        if !prefers_file {
+            let config = self.cluster.read()?;
+            if !config.secrets.is_empty() {
+                self.refuse_exposed_endpoints()?;
+                return Ok(Credentials::of_secrets(config));
+            }
+        }
+
+        let Some(AccessFile { token, pins }) = self.options.read_access_file()? else {
+            return Ok(Credentials::default());
         };
-        let prefers_file = is_option(&self.options.access_file, "KEVA_ACCESS_FILE")
-            && !is_option(&self.cluster.secret_file, "KEVA_SECRET_FILE")
-            && !is_option(&self.cluster.config_file, "KEVA_CONFIG_FILE");
-        let config = if prefers_file { None } else { Some(self.cluster.read()?) };
-        if let Some(config) = config.filter(|config| !config.secrets.is_empty()) {
-            // Unlike other tokens, that of the secret cannot be replaced after it was read on the network.
-            let is_exposed = |text: &&String| Endpoint::parse(text, None).is_ok_and(|it| it.is_exposed());
-            if let Some(endpoint) = self.options.endpoint.iter().find(is_exposed) {
+        Ok(Credentials { tokens: vec![token], pins, secrets: Keyring::default() })
+    }
+
+    /// Unlike other tokens, that of the secret cannot be replaced after it was read on the network.
+    fn refuse_exposed_endpoints(&self) -> Result<(), Failure> {
+        for endpoint in &self.options.endpoint {
+            if Endpoint::parse(endpoint, None).is_ok_and(|parsed| parsed.is_exposed()) {
                 return Err(Failure::usage(format!(
-                    "{endpoint} would get the secret's token unencrypted; omit http://, or use --access-file root.access"
+                    "{endpoint} would get the secret's token unencrypted; omit http://, or use --access-file \
+                     root.access"
                 )));
             }
-            // During a rotation, the nodes may know only one of the secrets. Older nodes know only the root token, and
-            // tell that they are older only to a client that has it.
-            let secrets = || config.secrets.iter();
-            let tokens = secrets().map(Token::of_secret).chain(secrets().map(Token::root)).collect();
-            return Ok(Credentials { tokens, pins: pins(&config), secrets: config.secrets });
         }
-        Ok(self.options.read_access_file()?.map_or_else(
-            Credentials::default,
-            |AccessFile { token, pins }| Credentials { tokens: vec![token], pins, ..Credentials::default() },
-        ))
+        Ok(())
     }
 }
 
+/// Whether a path was given on the command line, and not by its environment variable.
+fn is_option(path: Option<&Path>, variable: &str) -> bool {
+    let Some(path) = path else { return false };
+    env::var_os(variable).is_none_or(|value| value != path.as_os_str())
+}
+
 impl Credentials {
-    /// Finds a token that the nodes accept. Returns a client that sends it, and the cluster's tokens, parsed and as JSON.
-    fn log_in(&self, options: &ClientOptions) -> Result<(Client, Vec<TokenJson>, Vec<u8>), Failure> {
-        let mut files =
-            self.tokens.iter().map(|it| AccessFile { token: it.clone(), pins: self.pins.clone() });
+    fn of_secrets(config: Config) -> Credentials {
+        // During a rotation, the nodes may know only one of the secrets.
+        let mut tokens: Vec<Token> = config.secrets.iter().map(Token::of_secret).collect();
+        // Older nodes know only the root token, and tell that they are older only to a client that has it.
+        tokens.extend(config.secrets.iter().map(Token::root));
+        Credentials { tokens, pins: pins(&config), secrets: config.secrets }
+    }
+
+    /// Finds a token that the nodes accept.
+    fn log_in(&self, options: &ClientOptions) -> Result<Session, Failure> {
+        let mut untried = self.tokens.iter();
         loop {
-            let mut client = Client::with_access(options, files.next().as_ref())?;
-            let reply = fetch_after_founding(&mut client, &Request::get(ACCESS_PATH))?;
+            let file =
+                untried.next().map(|token| AccessFile { token: token.clone(), pins: self.pins.clone() });
+            let mut client = Client::with_access(options, file.as_ref())?;
+            let reply = fetch_after_founding(&mut client, &list_tokens())?;
+
             match reply.head.status {
-                200 => return Ok((client, reply.parse::<ListJson>()?.tokens, reply.body)),
-                UNAUTHORIZED if files.len() > 0 => {}
+                200 => {
+                    let ListJson { tokens } = reply.parse()?;
+                    return Ok(Session { client, tokens, json: reply.body });
+                }
+                UNAUTHORIZED if untried.len() > 0 => {}
                 UNAUTHORIZED | 403 if self.tokens.is_empty() => {
                     let advice = "add --secret-file keva.secret, or --access-file root.access";
                     return Err(Failure::failed(format!(
@@ -195,55 +252,110 @@ impl Credentials {
 
 impl Add {
     fn run(&self, mut credentials: Credentials, options: &ClientOptions) -> Result<(), Failure> {
-        let (name, request_path, path) = (&self.name, token_path(&self.name)?, self.path()?);
-        self.rights.refuse_for_root(name)?;
+        check_token_name(&self.name).map_err(Failure::usage)?;
+        let path = self.path()?;
+        self.rights.refuse_for_root(&self.name)?;
         self.rights.warn_of_patterns();
-        let mut pending = PendingFile::open(&path)?;
-        let old = pending.old.clone();
+
+        let pending = PendingFile::open(&path)?;
         // An interrupted run may have replaced the token that this run was given.
-        credentials.tokens.extend(pending.token.clone().filter(|_| name == ROOT));
-        let (mut client, tokens, _) = credentials.log_in(options)?;
-        let known = tokens.iter().find(|it| it.name == *name);
-        let is_resumed = known.zip(pending.token.as_ref()).is_some_and(|(known, token)| known.is(token));
-        self.refuse_other_token(&path, old.as_ref(), &tokens)?;
-        let kept = if self.replace || is_resumed {
-            None
-        } else {
-            self.token_to_keep(&path, old.as_ref(), known, &credentials.secrets)?
+        if self.is_root()
+            && let Some(token) = &pending.token
+        {
+            credentials.tokens.push(token.clone());
+        }
+
+        let session = credentials.log_in(options)?;
+        self.refuse_other_token(&path, pending.old.as_ref(), &session.tokens)?;
+        self.apply(&path, pending, credentials, session)
+    }
+
+    /// Keeps the token or creates a new one, writes the access file, and reports what was done.
+    fn apply(
+        &self,
+        path: &Path,
+        pending: PendingFile,
+        credentials: Credentials,
+        mut session: Session,
+    ) -> Result<(), Failure> {
+        let known = session.tokens.iter().find(|token| token.name == self.name);
+        let rights = self.new_rights(known);
+        let has_file = pending.old.is_some();
+
+        let Some(token) = self.token_to_keep(path, &pending, known, &credentials.secrets)? else {
+            self.create_token(&mut session.client, pending, credentials.pins, rights)?;
+            let is_replaced = known.is_some() && (self.replace || has_file);
+            let verb = if is_replaced { "replaced" } else { "added" };
+            return self.report(verb, path, has_file, known, rights);
         };
-        let (read, write) = match known {
-            Some(known) if self.rights.is_empty() && name != ROOT => (&known.read, &known.write),
-            _ => (&self.rights.read, &self.rights.write),
-        };
-        let request = |token: &Token| {
-            let body = json!({"sha256": token.hash().to_string(), "read": read, "write": write});
-            Request::write("PUT", &request_path, body.to_string().into_bytes())
-        };
-        let pins = credentials.pins;
-        let verb = if let Some(token) = kept {
-            if name != ROOT && known.is_some_and(|it| (&it.read, &it.write) != (read, write)) {
-                client.execute(&request(&token))?;
-            }
-            if credentials.secrets.is_empty() && !pins.is_empty() && self.rights.is_empty() {
-                warn_of_copied_pins(&path);
-            }
-            AccessFile { token, pins }.write(&path, old.is_some()).map_err(Failure::failed)?;
-            "kept"
-        } else {
-            let token = pending.prepare(pins)?;
-            let replaces = self.replace || name == ROOT;
-            if let Err(failure) = client.execute(&request(&token).flag_if("replace", replaces)) {
-                return Err(if client.is_in_doubt { pending.keep(&failure.reason) } else { failure });
-            }
-            pending.commit()?;
-            if known.is_some() && (self.replace || old.is_some()) { "replaced" } else { "added" }
-        };
-        if let Some(lost) = known.filter(|_| name != ROOT).and_then(|it| it.rights_beyond(read, write)) {
+
+        if !self.is_root() && known.is_some_and(|known| rights.differ_from(known)) {
+            session.client.execute(&self.request(&token, rights))?;
+        }
+        if credentials.secrets.is_empty() && !credentials.pins.is_empty() && self.rights.is_empty() {
+            warn_of_copied_pins(path);
+        }
+        AccessFile { token, pins: credentials.pins }.write(path, has_file).map_err(Failure::failed)?;
+        self.report("kept", path, has_file, known, rights)
+    }
+
+    fn is_root(&self) -> bool {
+        self.name == ROOT
+    }
+
+    /// Without `--read` and `--write`, a known token keeps its rights.
+    fn new_rights<'a>(&'a self, known: Option<&'a TokenJson>) -> NewRights<'a> {
+        if let Some(known) = known
+            && self.rights.is_empty()
+            && !self.is_root()
+        {
+            return NewRights { read: &known.read, write: &known.write };
+        }
+        NewRights { read: &self.rights.read, write: &self.rights.write }
+    }
+
+    fn request(&self, token: &Token, rights: NewRights<'_>) -> Request {
+        put_token(&self.name, &token.hash().to_string(), rights.read, rights.write)
+    }
+
+    /// Stores a new token: first in the pending file, then in the cluster, and then in the access file.
+    fn create_token(
+        &self,
+        client: &mut Client,
+        mut pending: PendingFile,
+        pins: Vec<Pin>,
+        rights: NewRights<'_>,
+    ) -> Result<(), Failure> {
+        let token = pending.prepare(pins)?;
+        let request = self.request(&token, rights).flag_if("replace", self.replace || self.is_root());
+
+        match client.execute(&request) {
+            Ok(_) => pending.commit(),
+            Err(failure) if client.is_in_doubt => Err(pending.keep(&failure.reason)),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// `had_file` and `known` describe the access file and the token before this run.
+    fn report(
+        &self,
+        verb: &str,
+        path: &Path,
+        had_file: bool,
+        known: Option<&TokenJson>,
+        rights: NewRights<'_>,
+    ) -> Result<(), Failure> {
+        let name = &self.name;
+        if !self.is_root()
+            && let Some(known) = known
+            && let Some(lost) = known.rights_beyond(rights.read, rights.write)
+        {
             warn(&format!("the token {name} loses its right to {lost}; to keep a right, repeat its option"));
         }
-        warn_of_readers(&path, old.is_none());
-        let shown = path.display();
-        print_line(format!("{verb} the token {name}, which {}; wrote {shown}", describe(name, read, write)))
+        warn_of_readers(path, !had_file);
+
+        let description = describe(name, rights.read, rights.write);
+        print_line(format!("{verb} the token {name}, which {description}; wrote {}", path.display()))
     }
 
     fn path(&self) -> Result<PathBuf, Failure> {
@@ -264,64 +376,75 @@ impl Add {
         old: Option<&AccessFile>,
         tokens: &[TokenJson],
     ) -> Result<(), Failure> {
-        let other = tokens.iter().find(|it| it.name != self.name && old.is_some_and(|old| it.is(&old.token)));
-        other.map_or(Ok(()), |other| {
-            let (shown, other) = (path.display(), quoted(&other.name));
-            Err(Failure::failed(format!(
-                "{shown} has the token {other} and stays as it is; name another file"
-            )))
-        })
+        let Some(old) = old else { return Ok(()) };
+        for other in tokens {
+            if other.name != self.name && other.is(&old.token) {
+                return Err(Failure::failed(format!(
+                    "{} has the token {} and stays as it is; name another file",
+                    path.display(),
+                    quoted(&other.name)
+                )));
+            }
+        }
+        Ok(())
     }
 
-    /// The valid token that belongs in the file. `None` if both the name and the file are new.
+    /// The valid token that belongs in the file. `None` if the file gets the token of the pending file.
     fn token_to_keep(
         &self,
         path: &Path,
-        old: Option<&AccessFile>,
+        pending: &PendingFile,
         known: Option<&TokenJson>,
         secrets: &Keyring,
     ) -> Result<Option<Token>, Failure> {
-        let (name, shown) = (&self.name, path.display());
-        let derived = secrets.iter().next().filter(|_| known.is_some_and(|it| it.source == "secret"));
-        match (old, known, derived) {
-            (_, _, Some(secret)) if old.is_none_or(|old| is_derived_root(&old.token, secrets)) => {
-                Ok(Some(Token::root(secret)))
-            }
-            (Some(old), Some(known), _) if known.is(&old.token) => Ok(Some(old.token.clone())),
-            (None, None, _) if name != ROOT => Ok(None),
+        let is_known = |token: &Token| known.is_some_and(|known| known.is(token));
+        let is_resumed = pending.token.as_ref().is_some_and(is_known);
+        if self.replace || is_resumed {
+            return Ok(None);
+        }
+
+        if known.is_some_and(|known| known.source == "secret")
+            && let Some(secret) = secrets.iter().next()
+            && pending.old.as_ref().is_none_or(|old| is_derived_root(&old.token, secrets))
+        {
+            return Ok(Some(Token::root(secret)));
+        }
+
+        let name = &self.name;
+        let shown = path.display();
+        match &pending.old {
+            Some(old) if is_known(&old.token) => Ok(Some(old.token.clone())),
             // The token may have been removed because it was stolen, so it is never added again.
-            (Some(_), ..) => Err(Failure::failed(format!(
-                "{shown} has a token that this cluster does not know as {name}, and stays as it is; add --replace to \
-                 write a new token to it"
+            Some(_) => Err(Failure::failed(format!(
+                "{shown} has a token that this cluster does not know as {name}, and stays as it is; add \
+                 --replace to write a new token to it"
             ))),
-            (None, ..) => Err(Failure::failed(format!(
-                "the cluster has a token {name}, but the file {shown} is missing; name the file that has the token, or \
-                 add --replace to revoke the token and create a new one"
+            None if known.is_none() && !self.is_root() => Ok(None),
+            None => Err(Failure::failed(format!(
+                "the cluster has a token {name}, but the file {shown} is missing; name the file that has the \
+                 token, or add --replace to revoke the token and create a new one"
             ))),
         }
     }
 }
 
-/// A run that changes neither the token nor its rights is meant to update the pins, and only the secret has the newest.
+/// A run that changes neither the token nor its rights is meant to update the pins, and only the secret has
+/// the newest.
 fn warn_of_copied_pins(path: &Path) {
     warn(&format!(
-        "without the secret, {} gets only the pinned keys of the access file in use. To update it for a new secret, add \
-         --secret-file keva.secret",
+        "without the secret, {} gets only the pinned keys of the access file in use. To update it for a new \
+         secret, add --secret-file keva.secret",
         path.display()
     ));
 }
 
-/// The URL path of a token. Tokens are named by the same rule as nodes.
-fn token_path(name: &str) -> Result<String, Failure> {
-    check_identity(name)
-        .map_err(|problem| Failure::usage(problem.replacen("identity", "the token's name", 1)))?;
-    Ok(format!("{ACCESS_PATH}/{name}"))
-}
-
 /// Says what a token may do.
 fn describe(name: &str, read: &[String], write: &[String]) -> String {
+    if name == ROOT {
+        return "has all rights".into();
+    }
+
     match (read, write) {
-        _ if name == ROOT => "has all rights".into(),
         ([], []) => "may use only keva status and /metrics".into(),
         (_, []) => format!("may read {}", prefixes(read)),
         ([], _) => format!("may write {}", prefixes(write)),
@@ -331,24 +454,41 @@ fn describe(name: &str, read: &[String], write: &[String]) -> String {
 
 /// Formats one row for each token.
 fn table(tokens: &[TokenJson]) -> String {
-    let row =
-        |it: &TokenJson| [quoted(&it.name), quoted(&it.source), prefixes(&it.read), prefixes(&it.write)];
-    let head = ["NAME", "SOURCE", "READ", "WRITE"].map(String::from);
-    let rows: Vec<[String; 4]> = [head].into_iter().chain(tokens.iter().map(row)).collect();
-    let [a, b, c] = [0, 1, 2].map(|at| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0));
-    rows.iter()
-        .map(|[name, source, read, write]| format!("{name:a$}  {source:b$}  {read:c$}  {write}\n"))
-        .collect()
+    let mut rows = vec![["NAME", "SOURCE", "READ", "WRITE"].map(String::from)];
+    for token in tokens {
+        rows.push([
+            quoted(&token.name),
+            quoted(&token.source),
+            prefixes(&token.read),
+            prefixes(&token.write),
+        ]);
+    }
+
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let name_width = width(0);
+    let source_width = width(1);
+    let read_width = width(2);
+
+    let mut text = String::new();
+    for [name, source, read, write] in &rows {
+        text += &format!("{name:name_width$}  {source:source_width$}  {read:read_width$}  {write}\n");
+    }
+    text
 }
 
 fn prefixes(list: &[String]) -> String {
-    let show = |prefix: &String| if prefix.is_empty() { "(all keys)".into() } else { quoted(prefix) };
-    if list.is_empty() { "-".into() } else { list.iter().map(show).collect::<Vec<_>>().join(", ") }
+    if list.is_empty() {
+        return String::from("-");
+    }
+
+    let show = |prefix: &String| if prefix.is_empty() { String::from("(all keys)") } else { quoted(prefix) };
+    list.iter().map(show).collect::<Vec<_>>().join(", ")
 }
 
 /// Quotes and escapes text that could be misread in a list, or could control the terminal.
 fn quoted(text: &str) -> String {
-    let is_plain = text != "-" && text.chars().all(|it| it.is_alphanumeric() || "/._-:".contains(it));
+    let is_harmless = |character: char| character.is_alphanumeric() || "/._-:".contains(character);
+    let is_plain = text != "-" && text.chars().all(is_harmless);
     if is_plain { text.to_owned() } else { format!("{text:?}") }
 }
 

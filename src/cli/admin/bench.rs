@@ -1,5 +1,5 @@
-//! `keva bench`: measures writes, then reads. Each connection sends one request at a time, without retries or idempotency
-//! keys, so the results are what curl would get.
+//! `keva bench`: measures writes, then reads. Each connection sends one request at a time, without retries or
+//! idempotency keys, so the results are what curl would get.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -29,15 +29,18 @@ const ERROR_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct Bench {
     /// Number of parallel requests, spread over the endpoints
-    #[arg(long, value_name = "COUNT", default_value = "16", value_parser = clap::value_parser!(u16).range(1..=4096))]
+    #[arg(long, value_name = "COUNT", default_value = "16")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=4096))]
     connections: u16,
 
     /// Duration of the write test, and of the read test
-    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = clap::value_parser!(u32).range(1..=86_400))]
+    #[arg(long, value_name = "SECONDS", default_value = "5")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=86_400))]
     seconds: u32,
 
     /// Size of each value in bytes
-    #[arg(long, value_name = "BYTES", default_value = "256", value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX as i64))]
+    #[arg(long, value_name = "BYTES", default_value = "256")]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX as i64))]
     value_size: u32,
 }
 
@@ -80,18 +83,20 @@ impl Tally {
     fn percentile(&self, percent: u64) -> u64 {
         let wanted = (self.count() * percent).div_ceil(100);
         let mut seen = 0;
-        let reached = self.answered.iter().find(|(_, count)| {
-            seen += *count;
-            seen >= wanted
-        });
-        reached.map_or(0, |(micros, _)| *micros).min(self.slowest)
+        for (&micros, &count) in &self.answered {
+            seen += count;
+            if seen >= wanted {
+                return micros.min(self.slowest);
+            }
+        }
+        0
     }
 }
 
 /// Rounds up to five significant bits, which adds at most a sixteenth.
 fn rounded_up(micros: u64) -> u64 {
-    let others = (u64::BITS - micros.leading_zeros()).saturating_sub(5);
-    micros | ((1 << others) - 1)
+    let low_bits = (u64::BITS - micros.leading_zeros()).saturating_sub(5);
+    micros | ((1 << low_bits) - 1)
 }
 
 impl Bench {
@@ -102,28 +107,36 @@ impl Bench {
         let bytes = usize::from(self.connections) * value.len().max(1);
         let keys = (DATA_BYTES / bytes).clamp(1, KEYS_MAX);
         let ttl = in_millis(2 * self.time() + KEYS_LINGER);
+
         let put = |name: &str| {
             let path = key_path(&format!("{prefix}{name}"));
             Request::new("PUT", &path, value.clone()).parameter("ttl", &ttl)
         };
         let get = |name: &str| Request::get(&key_path(&format!("{prefix}{name}")));
-        let measured = self
-            .measure("writes", &client, keys, &put)
-            .and_then(|written| self.measure("reads", &client, written, &get));
-        if measured.as_ref().is_err_and(|failure| failure.code != 0) {
+
+        let measured = match self.measure("writes", &client, keys, &put) {
+            Ok(written) => self.measure("reads", &client, written, &get),
+            Err(failure) => Err(failure),
+        };
+        if let Err(failure) = &measured
+            && *failure != Failure::output_closed()
+        {
             // No node replies. Any keys that were written will expire.
-            return measured.map(|_| ());
+            return Err(failure.clone());
         }
+
         let deleted = client.execute(&Request::delete(KEYS_PATH).parameter("prefix", &prefix));
-        measured.and(deleted).map(|_| ())
+        measured?;
+        deleted?;
+        Ok(())
     }
 
     fn time(&self) -> Duration {
         Duration::from_secs(self.seconds.into())
     }
 
-    /// Cycles through `keys` keys on each connection for the configured time, and prints the results. Returns how many keys
-    /// every connection reached, at least one.
+    /// Cycles through `keys` keys on each connection for the configured time, and prints the results. Returns
+    /// how many keys every connection reached, at least one.
     fn measure(
         &self,
         title: &str,
@@ -131,26 +144,31 @@ impl Bench {
         keys: usize,
         request: &(dyn Fn(&str) -> Request + Sync),
     ) -> Result<usize, Failure> {
-        let (endpoints, timeout) = (&client.endpoints, client.timeout);
-        let (mut sum, mut least) = (Tally::default(), keys);
+        let endpoints = &client.endpoints;
+        let timeout = client.timeout;
         let start = Instant::now();
+        let end = start + self.time();
+
+        let mut sum = Tally::default();
+        let mut keys_reached = keys;
         thread::scope(|scope| {
-            let connections: Vec<_> = (0..usize::from(self.connections))
-                .map(|number| {
-                    let mut endpoint = endpoints[number % endpoints.len()].clone();
-                    endpoint.address_index = number / endpoints.len();
-                    let requests = (0..keys).cycle().map(move |key| request(&format!("{number}/{key}")));
-                    scope.spawn(move || load(&endpoint, requests, start + self.time(), timeout))
-                })
-                .collect();
+            let mut connections = Vec::new();
+            for number in 0..usize::from(self.connections) {
+                let mut endpoint = endpoints[number % endpoints.len()].clone();
+                endpoint.address_index = number / endpoints.len();
+                let requests = (0..keys).cycle().map(move |key| request(&format!("{number}/{key}")));
+                connections.push(scope.spawn(move || load(&endpoint, requests, end, timeout)));
+            }
+
             for connection in connections {
                 let tally = connection.join().expect("a panic aborts the process");
-                least = least.min(usize::try_from(tally.count()).unwrap_or(keys));
+                keys_reached = keys_reached.min(usize::try_from(tally.count()).unwrap_or(keys));
                 sum.merge(tally);
             }
         });
+
         report(title, &sum, start.elapsed())?;
-        Ok(least.max(1))
+        Ok(keys_reached.max(1))
     }
 }
 
@@ -168,6 +186,7 @@ fn load(
         if start >= end {
             break;
         }
+
         match exchange(&mut connection, endpoint, &request, timeout) {
             Ok(()) => tally.add(start.elapsed()),
             Err(error) => {
@@ -192,23 +211,31 @@ fn exchange(
         Some(connection) if connection.is_reusable() => connection,
         _ => connection.insert(Connection::open(endpoint, timeout)?),
     };
+
     let head = connection.exchange(endpoint, request, timeout, timeout)?;
     connection.read_to_end(&mut Vec::new())?;
-    if head.status == 200 { Ok(()) } else { Err(io::Error::other(format!("status {}", head.status))) }
+    if head.status != 200 {
+        return Err(io::Error::other(format!("status {}", head.status)));
+    }
+    Ok(())
 }
 
 fn report(title: &str, tally: &Tally, time: Duration) -> Result<(), Failure> {
-    let (count, errors, reason) = (tally.count(), tally.errors, &tally.reason);
+    let Tally { errors, reason, .. } = tally;
+    let count = tally.count();
     if count == 0 {
         return Err(Failure::failed(format!("none of the {title} was answered; the last error: {reason}")));
     }
+
     let per_second = u128::from(count) * 1000 / time.as_millis().max(1);
-    let (half, most) = (millis(tally.percentile(50)), millis(tally.percentile(99)));
+    let half = millis(tally.percentile(50));
+    let most = millis(tally.percentile(99));
     let mut text = format!(
-        "{title}: {per_second} per second; half within {half}, 99 % within {most}, slowest {}; {errors} errors\n",
+        "{title}: {per_second} per second; half within {half}, 99 % within {most}, slowest {}; {errors} \
+         errors\n",
         millis(tally.slowest)
     );
-    if errors > 0 {
+    if *errors > 0 {
         text += &format!("the last error: {reason}\n");
     }
     print(text.as_bytes())
@@ -235,14 +262,21 @@ mod tests {
     #[test]
     fn percentiles() {
         let mut tally = Tally::default();
-        assert_eq!((tally.count(), tally.percentile(50), tally.slowest), (0, 0, 0));
+        assert_eq!(tally.count(), 0);
+        assert_eq!(tally.percentile(50), 0);
+        assert_eq!(tally.slowest, 0);
+
         for micros in 1..=10 {
             tally.add(Duration::from_micros(micros));
         }
         let mut others = Tally::default();
         others.add(Duration::from_secs(1));
         tally.merge(others);
-        assert_eq!((tally.count(), tally.percentile(50), tally.percentile(90)), (11, 6, 10));
-        assert_eq!((tally.percentile(99), tally.slowest), (1_000_000, 1_000_000));
+
+        assert_eq!(tally.count(), 11);
+        assert_eq!(tally.percentile(50), 6);
+        assert_eq!(tally.percentile(90), 10);
+        assert_eq!(tally.percentile(99), 1_000_000);
+        assert_eq!(tally.slowest, 1_000_000);
     }
 }

@@ -1,18 +1,21 @@
-//! `FILE.pending`: holds a new token from before the cluster is told of it until the cluster has confirmed it.
+//! `FILE.pending`: holds a new token from before the cluster is told of it until the cluster has confirmed
+//! it.
 //!
-//! So `FILE` keeps its old token if the cluster refuses the new one, and the new token is not lost with the reply or the
-//! process. The next run sends the same token again, which also makes a delayed first request harmless.
+//! So `FILE` keeps its old token if the cluster refuses the new one, and the new token is not lost with the
+//! reply or the process. The next run sends the same token again, which also makes a delayed first request
+//! harmless.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, OFlags, access};
+use rustix::fs::{Access, access};
 use rustix::process::geteuid;
 
 use crate::cli::client::request::random_name;
 use crate::cli::failure::Failure;
+use crate::cli::process::leftover::open_leftover;
 use crate::secrets::{AccessFile, Pin, Token};
 use crate::util::files::{
     claim, create_private, inherit_permissions, overwrite, replace, sync, sync_name, with_suffix,
@@ -39,37 +42,13 @@ impl PendingFile {
     /// Opens or creates the pending file for the access file `name`, and reads both.
     pub(crate) fn open(name: &Path) -> Result<PendingFile, Failure> {
         let existing = fs::metadata(name).ok();
-        let is_directory = name.as_os_str().as_encoded_bytes().last().is_none_or(|last| *last == b'/');
-        if is_directory || existing.as_ref().map_or(name.is_symlink(), |it| !it.is_file()) {
-            return Err(Failure::usage(format!(
-                "{} is not a regular file; name another file",
-                name.display()
-            )));
-        }
+        check_regular_file(name, existing.as_ref())?;
+
         let target = fs::canonicalize(name).unwrap_or_else(|_| name.to_owned());
         let path = with_suffix(&target, ".pending");
-        let shown = path.display();
-        // The user did not type the pending file's name, so it is shown only if that file is in the way.
-        let failed =
-            |error| Failure::cannot_write(if path.symlink_metadata().is_ok() { &path } else { name }, &error);
-        let (file, is_new) = open_or_create(&path).map_err(failed)?;
-        if !claim(&file, &path) {
-            return Err(Failure::failed(format!(
-                "another keva access add is using {shown}; wait for it to end"
-            )));
-        }
+        let file = open_own(&path, name, existing.as_ref())?;
 
-        // In a shared directory, another user could choose the token, or read it.
-        let own = file.metadata().map_err(failed)?;
-        let is_trusted = is_new
-            || own.uid() == geteuid().as_raw()
-            || existing.is_some_and(|existing| existing.uid() == own.uid())
-            || owner_of_new_files(&path) == Some(own.uid());
-        if !own.is_file() || !is_trusted {
-            return Err(Failure::failed(format!("{shown} is not a file of this user; name another file")));
-        }
-
-        let token = AccessFile::read(&path).ok().map(|it| it.token);
+        let token = AccessFile::read(&path).ok().map(|access| access.token);
         let is_kept = token.is_some();
         let mut pending = PendingFile {
             name: name.to_owned(),
@@ -82,15 +61,26 @@ impl PendingFile {
             must_overwrite: false,
         };
         if pending.target.exists() {
-            let problem =
-                "cannot be read as an access file, and stays as it is; name another file, or remove it first";
-            let old = AccessFile::read(name)
-                .map_err(|_| Failure::failed(format!("{} {problem}", name.display())))?;
-            // If the operator has finished an earlier run by copying this file, its token is no longer new.
-            pending.is_kept &= pending.token.take_if(|token| *token == old.token).is_none();
-            pending.old = Some(old);
+            pending.read_old()?;
         }
         Ok(pending)
+    }
+
+    /// Reads the access file, which exists.
+    fn read_old(&mut self) -> Result<(), Failure> {
+        let Ok(old) = AccessFile::read(&self.name) else {
+            let problem =
+                "cannot be read as an access file, and stays as it is; name another file, or remove it first";
+            return Err(Failure::failed(format!("{} {problem}", self.name.display())));
+        };
+
+        // If the operator has finished an earlier run by copying this file, its token is no longer new.
+        if self.token.as_ref() == Some(&old.token) {
+            self.token = None;
+            self.is_kept = false;
+        }
+        self.old = Some(old);
+        Ok(())
     }
 
     /// Makes the new access file durable, with the owner and permissions of the old one. Returns its token.
@@ -122,11 +112,17 @@ impl PendingFile {
     /// Puts the file in the place of the access file. Call it when the cluster has confirmed the token.
     pub(crate) fn commit(mut self) -> Result<(), Failure> {
         self.is_kept = true;
-        let put_in_place = if self.must_overwrite { overwrite } else { replace };
-        put_in_place(&self.path, &self.target).map_err(|error| {
+        let moved = if self.must_overwrite {
+            overwrite(&self.path, &self.target)
+        } else {
+            replace(&self.path, &self.target)
+        };
+
+        if let Err(error) = moved {
             let reason = Failure::cannot_write(&self.name, &error.cause).reason;
-            self.keep(&reason)
-        })
+            return Err(self.keep(&reason));
+        }
+        Ok(())
     }
 
     /// Keeps the file for the next run, and adds that to the reason for a failure.
@@ -139,13 +135,55 @@ impl PendingFile {
     }
 }
 
+/// Refuses a name that is, or would become, something else than a regular file.
+fn check_regular_file(name: &Path, existing: Option<&Metadata>) -> Result<(), Failure> {
+    let bytes = name.as_os_str().as_encoded_bytes();
+    let names_directory = bytes.is_empty() || bytes.ends_with(b"/");
+    let is_something_else = match existing {
+        Some(metadata) => !metadata.is_file(),
+        None => name.is_symlink(),
+    };
+
+    if names_directory || is_something_else {
+        return Err(Failure::usage(format!("{} is not a regular file; name another file", name.display())));
+    }
+    Ok(())
+}
+
+/// Opens and locks the pending file at `path`, unless it belongs to another user. `name` and `existing`
+/// describe the access file.
+fn open_own(path: &Path, name: &Path, existing: Option<&Metadata>) -> Result<File, Failure> {
+    let shown = path.display();
+    let cannot_write = |error: io::Error| {
+        // The user did not type the pending file's name, so it is shown only if that file is in the way.
+        let culprit = if path.symlink_metadata().is_ok() { path } else { name };
+        Failure::cannot_write(culprit, &error)
+    };
+
+    let (file, is_new) = open_or_create(path).map_err(cannot_write)?;
+    if !claim(&file, path) {
+        return Err(Failure::failed(format!("another keva access add is using {shown}; wait for it to end")));
+    }
+
+    // In a shared directory, another user could choose the token, or read it.
+    let own = file.metadata().map_err(cannot_write)?;
+    let is_trusted = is_new
+        || own.uid() == geteuid().as_raw()
+        || existing.is_some_and(|existing| existing.uid() == own.uid())
+        || owner_of_new_files(path) == Some(own.uid());
+    if !own.is_file() || !is_trusted {
+        return Err(Failure::failed(format!("{shown} is not a file of this user; name another file")));
+    }
+    Ok(file)
+}
+
 /// Opens the file for writing. The flag says that it was created.
 fn open_or_create(path: &Path) -> io::Result<(File, bool)> {
     match create_private(path) {
         Ok(file) => Ok((file, true)),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
-            Ok((File::options().write(true).custom_flags(flags).open(path)?, false))
+            let file = open_leftover(path, File::options().write(true))?;
+            Ok((file, false))
         }
         Err(error) => Err(error),
     }

@@ -38,8 +38,8 @@ impl ClusterFiles {
 /// The options that give a token its rights.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct RightsOptions {
-    /// Allow reading keys with this prefix ('' means all keys); every token can also use keva status and /metrics, and has
-    /// the rights of clients without a token
+    /// Allow reading keys with this prefix ('' means all keys); every token can also use keva status and
+    /// /metrics, and has the rights of clients without a token
     #[arg(long, value_name = "PREFIX")]
     pub(crate) read: Vec<String>,
 
@@ -61,11 +61,16 @@ impl RightsOptions {
     }
 
     pub(crate) fn warn_of_patterns(&self) {
-        self.read.iter().chain(&self.write).filter_map(|it| pattern_hint(it)).for_each(|hint| warn(&hint));
+        for prefix in self.read.iter().chain(&self.write) {
+            if let Some(hint) = pattern_hint(prefix) {
+                warn(&hint);
+            }
+        }
     }
 }
 
-/// The pins by which clients verify the nodes. There are none for the operator's own certificate, which has another key.
+/// The pins by which clients verify the nodes. There are none for the operator's own certificate, which has
+/// another key.
 pub(crate) fn pins(config: &Config) -> Vec<Pin> {
     if config.access.certificate_files.is_some() { Vec::new() } else { config.secrets.pins() }
 }
@@ -85,7 +90,8 @@ pub fn write_secret(file: &Path, rotate: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Warns if other users can read a secret or an access file. The user may have shared an existing file with its group.
+/// Warns if other users can read a secret or an access file. The user may have shared an existing file with
+/// its group.
 pub(crate) fn warn_of_readers(path: &Path, is_new: bool) {
     if is_new {
         warn_unless_private(path);
@@ -104,7 +110,8 @@ pub struct TokenArguments {
     #[arg(value_name = "NAME")]
     name: String,
 
-    /// The access file to create, for curl -K and KEVA_ACCESS_FILE; if it has this token already, it is updated
+    /// The access file to create, for curl -K and KEVA_ACCESS_FILE; if it has this token already, it is
+    /// updated
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
@@ -123,54 +130,96 @@ impl TokenArguments {
     pub fn run(&self) -> Result<(), Failure> {
         let config = self.cluster.read()?;
         let old = AccessFile::read(&self.file).ok();
-        let RightsOptions { read, write } = &self.rights;
         self.rights.refuse_for_root(&self.name)?;
         if self.name == ROOT {
-            let missing = "there is no secret_file in keva.toml, and the root token needs a secret";
-            let secret = config.secrets.iter().next().ok_or_else(|| Failure::usage(missing))?;
-            if old.as_ref().is_some_and(|old| !is_derived_root(&old.token, &config.secrets)) {
-                return Err(Failure::failed(format!(
-                    "{} exists already and stays as it is; if its token is from keva access add, update it with that \
-                     command; otherwise name another file, or remove it first",
-                    self.file.display()
-                )));
-            }
-            return self.write_file(&config, Token::root(secret), old.as_ref());
+            return self.write_root(&config, old.as_ref());
         }
+
         let known = config.access.tokens.iter().find(|known| known.name == self.name);
-        if let Some(old) = old.filter(|old| known.is_some_and(|known| known.sha256 == old.token.hash())) {
-            let has_these = |it: &TokenSettings| it.rights.read == *read && it.rights.write == *write;
-            if !self.rights.is_empty() && !known.is_some_and(has_these) {
-                let advice = "change them there, or omit --read and --write";
-                return Err(Failure::usage(format!("keva.toml gives {} other rights; {advice}", self.name)));
-            }
-            return self.write_file(&config, old.token.clone(), Some(&old));
+        if let Some(known) = known
+            && let Some(old) = &old
+            && known.sha256 == old.token.hash()
+        {
+            return self.update(&config, known, old);
         }
+        self.create(&config)
+    }
+
+    /// Writes the root token, which is derived from the newest secret.
+    fn write_root(&self, config: &Config, old: Option<&AccessFile>) -> Result<(), Failure> {
+        let Some(secret) = config.secrets.iter().next() else {
+            return Err(Failure::usage(
+                "there is no secret_file in keva.toml, and the root token needs a secret",
+            ));
+        };
+        if old.is_some_and(|old| !is_derived_root(&old.token, &config.secrets)) {
+            return Err(Failure::failed(format!(
+                "{} exists already and stays as it is; if its token is from keva access add, update it with \
+                 that command; otherwise name another file, or remove it first",
+                self.file.display()
+            )));
+        }
+
+        self.write_file(config, Token::root(secret), old)
+    }
+
+    /// Updates the pins of a file whose token is in keva.toml already.
+    fn update(&self, config: &Config, known: &TokenSettings, old: &AccessFile) -> Result<(), Failure> {
+        let has_same_rights =
+            known.rights.read == self.rights.read && known.rights.write == self.rights.write;
+        if !self.rights.is_empty() && !has_same_rights {
+            let advice = "change them there, or omit --read and --write";
+            return Err(Failure::usage(format!("keva.toml gives {} other rights; {advice}", self.name)));
+        }
+
+        self.write_file(config, old.token.clone(), Some(old))
+    }
+
+    /// Writes a new token, and prints its table.
+    fn create(&self, config: &Config) -> Result<(), Failure> {
         self.rights.warn_of_patterns();
         let token = Token::random();
-        let list = |keys: &[String]| serde_json::to_string(keys).expect("strings are JSON");
-        // JSON strings and arrays are valid TOML too.
-        let (name, hash, read, write) = (&self.name, token.hash(), list(read), list(write));
-        let table =
-            format!("\n[[token]]\nname = '{name}'\nsha256 = '{hash}'\nread = {read}\nwrite = {write}\n");
-        // Report an invalid table now, not when the nodes restart.
-        let file = self.cluster.config_file.as_deref();
-        let bytes = file.map_or(Ok(Vec::new()), read_small).map_err(Failure::failed)?;
-        let text = decode(&bytes).map_err(Failure::usage)?;
-        Config::parse(&(text.into_owned() + &table), file.unwrap_or("keva.toml".as_ref()))
-            .map_err(Failure::usage)?;
-        self.write_file(&config, token, None)?;
+        let table = self.table(&token);
+        self.check_table(&table)?;
+
+        self.write_file(config, token, None)?;
         std::io::stdout().write_all(table.as_bytes()).map_err(Failure::failed)
+    }
+
+    /// The `[[token]]` table for keva.toml.
+    fn table(&self, token: &Token) -> String {
+        let name = &self.name;
+        let hash = token.hash();
+        // JSON strings and arrays are valid TOML too.
+        let read = serde_json::to_string(&self.rights.read).expect("strings are JSON");
+        let write = serde_json::to_string(&self.rights.write).expect("strings are JSON");
+        format!("\n[[token]]\nname = '{name}'\nsha256 = '{hash}'\nread = {read}\nwrite = {write}\n")
+    }
+
+    /// Reports an invalid table now, not when the nodes restart.
+    fn check_table(&self, table: &str) -> Result<(), Failure> {
+        let file = self.cluster.config_file.as_deref();
+        let bytes = match file {
+            Some(path) => read_small(path).map_err(Failure::failed)?,
+            None => Vec::new(),
+        };
+
+        let text = decode(&bytes).map_err(Failure::usage)?.into_owned() + table;
+        Config::parse(&text, file.unwrap_or(Path::new("keva.toml"))).map_err(Failure::usage)?;
+        Ok(())
     }
 
     /// `old` is the current content of the file, if the file is to be replaced.
     fn write_file(&self, config: &Config, token: Token, old: Option<&AccessFile>) -> Result<(), Failure> {
-        let (pins, has_own) = (pins(config), config.access.certificate_files.is_some());
+        let pins = pins(config);
+        let has_own_certificate = config.access.certificate_files.is_some();
         let loses_pins = pins.is_empty() && old.is_some_and(|old| !old.pins.is_empty());
-        if loses_pins && !config.trusts_network && !has_own {
-            let missing = "there is no secret_file in keva.toml, which the client needs to verify the nodes; add --secret-file";
+        if loses_pins && !config.trusts_network && !has_own_certificate {
+            let missing = "there is no secret_file in keva.toml, which the client needs to verify the nodes; \
+                           add --secret-file";
             return Err(Failure::usage(missing));
         }
+
         AccessFile { token, pins }.write(&self.file, old.is_some()).map_err(Failure::failed)?;
         warn_of_readers(&self.file, old.is_none());
         Ok(())

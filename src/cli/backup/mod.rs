@@ -1,4 +1,4 @@
-//! `keva backup`.
+//! `keva backup`. The module `restore` reads a backup back in.
 
 pub(crate) mod directory;
 pub(crate) mod restore;
@@ -38,17 +38,21 @@ const HELP: &str = "\
 Regular backups (--keep), as a line of a crontab:
   17 3 * * * keva backup --keep 14 /var/backups/keva
 
-  The directory must exist. Old backups are removed only after the new one is safely on disk. Without a terminal, only problems \
-are printed. keva restore DIRECTORY takes the newest intact backup. More: keva help disks
+  The directory must exist. Old backups are removed only after the new one is safely on disk. Without a \
+terminal, only problems are printed. keva restore DIRECTORY takes the newest intact backup. More: keva help \
+disks
 
 Backup of a stopped node (--working-directory):
-  The directory is only read. This works even if the node cannot start: after a lost hard-state file, on a full disk, or with \
-the previous file format. Damage is reported. If the damage affects recent writes, --stale saves the state before them.
+  The directory is only read. This works even if the node cannot start: after a lost hard-state file, on a \
+full disk, or with the previous file format. Damage is reported. If the damage affects recent writes, \
+--stale saves the state before them.
 
-  If you have several nodes, use the one with the highest term and, within that term, the highest entry. keva backup prints both. \
-A node that was killed may not have marked its last writes as committed. These writes are saved too, and counted.
+  If you have several nodes, use the one with the highest term and, within that term, the highest entry. \
+keva backup prints both. A node that was killed may not have marked its last writes as committed. These \
+writes are saved too, and counted.
 
-  Each key keeps the time to live that it had left when the node stopped. Keys do not age while no node runs.";
+  Each key keeps the time to live that it had left when the node stopped. Keys do not age while no node \
+runs.";
 
 /// The arguments of `keva backup`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -78,7 +82,7 @@ impl Backup {
     /// Writes all keys and values to a file, or to standard output.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         let request = Request::get("/v1/snapshot").consistency(self.stale);
-        self.write(|| Ok(client.open(&request, SILENCE)?.1), signals)
+        self.write(|| client.open(&request, SILENCE).map(|(_head, connection)| connection), signals)
     }
 
     /// Like [`Backup::run`], but reads the files of a stopped node.
@@ -90,8 +94,11 @@ impl Backup {
     ) -> Result<(), Failure> {
         let open = || {
             let StoredKeys { snapshot, notes } = stopped.read(directory, self.stale)?;
-            if !self.is_quiet() || notes.len() > 1 {
-                notes.iter().for_each(|note| warn(note));
+            let has_warnings = notes.len() > 1;
+            if has_warnings || !self.is_quiet() {
+                for note in &notes {
+                    warn(note);
+                }
             }
             Ok(snapshot)
         };
@@ -113,38 +120,16 @@ impl Backup {
             snapshot.progress = Progress::start("saving keys");
             Ok(snapshot)
         };
-        if let (Some(directory), Some(keep)) = (&self.file, self.keep) {
+        if let Some(directory) = &self.file
+            && let Some(keep) = self.keep
+        {
             return self.add_to(directory, keep, open, signals);
         }
-        let mut snapshot = open()?;
-        match self.file.as_deref().filter(|path| *path != Path::new("-")) {
-            // A closed pipe is an error here. The reader's failure may go unnoticed, and half a backup is useless.
-            None => {
-                let is_terminal = io::stdout().is_terminal();
-                if is_terminal {
-                    snapshot.progress = Progress::default();
-                }
-                copy(&mut snapshot, io::stdout().lock(), is_terminal, |error| {
-                    Failure::failed(format!("cannot write to standard output: {error}"))
-                })
-            }
-            Some(path) if path.is_dir() => Err(Failure::failed(format!(
-                "cannot write {}: it is a directory; name a file, or add --keep 14 to keep 14 backups there",
-                path.display()
-            ))),
-            // Write into a device or a pipe. Replacing it with a file would break other programs on the host.
-            Some(path) if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) => {
-                let failure = |error| Failure::cannot_write(path, &error);
-                let device = File::create(path).map_err(failure)?;
-                copy(&mut snapshot, &device, device.is_terminal(), failure)
-            }
-            Some(path) => {
-                // Replace the target of a symbolic link, not the link.
-                let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf());
-                let (path, keys) = save(&temp_path(&path), || Ok((snapshot, path)), signals)?;
-                warn_unless_private(&path);
-                print_line(keys)
-            }
+
+        let snapshot = open()?;
+        match self.file.as_deref() {
+            Some(path) if path != Path::new("-") => write_to_path(snapshot, path, signals),
+            _ => write_to_output(snapshot),
         }
     }
 
@@ -159,28 +144,79 @@ impl Backup {
         // Creating it would hide a disk that is not mounted.
         if let Err(error) = fs::read_dir(directory) {
             return Err(Failure::failed(format!(
-                "cannot keep backups in {}: {error}; --keep needs a directory of this user: mount its disk, or create it \
-                 with mkdir -m 700",
+                "cannot keep backups in {}: {error}; --keep needs a directory of this user: mount its disk, \
+                 or create it with mkdir -m 700",
                 directory.display()
             )));
         }
+
         // Both happen under the lock, so that a higher number always has a later snapshot.
-        let begin = || Ok((open()?, next_path(directory)?));
+        let begin = || {
+            let snapshot = open()?;
+            let path = next_path(directory)?;
+            Ok((snapshot, path))
+        };
         let (path, keys) = save(&directory.join(TEMP_NAME), begin, signals)?;
         // Cron would mail this every night.
         if !self.is_quiet() || is_first(&path) {
             warn_unless_private(&path);
         }
+
         let removed = prune(directory, &path, keep)?;
         if self.is_quiet() {
             return Ok(());
         }
-        print_line(format!("saved {keys} {} in {}", if keys == 1 { "key" } else { "keys" }, path.display()))?;
-        removed.iter().try_for_each(|path| print_line(format!("removed {}", path.display())))
+
+        let noun = if keys == 1 { "key" } else { "keys" };
+        print_line(format!("saved {keys} {noun} in {}", path.display()))?;
+        for old in &removed {
+            print_line(format!("removed {}", old.display()))?;
+        }
+        Ok(())
     }
 }
 
-/// Where the backup for `path` is written first: beside it, unless this user may write the file but not its directory.
+/// A closed pipe is an error here. The reader's failure may go unnoticed, and half a backup is useless.
+fn write_to_output<R: BufRead>(mut snapshot: SnapshotFile<R>) -> Result<(), Failure> {
+    let is_terminal = io::stdout().is_terminal();
+    if is_terminal {
+        snapshot.progress = Progress::default();
+    }
+
+    copy(&mut snapshot, io::stdout().lock(), is_terminal, |error| {
+        Failure::failed(format!("cannot write to standard output: {error}"))
+    })
+}
+
+fn write_to_path<R: BufRead>(
+    mut snapshot: SnapshotFile<R>,
+    path: &Path,
+    signals: &Signals,
+) -> Result<(), Failure> {
+    if path.is_dir() {
+        return Err(Failure::failed(format!(
+            "cannot write {}: it is a directory; name a file, or add --keep 14 to keep 14 backups there",
+            path.display()
+        )));
+    }
+
+    // Write into a device or a pipe. Replacing it with a file would break other programs on the host.
+    if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
+        let failure = |error| Failure::cannot_write(path, &error);
+        let device = File::create(path).map_err(failure)?;
+        return copy(&mut snapshot, &device, device.is_terminal(), failure);
+    }
+
+    // Replace the target of a symbolic link, not the link.
+    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf());
+    let temp = temp_path(&target);
+    let (path, keys) = save(&temp, || Ok((snapshot, target)), signals)?;
+    warn_unless_private(&path);
+    print_line(keys)
+}
+
+/// Where the backup for `path` is written first: beside it, unless this user may write the file but not its
+/// directory.
 fn temp_path(path: &Path) -> PathBuf {
     let is_writable = |path: &Path| access(path, Access::WRITE_OK).is_ok();
     if is_writable(path) && !path.parent().is_some_and(is_writable) {
@@ -189,20 +225,14 @@ fn temp_path(path: &Path) -> PathBuf {
     with_suffix(path, ".part")
 }
 
-/// Locks `temp`, and writes the snapshot from `begin` to it. Renames it to the path from `begin` once it is complete,
-/// verified and synced. Returns that path and the number of keys.
+/// Locks `temp`, and writes the snapshot from `begin` to it. Renames it to the path from `begin` once it is
+/// complete, verified and synced. Returns that path and the number of keys.
 fn save<R: BufRead>(
     temp: &Path,
     begin: impl FnOnce() -> Result<(SnapshotFile<R>, PathBuf), Failure>,
     signals: &Signals,
 ) -> Result<(PathBuf, u64), Failure> {
-    let failure = |error: io::Error| match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Failure::failed(format!(
-            "{}; older backups are unchanged. Make space for one more backup",
-            Failure::cannot_write(temp, &error)
-        )),
-        _ => Failure::cannot_write(temp, &error),
-    };
+    let failure = |error: io::Error| temp_failure(temp, &error);
     let file = signals.create_temp(temp, create_temp).map_err(failure)?;
     let written = begin().and_then(|(mut snapshot, path)| {
         copy(&mut snapshot, &file, false, failure)?;
@@ -210,7 +240,8 @@ fn save<R: BufRead>(
         Ok((path, snapshot.keys.unwrap_or_default()))
     });
 
-    // A signal must not interrupt the overwriting of an old backup. After a failure, the command ends by itself.
+    // A signal must not interrupt the overwriting of an old backup. After a failure, the command ends by
+    // itself.
     signals.end_at_once(false);
     // After the rename, a file of this name belongs to another run, and must not be removed.
     signals.forget_temp();
@@ -218,14 +249,24 @@ fn save<R: BufRead>(
     if !has_name(&file, temp) {
         return Err(failure(busy()));
     }
-    let (path, keys) = written.inspect_err(|_| {
+    if written.is_err() {
         // A partial backup is useless.
         let _ = fs::remove_file(temp);
-    })?;
+    }
+    let (path, keys) = written?;
 
     put_in_place(&file, temp, &path)?;
     signals.end_at_once(true);
     Ok((path, keys))
+}
+
+/// The failure for an error in writing `temp`, with advice if the disk is full.
+fn temp_failure(temp: &Path, error: &io::Error) -> Failure {
+    let mut failure = Failure::cannot_write(temp, error);
+    if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
+        failure.reason += "; older backups are unchanged. Make space for one more backup";
+    }
+    failure
 }
 
 /// Makes the complete `file`, which is open at `temp`, the backup at `path`.
@@ -245,14 +286,16 @@ fn put_in_place(file: &File, temp: &Path, path: &Path) -> Result<(), Failure> {
     Err(failure)
 }
 
-/// Copies the snapshot line by line, and verifies it. Escapes would break the checksum, so only a terminal gets them.
+/// Copies the snapshot line by line, and verifies it. Escapes would break the checksum, so only a terminal
+/// gets them.
 fn copy<R: BufRead>(
     snapshot: &mut SnapshotFile<R>,
     output: impl Write,
     is_terminal: bool,
     failure: impl Fn(io::Error) -> Failure,
 ) -> Result<(), Failure> {
-    let (mut output, mut line) = (BufWriter::new(output), Vec::new());
+    let mut output = BufWriter::new(output);
+    let mut line = Vec::new();
     loop {
         let kind = snapshot.read_line(&mut line).map_err(|reason| {
             Failure::failed(format!("the snapshot from the node is incomplete: {reason}; try again"))
@@ -260,6 +303,7 @@ fn copy<R: BufRead>(
         if is_terminal {
             line = escape_json(&line);
         }
+
         output.write_all(&line).map_err(&failure)?;
         if kind == Line::Last {
             return output.flush().map_err(&failure);

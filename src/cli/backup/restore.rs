@@ -8,7 +8,7 @@ use clap::Args;
 use serde::Deserialize;
 
 use crate::cli::backup::directory::newest_intact;
-use crate::cli::backup::restore_in_use::{InUse, has_keys};
+use crate::cli::backup::restore_in_use::{InUse, has_keys, skipped_tool_keys};
 use crate::cli::backup::restore_revisions::{GAP_MAX, advance_revision};
 use crate::cli::backup::restore_tokens::SavedTokens;
 use crate::cli::backup::restore_writer::{KeyLine, KeyWriter, unfinished};
@@ -22,19 +22,21 @@ use crate::cli::process::progress::Progress;
 use crate::config::pattern_hint;
 
 fn help() -> String {
+    let tool_keys = skipped_tool_keys();
     format!(
         "\
 Get some keys back, after a look at what would change:
   keva restore --merge --prefix app/ --dry-run FILE
   keva restore --merge --prefix app/ FILE
 
-A cluster without keys gets all keys of the backup. In any other cluster, these are skipped and named: the locks of Terraform, the \
-directory of a running Patroni, and keys with a time to live that exist now. Other keys with a time to live, such as released \
+A cluster without keys gets all keys of the backup. In any other cluster, these are skipped and named: \
+{tool_keys}, and keys with a time to live that exist now. Other keys with a time to live, such as released \
 locks, are created again and named.
 
-New revisions continue after the revision of the backup, so that clients that compare revisions, such as lock holders, keep working. \
-A running cluster can catch up by at most {GAP_MAX} revisions. If the gap is larger, the keys are written with a warning, and clients \
-that remember a revision must read the keys again. To avoid that, create a new cluster:
+New revisions continue after the revision of the backup, so that clients that compare revisions, such as \
+lock holders, keep working. A running cluster can catch up by at most {GAP_MAX} revisions. If the gap is \
+larger, the keys are written with a warning, and clients that remember a revision must read the keys again. \
+To avoid that, create a new cluster:
   keva restore --working-directory DIRECTORY FILE
 Start this node as usual. Then start the other nodes with empty directories, and they join it."
     )
@@ -44,7 +46,8 @@ Start this node as usual. Then start the other nodes with empty directories, and
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = help())]
 pub struct Restore {
-    /// A backup file, created by keva backup; or a directory of keva backup --keep, for its newest intact backup
+    /// A backup file, created by keva backup; or a directory of keva backup --keep, for its newest intact
+    /// backup
     file: PathBuf,
 
     /// Restore even if the cluster has keys; keys that are also in the backup are overwritten
@@ -59,11 +62,13 @@ pub struct Restore {
     #[arg(long, conflicts_with = "working_directory")]
     dry_run: bool,
 
-    /// Also restore the tokens of keva access, even those that were removed since (--working-directory always does)
+    /// Also restore the tokens of keva access, even those that were removed since (--working-directory always
+    /// does)
     #[arg(long)]
     tokens: bool,
 
-    /// Create the first node of a new cluster in this empty directory, instead of writing to a running cluster
+    /// Create the first node of a new cluster in this empty directory, instead of writing to a running
+    /// cluster
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "merge")]
     pub(crate) working_directory: Option<PathBuf>,
 
@@ -90,8 +95,9 @@ impl Restore {
     /// Writes the keys of a backup to the cluster. The whole file is verified before the first write.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         if self.file.is_dir() {
-            return Restore { file: newest_intact(&self.file)?, ..self.clone() }.run(client);
+            return self.of_newest_backup()?.run(client);
         }
+
         let contents = self.verify()?;
         let saved = self.saved_tokens()?;
 
@@ -104,6 +110,7 @@ impl Restore {
             Some(_) => warn_of_other_cluster(&mut client, contents.cluster.as_deref()),
             None => true,
         };
+
         let mut writer = KeyWriter::new(&mut client, in_use, self.dry_run);
         for line in self.key_lines()? {
             writer.add(line?)?;
@@ -133,9 +140,9 @@ impl Restore {
     /// Creates the first node of a new cluster in `directory`.
     pub(crate) fn bootstrap(&self, directory: &Path, stopped: &impl StoppedNodes) -> Result<(), Failure> {
         if self.file.is_dir() {
-            return Restore { file: newest_intact(&self.file)?, ..self.clone() }
-                .bootstrap(directory, stopped);
+            return self.of_newest_backup()?.bootstrap(directory, stopped);
         }
+
         let contents = self.verify()?;
         let saved = self.saved_tokens()?;
 
@@ -146,11 +153,16 @@ impl Restore {
 
         saved.report_restored();
         warn(&format!(
-            "{} is now the node \"{identity}\", and revisions continue after {revision}. Start this node as usual. Then start \
-             the other nodes with empty directories, and they join it",
+            "{} is now the node \"{identity}\", and revisions continue after {revision}. Start this node as \
+             usual. Then start the other nodes with empty directories, and they join it",
             directory.display()
         ));
         print_count(contents.selected)
+    }
+
+    /// The same restore, from the newest intact backup in the directory that `file` names.
+    fn of_newest_backup(&self) -> Result<Restore, Failure> {
+        Ok(Restore { file: newest_intact(&self.file)?, ..self.clone() })
     }
 
     /// Verifies the whole file.
@@ -161,22 +173,26 @@ impl Restore {
         let mut selected = 0;
         loop {
             match snapshot.read_line(&mut line).map_err(|reason| self.refusal(reason))? {
-                Line::First => {}
-                Line::Key => selected += u64::from(self.is_selected(&line)),
+                Line::Key if self.is_selected(&line) => selected += 1,
+                Line::First | Line::Key => {}
                 Line::Last => break,
             }
         }
+
         let contents = Contents { revision: snapshot.revision, cluster: snapshot.cluster.clone(), selected };
         snapshot.check_end().map_err(|reason| self.refusal(reason))?;
 
         if selected == 0 && !self.prefix.is_empty() {
-            let plain = || format!("the backup has no key that begins with {}", self.prefix);
-            warn(&pattern_hint(&self.prefix).unwrap_or_else(plain));
+            match pattern_hint(&self.prefix) {
+                Some(hint) => warn(&hint),
+                None => warn(&format!("the backup has no key that begins with {}", self.prefix)),
+            }
         }
         Ok(contents)
     }
 
-    /// Whether the key of this line has the prefix. A line that cannot be parsed is reported later, by the checksum.
+    /// Whether the key of this line has the prefix. A line that cannot be parsed is reported later, by the
+    /// checksum.
     fn is_selected(&self, line: &[u8]) -> bool {
         self.prefix.is_empty()
             || KeyLine::parse(line.to_vec()).is_ok_and(|line| line.key.starts_with(&self.prefix))
@@ -186,25 +202,31 @@ impl Restore {
     fn key_lines(&self) -> Result<impl Iterator<Item = Result<KeyLine, Failure>>, Failure> {
         let mut snapshot = self.open()?;
         snapshot.progress = Progress::start("restoring keys");
-        let mut next = move || loop {
+        Ok(std::iter::from_fn(move || {
+            self.next_key_line(&mut snapshot).map_err(|reason| self.refusal(reason)).transpose()
+        }))
+    }
+
+    /// The next key that has the prefix. `None` at the end of the file.
+    fn next_key_line(&self, snapshot: &mut SnapshotFile<BufReader<File>>) -> Result<Option<KeyLine>, String> {
+        loop {
             let mut line = Vec::new();
             match snapshot.read_line(&mut line)? {
                 Line::Key if self.is_selected(&line) => return KeyLine::parse(line).map(Some),
                 Line::First | Line::Key => {}
                 Line::Last => return Ok(None),
             }
-        };
-        Ok(std::iter::from_fn(move || next().map_err(|reason| self.refusal(reason)).transpose()))
+        }
     }
 
     fn open(&self) -> Result<SnapshotFile<BufReader<File>>, Failure> {
-        let file = match fs::metadata(&self.file) {
-            Ok(metadata) if !metadata.is_file() => {
-                Err(io::Error::other("a pipe cannot be read twice: use a file"))
-            }
-            found => found.and_then(|_| File::open(&self.file)),
-        };
-        file.map(|file| SnapshotFile::new(BufReader::new(file))).map_err(|error| self.refusal(error))
+        let metadata = fs::metadata(&self.file).map_err(|error| self.refusal(error))?;
+        if !metadata.is_file() {
+            return Err(self.refusal("a pipe cannot be read twice: use a file"));
+        }
+
+        let file = File::open(&self.file).map_err(|error| self.refusal(error))?;
+        Ok(SnapshotFile::new(BufReader::new(file)))
     }
 
     fn saved_tokens(&self) -> Result<SavedTokens, Failure> {
@@ -217,9 +239,12 @@ impl Restore {
 
     /// Checks that the cluster may take the keys. Returns its revision.
     fn check_cluster(&self, client: &mut Client) -> Result<u64, Failure> {
-        let found = has_keys(client, &self.prefix);
-        let (has_keys, revision) =
-            found.map_err(|reason| if self.merge { unfinished(&reason) } else { reason })?;
+        let (has_keys, revision) = match has_keys(client, &self.prefix) {
+            Ok(found) => found,
+            Err(reason) if self.merge => return Err(unfinished(&reason)),
+            Err(reason) => return Err(reason),
+        };
+
         if has_keys && !self.merge {
             let advice = "add --merge to keep them and overwrite those that are also in the backup";
             if !self.dry_run {
@@ -230,12 +255,14 @@ impl Restore {
         Ok(revision)
     }
 
-    /// Raises the cluster's revision from `reached` to that of the backup, or warns that the gap is too large.
+    /// Raises the cluster's revision from `reached` to that of the backup, or warns that the gap is too
+    /// large.
     fn continue_revisions(&self, client: &Client, reached: u64, saved: u64) -> Result<(), Failure> {
         if saved.saturating_sub(reached) > GAP_MAX {
             warn(&format!(
-                "revisions continue after {reached}, lower than the {saved} of the backup: clients that remember a revision \
-                 must read the keys again. keva restore --working-directory avoids that (see keva restore --help)"
+                "revisions continue after {reached}, lower than the {saved} of the backup: clients that \
+                 remember a revision must read the keys again. keva restore --working-directory avoids that \
+                 (see keva restore --help)"
             ));
             return Ok(());
         }
@@ -246,7 +273,8 @@ impl Restore {
     }
 }
 
-/// Warns if the backup is not from this cluster, and returns whether it did. That may be intended, so it never stops a restore.
+/// Warns if the backup is not from this cluster, and returns whether it did. That may be intended, so it
+/// never stops a restore.
 fn warn_of_other_cluster(client: &mut Client, saved: Option<&str>) -> bool {
     let Some(saved) = saved else { return false };
     let status = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());
@@ -254,6 +282,7 @@ fn warn_of_other_cluster(client: &mut Client, saved: Option<&str>) -> bool {
     if own == saved {
         return false;
     }
+
     warn(&format!("this backup is from another cluster: it names {saved}, and this cluster is {own}"));
     true
 }
@@ -263,5 +292,6 @@ fn print_count(count: u64) -> Result<(), Failure> {
     if !io::stdout().is_terminal() {
         return print_line(count);
     }
-    print_line(format!("restored {count} {}", if count == 1 { "key" } else { "keys" }))
+    let noun = if count == 1 { "key" } else { "keys" };
+    print_line(format!("restored {count} {noun}"))
 }

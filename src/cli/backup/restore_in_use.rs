@@ -1,7 +1,8 @@
 //! The keys that a restore must not write into a cluster that is in use.
 //!
-//! Locks, leader keys and heartbeats describe the present. Their old values would hand a lock to a former holder, or make a
-//! standby of PostgreSQL believe that it has all commits.
+//! Locks, leader keys and heartbeats describe the present. Their old values would hand a lock to a former
+//! holder, or make a standby of a database believe that it has all commits. [`TOOLS`] is all that a restore
+//! knows of single tools.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,17 +16,62 @@ use crate::cli::failure::Failure;
 use crate::cli::keys::list::each_page;
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 
-/// Patroni's default `namespace`.
-const PATRONI_NAMESPACE: &str = "service/";
-/// The part of a Patroni directory in which each member keeps a key alive.
-const MEMBERS: &str = "members/";
+/// The tools whose keys need more care than a look at their time to live.
+static TOOLS: [Tool; 2] = [
+    Tool {
+        keys: ToolKeys::Locks(Locks { prefix: "terraform/", names: &["lock", "lock-id"] }),
+        summary: "the locks of Terraform",
+        reason: "it is a lock of Terraform",
+    },
+    Tool {
+        keys: ToolKeys::Directories(Directories {
+            default_prefix: "service/",
+            members: "members/",
+            member_fields: &["conn_url", "api_url"],
+        }),
+        summary: "the directory of a running Patroni",
+        reason: "Patroni is running there. To restore them, stop Patroni on all hosts first",
+    },
+];
+
+/// What a restore knows of one tool.
+struct Tool {
+    keys: ToolKeys,
+    /// Names these keys in `keva restore --help`.
+    summary: &'static str,
+    /// Ends the warning that says which keys were skipped.
+    reason: &'static str,
+}
+
+/// The keys of a tool that describe the present.
+enum ToolKeys {
+    Locks(Locks),
+    Directories(Directories),
+}
+
+/// Keys that are always skipped: the prefix, any path, a slash, and one of the names.
+struct Locks {
+    prefix: &'static str,
+    names: &'static [&'static str],
+}
+
+/// Directories that are skipped while they have a live member.
+struct Directories {
+    /// A directory with this prefix belongs to the tool.
+    default_prefix: &'static str,
+    /// The part of a directory in which each member keeps a key alive.
+    members: &'static str,
+    /// Other programs have members too. Those of this tool publish JSON with one of these fields.
+    member_fields: &'static [&'static str],
+}
 
 /// Why a key of the backup is not written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Skip {
-    TerraformLock,
-    /// The key is in this directory, which has a live member.
-    Patroni(String),
+    /// The key is a lock of a tool.
+    Lock { reason: &'static str },
+    /// The key is in this directory of a tool, which has a live member.
+    LiveDirectory { directory: String, reason: &'static str },
     /// The key exists, and has a time to live now or in the backup.
     HasTtl,
 }
@@ -40,34 +86,30 @@ struct ListedJson {
 /// What uses the keys with a prefix, in a cluster that has keys.
 pub(crate) struct InUse {
     prefix: String,
-    /// Each ends with a slash.
-    patroni_directories: BTreeSet<String>,
+    /// The directories that have a live member, each with its tool's reason. Each ends with a slash.
+    live_directories: BTreeMap<String, &'static str>,
 }
 
 impl InUse {
     /// Asks the cluster. Returns `None` if it has no keys at all.
     pub(crate) fn find(client: &mut Client, prefix: &str) -> Result<Option<InUse>, Failure> {
         // A token that may not read all keys cannot show that the cluster is empty.
-        if may_list(client, "")? && !has_keys(client, "")?.0 {
-            return Ok(None);
-        }
-
-        let mut members = live_members(client, prefix)?;
-        // The prefix may be a part of a directory that does not include the members.
-        for (slash, _) in prefix.match_indices('/') {
-            let beside = format!("{}{MEMBERS}", &prefix[..=slash]);
-            if beside.len() <= KEY_BYTES_MAX && may_list(client, &beside)? {
-                members.extend(live_members(client, &beside)?);
+        if may_list(client, "")? {
+            let (has_any_key, _) = has_keys(client, "")?;
+            if !has_any_key {
+                return Ok(None);
             }
         }
 
-        let mut patroni_directories = BTreeSet::new();
-        for (directory, member) in members {
-            if directory.starts_with(PATRONI_NAMESPACE) || is_patroni_member(client, &member)? {
-                patroni_directories.insert(directory);
+        let mut live_directories = BTreeMap::new();
+        for tool in &TOOLS {
+            if let ToolKeys::Directories(directories) = &tool.keys {
+                for directory in directories.find_live(client, prefix)? {
+                    live_directories.insert(directory, tool.reason);
+                }
             }
         }
-        Ok(Some(InUse { prefix: prefix.to_owned(), patroni_directories }))
+        Ok(Some(InUse { prefix: prefix.to_owned(), live_directories }))
     }
 
     /// The keys among `keys` that exist now, each with whether it has a time to live.
@@ -77,7 +119,8 @@ impl InUse {
         keys: &BTreeSet<&str>,
     ) -> Result<BTreeMap<String, bool>, Failure> {
         let mut existing = BTreeMap::new();
-        let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return Ok(existing) };
+        let Some(first) = keys.first() else { return Ok(existing) };
+        let last = keys.last().expect("there is a first key");
 
         let mut request = listing(&self.prefix).parameter("start", first);
         // The end is exclusive, and may be no longer than a key.
@@ -97,15 +140,85 @@ impl InUse {
 
     /// Why this key is never written, whether or not it exists now.
     pub(crate) fn reason_to_skip(&self, key: &str) -> Option<Skip> {
-        let terraform_name = key.strip_prefix("terraform/").and_then(|rest| rest.rsplit_once('/'));
-        if matches!(terraform_name, Some((_, "lock" | "lock-id"))) {
-            return Some(Skip::TerraformLock);
+        for tool in &TOOLS {
+            if let ToolKeys::Locks(locks) = &tool.keys
+                && locks.contains(key)
+            {
+                return Some(Skip::Lock { reason: tool.reason });
+            }
         }
 
-        let mut parents = key.match_indices('/').map(|(slash, _)| &key[..=slash]);
-        let directory = parents.find(|parent| self.patroni_directories.contains(*parent))?;
-        Some(Skip::Patroni(directory.to_owned()))
+        for directory in directories_of(key) {
+            if let Some(&reason) = self.live_directories.get(directory) {
+                return Some(Skip::LiveDirectory { directory: directory.to_owned(), reason });
+            }
+        }
+        None
     }
+}
+
+impl Locks {
+    fn contains(&self, key: &str) -> bool {
+        let Some(path) = key.strip_prefix(self.prefix) else { return false };
+        path.rsplit_once('/').is_some_and(|(_, name)| self.names.contains(&name))
+    }
+}
+
+impl Directories {
+    /// The directories of this tool that have a live member, and may have keys with this prefix.
+    fn find_live(&self, client: &mut Client, prefix: &str) -> Result<Vec<String>, Failure> {
+        let mut members = self.live_members(client, prefix)?;
+        // The prefix may be a part of a directory that does not include the members.
+        for directory in directories_of(prefix) {
+            let beside = format!("{directory}{}", self.members);
+            if beside.len() <= KEY_BYTES_MAX && may_list(client, &beside)? {
+                members.extend(self.live_members(client, &beside)?);
+            }
+        }
+
+        let mut directories = Vec::new();
+        for (directory, member) in members {
+            if directory.starts_with(self.default_prefix) || self.is_own_member(client, &member)? {
+                directories.push(directory);
+            }
+        }
+        Ok(directories)
+    }
+
+    /// Each directory that has a member's key with this prefix and with a time to live, and one such key.
+    fn live_members(&self, client: &mut Client, prefix: &str) -> Result<BTreeMap<String, String>, Failure> {
+        let mut members = BTreeMap::new();
+        each_page(client, listing(prefix), |page| {
+            for ListedJson { key, ttl } in page.keys {
+                let parent = key.trim_end_matches(|character| character != '/');
+                if let Some(directory) = parent.strip_suffix(self.members)
+                    && directory.ends_with('/')
+                    && ttl.is_some()
+                {
+                    members.insert(directory.to_owned(), key.clone());
+                }
+            }
+            Ok(())
+        })?;
+        Ok(members)
+    }
+
+    fn is_own_member(&self, client: &mut Client, key: &str) -> Result<bool, Failure> {
+        let reply = client.execute(&Request::get(&key_path(key)))?;
+        let member: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
+        Ok(self.member_fields.iter().any(|field| member.get(*field).is_some()))
+    }
+}
+
+/// Lists the keys of tools that a restore skips, for its help.
+pub(crate) fn skipped_tool_keys() -> String {
+    let summaries: Vec<&str> = TOOLS.iter().map(|tool| tool.summary).collect();
+    summaries.join(", ")
+}
+
+/// Each beginning of `key` that ends with a slash, the shortest first.
+fn directories_of(key: &str) -> impl Iterator<Item = &str> {
+    key.match_indices('/').map(move |(slash, _)| &key[..=slash])
 }
 
 /// Whether the cluster has a key with this prefix, and its revision.
@@ -115,11 +228,14 @@ pub(crate) fn has_keys(client: &mut Client, prefix: &str) -> Result<(bool, u64),
     if !reply.is_success() {
         return Err(reply.into_failure());
     }
-    Ok((!reply.body.is_empty(), reply.head.number("keva-revision").unwrap_or(0)))
+
+    let revision = reply.head.number("keva-revision").unwrap_or(0);
+    Ok((!reply.body.is_empty(), revision))
 }
 
 fn may_list(client: &mut Client, prefix: &str) -> Result<bool, Failure> {
-    Ok(!matches!(client.fetch(&first_key(prefix))?.head.status, 401 | 403))
+    let reply = client.fetch(&first_key(prefix))?;
+    Ok(!matches!(reply.head.status, 401 | 403))
 }
 
 fn first_key(prefix: &str) -> Request {
@@ -128,29 +244,4 @@ fn first_key(prefix: &str) -> Request {
 
 fn listing(prefix: &str) -> Request {
     Request::get(KEYS_PATH).parameter("prefix", prefix).parameter("limit", PAGE_KEYS_MAX)
-}
-
-/// Each directory that has a key `DIRECTORY/members/NAME` with this prefix and with a time to live, and one such key.
-fn live_members(client: &mut Client, prefix: &str) -> Result<BTreeMap<String, String>, Failure> {
-    let mut members = BTreeMap::new();
-    each_page(client, listing(prefix), |page| {
-        for ListedJson { key, ttl } in page.keys {
-            let parent = key.trim_end_matches(|character| character != '/');
-            if let Some(directory) = parent.strip_suffix(MEMBERS)
-                && directory.ends_with('/')
-                && ttl.is_some()
-            {
-                members.insert(directory.to_owned(), key.clone());
-            }
-        }
-        Ok(())
-    })?;
-    Ok(members)
-}
-
-/// Other programs have members too. Those of Patroni publish the addresses of PostgreSQL and of their API.
-fn is_patroni_member(client: &mut Client, key: &str) -> Result<bool, Failure> {
-    let reply = client.execute(&Request::get(&key_path(key)))?;
-    let member: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
-    Ok(member.get("conn_url").is_some() || member.get("api_url").is_some())
 }

@@ -1,7 +1,8 @@
-//! Raises a running cluster's revision to that of a backup, so that clients that compare revisions keep working.
+//! Raises a running cluster's revision to that of a backup, so that clients that compare revisions keep
+//! working.
 //!
-//! A revision is the index of a log entry, so only writes raise it. Thousands of empty transactions are sent at once, and
-//! share one disk sync.
+//! A revision is the index of a log entry, so only writes raise it. Thousands of empty transactions are sent
+//! at once, and share one disk sync.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};

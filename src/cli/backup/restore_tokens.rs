@@ -1,14 +1,14 @@
-//! The tokens of a backup or of a recovered node. They may have been removed since, so they never come back without being
-//! named.
+//! The tokens of a backup or of a recovered node. They may have been removed since, so they never come back
+//! without being named.
 
 use std::io::BufRead;
 
 use serde::Deserialize;
 
+use crate::cli::admin::token_request::put_token;
 use crate::cli::backup::snapshot_file::SnapshotFile;
 use crate::cli::backup::stopped_node::SavedToken;
 use crate::cli::client::Client;
-use crate::cli::client::request::Request;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
 use crate::config::{ROOT, check_identity};
@@ -26,21 +26,24 @@ impl SavedTokens {
         let mut line = Vec::new();
         file.read_line(&mut line)?;
         let saved: SavedTokens = serde_json::from_slice(&line).map_err(|error| error.to_string())?;
-        let names = saved.tokens.iter().try_for_each(|token| check_identity(&token.name));
-        names.map(|()| saved).map_err(|problem| format!("it has a token with an invalid name: {problem}"))
+
+        for token in &saved.tokens {
+            if let Err(problem) = check_identity(&token.name) {
+                return Err(format!("it has a token with an invalid name: {problem}"));
+            }
+        }
+        Ok(saved)
     }
 
     /// Stores them in a running cluster. Root comes last, because the client's own token may end with it.
     pub(crate) fn store(&self, client: &mut Client) -> Result<(), Failure> {
         let (root, others): (Vec<_>, Vec<_>) = self.tokens.iter().partition(|token| token.name == ROOT);
         for SavedToken { name, sha256, read, write } in others.into_iter().chain(root) {
-            let body = serde_json::json!({"sha256": sha256, "read": read, "write": write}).to_string();
-            let request =
-                Request::write("PUT", &format!("/v1/access/{name}"), body.into_bytes()).flag("replace");
+            let request = put_token(name, sha256, read, write).flag("replace");
             client.execute(&request).map_err(|reason| {
                 Failure::failed(format!(
-                    "the keys were restored, but not the token {name}: {reason}; fix that, then run the same command with \
-                     --merge"
+                    "the keys were restored, but not the token {name}: {reason}; fix that, then run the same \
+                     command with --merge"
                 ))
             })?;
         }
@@ -62,8 +65,8 @@ impl SavedTokens {
     pub(crate) fn report_restored(&self) {
         if !self.tokens.is_empty() {
             warn(&format!(
-                "these tokens are valid again as in the backup: {}. If you have removed or replaced one since, do that \
-                 again (keva access)",
+                "these tokens are valid again as in the backup: {}. If you have removed or replaced one \
+                 since, do that again (keva access)",
                 self.names()
             ));
         }
@@ -73,41 +76,46 @@ impl SavedTokens {
     pub(crate) fn report_not_restored(&self) {
         if !self.tokens.is_empty() {
             warn(&format!(
-                "these tokens of the backup were not restored: {}. To make them valid again, run the same command with \
-                 --merge --tokens, which also writes the keys again",
+                "these tokens of the backup were not restored: {}. To make them valid again, run the same \
+                 command with --merge --tokens, which also writes the keys again",
                 self.names()
             ));
         }
+
         // Only a stored root token keeps the one from the secret invalid.
         if self.tokens.iter().any(|token| token.name == ROOT) {
             warn(
-                "root's token had been replaced, but a new cluster with the same secret accepts the first one again. To \
-                 revoke it, run keva access add root --replace --secret-file keva.secret",
+                "root's token had been replaced, but a new cluster with the same secret accepts the first \
+                 one again. To revoke it, run keva access add root --replace --secret-file keva.secret",
             );
         }
     }
 }
 
-/// Names the tokens that are valid after `keva recover` on a node that stores `names`. `None` if they are unreadable.
+/// Names the tokens that are valid after `keva recover` on a node that stores `names`. `None` if they are
+/// unreadable.
 pub fn warn_of_recovered_tokens(names: Option<&[String]>) {
     let Some(names) = names else {
         warn(
-            "the keys and tokens of this node cannot be read; run keva check for details, or use another node",
+            "the keys and tokens of this node cannot be read; run keva check for details, or use another \
+             node",
         );
         return;
     };
+
     if !names.is_empty() {
         warn(&format!(
-            "these tokens are valid after a recovery, as this node has them: {}. It may have missed the last changes: if you \
-             have removed or replaced one, do that again (keva access)",
+            "these tokens are valid after a recovery, as this node has them: {}. It may have missed the last \
+             changes: if you have removed or replaced one, do that again (keva access)",
             names.join(", ")
         ));
     }
+
     // The node may have missed even the first stored token.
     if !names.iter().any(|name| name == ROOT) {
         warn(
-            "this node knows of no replaced root token. If you have run keva access add root --replace, run it again after a \
-             recovery, with --secret-file keva.secret",
+            "this node knows of no replaced root token. If you have run keva access add root --replace, run \
+             it again after a recovery, with --secret-file keva.secret",
         );
     }
 }

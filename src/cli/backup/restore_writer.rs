@@ -1,6 +1,6 @@
 //! Writes the keys of a backup to a running cluster, in batches, and names those that it skips.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::json;
@@ -18,7 +18,8 @@ use crate::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERA
 
 /// Size at which a batch is sent, in bytes. It is small so that other clients' writes are not delayed.
 const BATCH_BYTES: usize = 256 << 10;
-/// Longest line that fits into a transaction with a condition on its key. JSON escapes a control character as six bytes.
+/// Longest line that fits into a transaction with a condition on its key. JSON escapes a control character as
+/// six bytes.
 const LINE_BYTES_MAX: usize = TRANSACTION_BODY_BYTES_MIN - 6 * KEY_BYTES_MAX - 100;
 /// Most warnings that name skipped keys.
 const WARNINGS_MAX: u64 = 100;
@@ -80,7 +81,7 @@ pub(crate) struct KeyWriter<'a> {
     warnings: u64,
     /// The number of keys with a time to live that were created in a cluster that is in use.
     revived: u64,
-    /// The Patroni directories that a warning has named.
+    /// The live directories that a warning has named.
     named_directories: BTreeSet<String>,
 }
 
@@ -102,10 +103,11 @@ impl KeyWriter<'_> {
 
     /// Adds a key to the batch. Sends the batch first if it is full, so a large value is always sent alone.
     pub(crate) fn add(&mut self, line: KeyLine) -> Result<(), Failure> {
-        if self.batch.len() == TRANSACTION_OPERATIONS_MAX || self.batch_bytes + line.json.len() > BATCH_BYTES
-        {
+        let is_full = self.batch.len() == TRANSACTION_OPERATIONS_MAX;
+        if is_full || self.batch_bytes + line.json.len() > BATCH_BYTES {
             self.flush()?;
         }
+
         self.batch_bytes += line.json.len();
         self.batch.push(line);
         Ok(())
@@ -114,6 +116,7 @@ impl KeyWriter<'_> {
     /// Sends the last batch. Returns the number of keys that were written.
     pub(crate) fn finish(mut self) -> Result<u64, Failure> {
         self.flush()?;
+
         if self.warnings > WARNINGS_MAX {
             warn(&format!("skipped {} keys in total; --dry-run lists them all", self.skipped));
         }
@@ -142,22 +145,21 @@ impl KeyWriter<'_> {
         let keys = batch.iter().map(|line| line.key.as_str()).collect();
         let existing = match &self.in_use {
             Some(in_use) => in_use.existing(self.client, &keys).map_err(|reason| unfinished(&reason))?,
-            None => Default::default(),
+            None => BTreeMap::new(),
         };
 
         let mut selected = Vec::new();
         for line in batch {
-            let has_ttl_now = existing.get(&line.key);
-            let mut reason = self.in_use.as_ref().and_then(|in_use| in_use.reason_to_skip(&line.key));
-            if reason.is_none() && has_ttl_now.is_some_and(|has_ttl_now| *has_ttl_now || line.has_ttl) {
-                reason = Some(Skip::HasTtl);
-            }
+            let has_ttl_now = existing.get(&line.key).copied();
+            let reason = self.reason_to_skip(&line, has_ttl_now);
 
             if self.is_dry_run {
-                let action = match (&reason, has_ttl_now) {
-                    (Some(_), _) => "skip",
-                    (None, Some(_)) => "overwrite",
-                    (None, None) => "create",
+                let action = if reason.is_some() {
+                    "skip"
+                } else if existing.contains_key(&line.key) {
+                    "overwrite"
+                } else {
+                    "create"
                 };
                 print_line(format!("{action} {}", line.key.replace(char::is_control, "?")))?;
             }
@@ -169,8 +171,20 @@ impl KeyWriter<'_> {
         Ok(selected)
     }
 
-    /// Writes the lines. Another client may have taken a lock since the listing, so a key with a time to live is written
-    /// only if it is still absent. If one is not, halving the batch finds it.
+    /// `has_ttl_now` is `None` if the key does not exist.
+    fn reason_to_skip(&self, line: &KeyLine, has_ttl_now: Option<bool>) -> Option<Skip> {
+        if let Some(in_use) = &self.in_use
+            && let Some(reason) = in_use.reason_to_skip(&line.key)
+        {
+            return Some(reason);
+        }
+
+        let has_ttl_now = has_ttl_now?;
+        if has_ttl_now || line.has_ttl { Some(Skip::HasTtl) } else { None }
+    }
+
+    /// Writes the lines. Another client may have taken a lock since the listing, so a key with a time to live
+    /// is written only if it is still absent. If one is not, halving the batch finds it.
     fn write(&mut self, lines: &[KeyLine]) -> Result<(), Failure> {
         let is_guarded = self.in_use.is_some();
         let request = match lines {
@@ -206,7 +220,8 @@ impl KeyWriter<'_> {
             if self.revived <= REVIVED_NAMES_MAX {
                 let key = line.key.replace(char::is_control, "?");
                 warn(&format!(
-                    "{verb} {key} again, with a time to live. If it is a released lock, delete it after the restore"
+                    "{verb} {key} again, with a time to live. If it is a released lock, delete it after the \
+                     restore"
                 ));
             }
         }
@@ -215,18 +230,16 @@ impl KeyWriter<'_> {
     fn skip(&mut self, key: &str, reason: Skip) {
         self.skipped += 1;
         let warning = match reason {
-            Skip::TerraformLock => format!("skipping {key}: it is a lock of Terraform"),
+            Skip::Lock { reason } => format!("skipping {key}: {reason}"),
             Skip::HasTtl => format!(
-                "skipping {key}: it exists and has a time to live, as locks do. To restore it, delete it first"
+                "skipping {key}: it exists and has a time to live, as locks do. To restore it, delete it \
+                 first"
             ),
-            Skip::Patroni(directory) => {
+            Skip::LiveDirectory { directory, reason } => {
                 if !self.named_directories.insert(directory.clone()) {
                     return;
                 }
-                format!(
-                    "skipping the keys in {directory}: Patroni is running there. To restore them, stop Patroni on all \
-                     hosts first"
-                )
+                format!("skipping the keys in {directory}: {reason}")
             }
         };
 
@@ -265,8 +278,12 @@ fn write_alone(line: &KeyLine, is_guarded: bool) -> Result<Request, Failure> {
     }
 
     // Older versions stored forms unparsed. Dropping the content type keeps their bytes unchanged.
-    let is_raw = |name: &String| !name.to_ascii_lowercase().starts_with("multipart/form-data");
-    Ok(request.maybe_header("Content-Type", saved.content_type.filter(is_raw)))
+    if let Some(content_type) = saved.content_type
+        && !content_type.to_ascii_lowercase().starts_with("multipart/form-data")
+    {
+        request = request.header("Content-Type", content_type);
+    }
+    Ok(request)
 }
 
 pub(crate) fn unfinished(reason: &Failure) -> Failure {

@@ -1,4 +1,5 @@
-//! Reads and verifies the output of `GET /v1/snapshot` line by line. `api::backup` writes and documents the format.
+//! Reads and verifies the output of `GET /v1/snapshot` line by line. `api::keys::backup` writes and documents
+//! the format.
 
 use std::io::{BufRead, Read as _};
 
@@ -7,13 +8,9 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 
 use crate::cli::process::progress::Progress;
-use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-/// The first bytes of every snapshot.
-const BEGINNING: &[u8] = b"{\"keva_snapshot\":";
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// The only format version.
-const VERSION: u32 = 1;
 /// Longest line of a snapshot or a watch, in bytes. JSON escapes a control character as six bytes.
 pub(crate) const LINE_BYTES_MAX: usize = 6 * (VALUE_BYTES_MAX + KEY_BYTES_MAX) + 1024;
 
@@ -69,32 +66,42 @@ impl<R: BufRead> SnapshotFile<R> {
         }
     }
 
-    /// Checks that only blank lines follow the last line. If several snapshots were appended to one file, the first is the
-    /// oldest and probably not the one that the user wants.
+    /// Checks that only blank lines follow the last line. If several snapshots were appended to one file, the
+    /// first is the oldest and probably not the one that the user wants.
     pub(crate) fn check_end(mut self) -> Result<(), String> {
-        let (mut line, mut newest, mut surplus) = (Vec::new(), None, None);
+        let mut line = Vec::new();
+        let mut newest_snapshot = None;
+        let mut first_surplus = None;
         while self.next_line(&mut line)? {
-            if line.starts_with(BEGINNING) {
-                newest = Some(self.lines);
+            if line.starts_with(BACKUP_BEGINNING.as_bytes()) {
+                newest_snapshot = Some(self.lines);
             }
-            if !line.trim_ascii().is_empty() {
-                surplus.get_or_insert(self.lines);
+            if first_surplus.is_none() && !line.trim_ascii().is_empty() {
+                first_surplus = Some(self.lines);
             }
         }
-        match newest {
-            Some(number) => Err(format!(
+
+        if let Some(number) = newest_snapshot {
+            return Err(format!(
                 "it has several snapshots; copy the newest to a separate file with tail -n +{number}"
-            )),
-            None => surplus.map_or(Ok(()), |line| Err(format!("it has data after its end, in line {line}"))),
+            ));
         }
+        if let Some(number) = first_surplus {
+            return Err(format!("it has data after its end, in line {number}"));
+        }
+        Ok(())
     }
 
     /// Reads the next line into `line`, up to the length limit. Returns `false` at the end of the input.
     fn next_line(&mut self, line: &mut Vec<u8>) -> Result<bool, String> {
         line.clear();
-        let most = LINE_BYTES_MAX as u64;
-        let read = (&mut self.input).take(most).read_until(b'\n', line).map_err(|error| error.to_string())?;
-        self.lines += u64::from(read > 0);
+        let mut input = (&mut self.input).take(LINE_BYTES_MAX as u64);
+        let read = input.read_until(b'\n', line).map_err(|error| error.to_string())?;
+        if read == 0 {
+            return Ok(false);
+        }
+        self.lines += 1;
+
         // Accept CRLF and a byte-order mark, which editors and file transfers may add.
         if line.ends_with(b"\r\n") {
             line.remove(line.len() - 2);
@@ -102,23 +109,18 @@ impl<R: BufRead> SnapshotFile<R> {
         if self.lines == 1 && line.starts_with(BYTE_ORDER_MARK) {
             line.drain(..BYTE_ORDER_MARK.len());
         }
-        Ok(read > 0)
+        Ok(true)
     }
 
-    /// Reads and verifies the next line, including its newline. An error describes what is wrong with the file.
+    /// Reads and verifies the next line, including its newline. An error describes what is wrong with the
+    /// file.
     pub(crate) fn read_line(&mut self, line: &mut Vec<u8>) -> Result<Line, String> {
         self.next_line(line)?;
         let Some(keys) = self.keys else {
-            let first = serde_json::from_slice::<FirstJson>(line).map_err(|_| describe_format(line))?;
-            if first.keva_snapshot != VERSION {
-                return Err(String::from("a newer version of Keva created it; use that version"));
-            }
-            self.keys = Some(first.keys);
-            self.revision = first.revision;
-            self.cluster = first.cluster;
-            self.checksum = crc32c::crc32c(line);
+            self.read_first(line)?;
             return Ok(Line::First);
         };
+
         if self.read == keys && !line.ends_with(b"\n") {
             // Shells and editors may remove the final newline.
             line.push(b'\n');
@@ -126,20 +128,37 @@ impl<R: BufRead> SnapshotFile<R> {
         if !line.ends_with(b"\n") {
             return Err(format!("it is incomplete: it ends after {} of {keys} keys", self.read));
         }
+
         if self.read < keys {
             self.read += 1;
             self.progress.report(self.read, keys);
             self.checksum = crc32c::crc32c_append(self.checksum, line);
             return Ok(Line::Key);
         }
-        if *line != format!("{{\"crc32c\":\"{:08x}\"}}\n", self.checksum).into_bytes() {
+
+        let checksum_line = format!("{{\"crc32c\":\"{:08x}\"}}\n", self.checksum);
+        if line.as_slice() != checksum_line.as_bytes() {
             return Err(String::from("it is damaged: its checksum does not match"));
         }
         Ok(Line::Last)
     }
+
+    fn read_first(&mut self, line: &[u8]) -> Result<(), String> {
+        let first: FirstJson = serde_json::from_slice(line).map_err(|_| describe_format(line))?;
+        if first.keva_snapshot != BACKUP_FORMAT_VERSION {
+            return Err(String::from("a newer version of Keva created it; use that version"));
+        }
+
+        self.keys = Some(first.keys);
+        self.revision = first.revision;
+        self.cluster = first.cluster;
+        self.checksum = crc32c::crc32c(line);
+        Ok(())
+    }
 }
 
-/// Decodes the fields `value` and `value_base64` of a snapshot line or a watch event. `None` unless exactly one is set.
+/// Decodes the fields `value` and `value_base64` of a snapshot line or a watch event. `None` unless exactly
+/// one is set.
 pub(crate) fn decode_value(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>>, String> {
     match (text, base64) {
         (Some(text), None) => Ok(Some(text.into_bytes())),
@@ -164,39 +183,49 @@ mod tests {
 
     fn read(file: &[u8]) -> Result<Vec<Line>, String> {
         let mut file = SnapshotFile::new(file);
-        let (mut lines, mut line) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut line = Vec::new();
         while lines.last() != Some(&Line::Last) {
             lines.push(file.read_line(&mut line)?);
         }
         Ok(lines)
     }
 
+    fn check_end(file: &[u8]) -> Result<(), String> {
+        let mut snapshot = SnapshotFile::new(file);
+        while snapshot.read_line(&mut Vec::new()).expect("it is whole") != Line::Last {}
+        snapshot.check_end()
+    }
+
     #[test]
     fn every_damaged_or_missing_byte_is_noticed() {
-        let body = "{\"keva_snapshot\":1,\"revision\":7,\"keys\":2}\n{\"put\":\"a\",\"value\":\"1\"}\n{\"put\":\"b\",\"value\":\"\"}\n";
+        let body = concat!(
+            "{\"keva_snapshot\":1,\"revision\":7,\"keys\":2}\n",
+            "{\"put\":\"a\",\"value\":\"1\"}\n",
+            "{\"put\":\"b\",\"value\":\"\"}\n",
+        );
         let file = format!("{body}{{\"crc32c\":\"{:08x}\"}}\n", crc32c::crc32c(body.as_bytes())).into_bytes();
         assert_eq!(read(&file), Ok(vec![Line::First, Line::Key, Line::Key, Line::Last]));
+
         let without_end = &file[..file.len() - 1];
         assert_eq!(read(without_end), read(&file), "all of it but the last line end");
         for len in 0..without_end.len() {
             assert!(read(&file[..len]).is_err(), "{len} bytes of it");
         }
+
         for index in 0..file.len() {
             let mut damaged = file.clone();
             damaged[index] ^= 1;
             assert!(read(&damaged).is_err(), "byte {index}");
         }
-        let check_end = |file: &[u8]| {
-            let mut snapshot = SnapshotFile::new(file);
-            while snapshot.read_line(&mut Vec::new()).expect("it is whole") != Line::Last {}
-            snapshot.check_end()
-        };
+
         assert_eq!(check_end(&file), Ok(()));
         assert_eq!(check_end(&[&file[..], b"\n \n"].concat()), Ok(()));
         for (rest, reason) in [(&file[..], "tail -n +5"), (b"\nx", "in line 6")] {
             let error = check_end(&[&file, rest].concat()).expect_err("there is more");
             assert!(error.contains(reason), "{error}");
         }
+
         let newer = String::from_utf8(file).expect("text").replacen(":1", ":2", 1);
         assert!(read(newer.as_bytes()).is_err_and(|reason| reason.contains("newer version")));
     }
@@ -210,7 +239,10 @@ mod tests {
             .chain(&b"\",\"value\":\""[..])
             .chain(bytes(VALUE_BYTES_MAX))
             .chain(&b"\"}\n"[..]);
-        let (mut file, mut line) = (SnapshotFile::new(std::io::BufReader::new(file)), Vec::new());
-        assert_eq!([(); 2].map(|()| file.read_line(&mut line)), [Ok(Line::First), Ok(Line::Key)]);
+
+        let mut file = SnapshotFile::new(std::io::BufReader::new(file));
+        let mut line = Vec::new();
+        assert_eq!(file.read_line(&mut line), Ok(Line::First));
+        assert_eq!(file.read_line(&mut line), Ok(Line::Key));
     }
 }

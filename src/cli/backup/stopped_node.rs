@@ -1,5 +1,5 @@
-//! The interface through which `keva backup` and `keva restore` access a stopped node's files. The program supplies the
-//! implementation, so that commands do not depend on storage.
+//! The interface through which `keva backup` and `keva restore` access a stopped node's files. The program
+//! supplies the implementation, so that commands do not depend on storage.
 
 use std::io::Read;
 use std::path::Path;
@@ -14,8 +14,8 @@ pub trait StoppedNodes {
     /// The data cannot be read, or a node is running in the directory.
     fn read(&self, directory: &Path, may_lack: bool) -> Result<StoredKeys, Failure>;
 
-    /// Creates a single-node cluster with these tokens and keys in an empty directory. Its revisions continue after
-    /// `revision`. The default identity is the host name.
+    /// Creates a single-node cluster with these tokens and keys in an empty directory. Its revisions continue
+    /// after `revision`. The default identity is the host name.
     ///
     /// # Errors
     /// The directory is not empty, or `keys` yields an error.

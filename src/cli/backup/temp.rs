@@ -2,15 +2,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use rustix::fs::OFlags;
-
+use crate::cli::process::leftover::open_leftover;
 use crate::util::files::{claim, create_private};
 
-/// Creates and locks the file. A file that exists is never written to: another user could have created it, to read the
-/// backup.
+/// Creates and locks the file. A file that exists is never written to: another user could have created it, to
+/// read the backup.
 pub(crate) fn create_temp(temp: &Path) -> io::Result<File> {
     let mut created = create_private(temp);
     if created.as_ref().is_err_and(|error| error.kind() == ErrorKind::AlreadyExists) {
@@ -39,12 +38,10 @@ fn remove_leftover(temp: &Path) -> io::Result<()> {
         ));
     }
 
-    // NFS locks only files that are open for writing. A file that this user cannot open counts as unlocked: if its run is
-    // still going, that run notices the removal and fails.
-    let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
-    let open =
-        |is_writing: bool| File::options().write(is_writing).read(!is_writing).custom_flags(flags).open(temp);
-    let leftover = open(true).or_else(|_| open(false));
+    // NFS locks only files that are open for writing. A file that this user cannot open counts as unlocked:
+    // if its run is still going, that run notices the removal and fails.
+    let leftover = open_leftover(temp, File::options().write(true))
+        .or_else(|_| open_leftover(temp, File::options().read(true)));
     if leftover.as_ref().is_ok_and(|file| !claim(file, temp)) {
         return Err(busy());
     }
