@@ -5,6 +5,9 @@ use crate::http::status::Status;
 use crate::limits::TOKENS_MAX;
 use crate::replica::io::{NotApplied, Refusal};
 
+/// The code of the error for a write that needs space on a full disk.
+pub(crate) const DISK_FULL: &str = "disk-full";
+
 /// The request had no effect.
 pub(crate) fn not_applied(reason: NotApplied) -> Problem {
     let (code, detail) = match reason {
@@ -17,26 +20,27 @@ pub(crate) fn not_applied(reason: NotApplied) -> Problem {
         }
         NotApplied::Stopping => ("stopping", "this node is stopping; send the request to another node"),
         NotApplied::DiskFull => {
-            let detail = "the disk of this node or of the leader is full, so nothing was written: make space on that \
-                          disk, or delete keys; reads, deletions and values that do not \
-                          grow still work";
-            return Problem::new(Status::INSUFFICIENT_STORAGE, "disk-full", detail);
+            let detail = "the disk of this node or of the leader is full, so nothing was written: make space \
+                          on that disk, or delete keys; reads, deletions and values that do not grow still \
+                          work";
+            return Problem::new(Status::INSUFFICIENT_STORAGE, DISK_FULL, detail);
         }
         NotApplied::OutOfMemory => {
-            let detail = "a node has reached its memory limit, so nothing was written: delete keys, or give that node \
-                          more memory (keva status names it; see memory_max in keva.toml); reads, deletions and values that do not \
-                          grow still work";
+            let detail = "a node has reached its memory limit, so nothing was written: delete keys, or give \
+                          that node more memory (keva status names it; see memory_max in keva.toml); reads, \
+                          deletions and values that do not grow still work";
             return Problem::new(Status::INSUFFICIENT_STORAGE, "out-of-memory", detail);
         }
         NotApplied::Behind => return behind(None),
         NotApplied::GivenUp => (
             "given-up",
-            "the cluster continued without this node (keva recover), so the request had no effect; keva status says what to do",
+            "the cluster continued without this node (keva recover), so the request had no effect; keva \
+             status says what to do",
         ),
         NotApplied::NotReady => (
             "not-ready",
-            "this node is being restored, or is new and waits for the other nodes; try again, or use another node; \
-             GET /readyz?verbose shows its progress",
+            "this node is being restored, or is new and waits for the other nodes; try again, or use another \
+             node; GET /readyz?verbose shows its progress",
         ),
     };
     Problem::new(Status::SERVICE_UNAVAILABLE, code, detail)
@@ -44,10 +48,13 @@ pub(crate) fn not_applied(reason: NotApplied) -> Problem {
 
 /// This node's disk is too full to replicate new entries. The leader can still serve the request.
 pub(crate) fn behind(leader: Option<&str>) -> Problem {
-    let to = leader.map_or(String::from("another node"), |leader| format!("{leader} or another node"));
+    let to = match leader {
+        Some(leader) => format!("{leader} or another node"),
+        None => String::from("another node"),
+    };
     let detail = format!(
-        "the disk of this node is too full to receive new writes, so the request had no effect: send it to {to}, \
-         and make space on this node's disk; reads with ?consistency=stale still work"
+        "the disk of this node is too full to receive new writes, so the request had no effect: send it to \
+         {to}, and make space on this node's disk; reads with ?consistency=stale still work"
     );
     Problem::new(Status::SERVICE_UNAVAILABLE, "behind", detail)
 }
@@ -55,8 +62,8 @@ pub(crate) fn behind(leader: Option<&str>) -> Problem {
 /// The write needs a format that these members may not know.
 pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
     let detail = format!(
-        "nothing was changed, because these nodes run an older Keva or have not been seen with this one: {}; start this \
-         version of Keva on them, or remove them (keva remove)",
+        "nothing was changed, because these nodes run an older Keva or have not been seen with this one: {}; \
+         start this version of Keva on them, or remove them (keva remove)",
         names.join(", ")
     );
     Problem::new(Status::CONFLICT, "nodes-too-old", detail)
@@ -64,22 +71,24 @@ pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
 
 /// This node may have missed a change to the stored tokens.
 pub(crate) fn tokens_unconfirmed() -> Problem {
-    let detail = "this node is behind or has no leader, and cannot tell whether the token allows this, so the request had \
-                  no effect; try again, or use another node";
+    let detail = "this node is behind or has no leader, and cannot tell whether the token allows this, so \
+                  the request had no effect; try again, or use another node";
     Problem::new(Status::SERVICE_UNAVAILABLE, "tokens-unconfirmed", detail)
 }
 
 /// The request may have had an effect.
 pub(crate) fn outcome_unknown() -> Problem {
-    let detail = "the write, or an earlier attempt of it, was not confirmed in time: it may have taken effect or may still \
-                  do so; repeat it with the same Idempotency-Key, or, if it had none, read the key before you repeat it";
+    let detail = "the write, or an earlier attempt of it, was not confirmed in time: it may have taken \
+                  effect or may still do so; repeat it with the same Idempotency-Key, or, if it had none, \
+                  read the key before you repeat it";
     Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
 /// The outcome may hold data that the client may no longer see.
 pub(crate) fn outcome_withheld() -> Problem {
-    let detail = "the token was removed, replaced or lost a right while the write was waiting, so its outcome is not shown: \
-                  it may have taken effect; with a valid token, read the key before you repeat the write";
+    let detail = "the token was removed, replaced or lost a right while the write was waiting, so its \
+                  outcome is not shown: it may have taken effect; with a valid token, read the key before \
+                  you repeat the write";
     Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
@@ -98,13 +107,15 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
         }
         Refusal::ValueTooLong { bytes, bytes_max } => {
             let detail = format!(
-                "the value would have {bytes} bytes; at most {bytes_max} are allowed; use another key, or replace the value"
+                "the value would have {bytes} bytes; at most {bytes_max} are allowed; use another key, or \
+                 replace the value"
             );
             (Status::CONTENT_TOO_LARGE, "value-too-large", detail)
         }
         Refusal::ResultTooLong => {
-            let detail = "the transaction would read more than fits in a response, so nothing was changed; read fewer \
-                          keys in it, or read them separately; the limit is lower with an Idempotency-Key";
+            let detail = "the transaction would read more than fits in a response, so nothing was changed; \
+                          read fewer keys in it, or read them separately; the limit is lower with an \
+                          Idempotency-Key";
             (Status::CONTENT_TOO_LARGE, "result-too-large", detail.into())
         }
         Refusal::TokenNameInUse { name } => {
@@ -112,16 +123,14 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
                 format!("there is a token {name} already; choose another name, or add --replace (?replace)");
             (Status::CONFLICT, "token-exists", detail)
         }
-        Refusal::TokenHashInUse { name } => (
-            Status::CONFLICT,
-            "token-exists",
-            format!("this is the token {name} already; create a new token"),
-        ),
-        Refusal::NoSuchToken { name } => (
-            Status::NOT_FOUND,
-            "no-such-token",
-            format!("there is no token {name}; keva access list shows all"),
-        ),
+        Refusal::TokenHashInUse { name } => {
+            let detail = format!("this is the token {name} already; create a new token");
+            (Status::CONFLICT, "token-exists", detail)
+        }
+        Refusal::NoSuchToken { name } => {
+            let detail = format!("there is no token {name}; keva access list shows all");
+            (Status::NOT_FOUND, "no-such-token", detail)
+        }
         Refusal::TooManyTokens => {
             let detail =
                 format!("the cluster stores {TOKENS_MAX} tokens, which is the maximum; remove one first");
@@ -133,6 +142,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
 
 /// An idempotency key was reused for a different request.
 pub(crate) fn key_reused() -> Problem {
-    let detail = "this Idempotency-Key was used for another request, so nothing was changed; use a new one for every write";
+    let detail = "this Idempotency-Key was used for another request, so nothing was changed; use a new one \
+                  for every write";
     Problem::new(Status::UNPROCESSABLE_CONTENT, "idempotency-key-reused", detail)
 }

@@ -12,7 +12,8 @@ pub const CHUNK_EXTENSION_BYTES_MAX: usize = 16 << 10;
 /// Most bytes of trailers after one body, for the same reason.
 pub const TRAILER_BYTES_MAX: usize = 4 << 10;
 
-/// The initial buffer size. A client that announces a large body but does not send it must not use much memory.
+/// The initial buffer size. A client that announces a large body but does not send it must not use much
+/// memory.
 const RESERVE_BYTES: usize = 16 << 10;
 
 /// Decodes one body incrementally.
@@ -75,18 +76,17 @@ impl BodyDecoder {
             BodyLength::Bytes(count) => (BodyState::Plain, count),
             BodyLength::Chunked => (BodyState::Size, 0),
         };
-        let (line, extension_bytes, trailer_bytes) = (0, 0, 0);
-        let (total, bytes) = (left, Vec::new());
+
         Ok(BodyDecoder {
             state,
             limit,
-            total,
+            total: left,
             left,
-            line,
-            extension_bytes,
-            trailer_bytes,
+            line: 0,
+            extension_bytes: 0,
+            trailer_bytes: 0,
             keeps_bytes,
-            bytes,
+            bytes: Vec::new(),
         })
     }
 
@@ -108,7 +108,8 @@ impl BodyDecoder {
         self.bytes
     }
 
-    /// Consumes bytes from the start of `input` and returns their number. The rest belongs to the next request.
+    /// Consumes bytes from the start of `input` and returns their number. The rest belongs to the next
+    /// request.
     ///
     /// # Errors
     /// The body is malformed or too large. The connection must be closed.
@@ -132,6 +133,7 @@ impl BodyDecoder {
             self.reserve(count);
             self.bytes.extend_from_slice(&input[..count]);
         }
+
         self.left -= count as u64;
         if self.left == 0 {
             self.state = if self.state == BodyState::Plain { BodyState::Done } else { BodyState::DataCr };
@@ -144,7 +146,8 @@ impl BodyDecoder {
         let needed = self.bytes.len() + count;
         if needed > self.bytes.capacity() {
             let announced = usize::try_from(self.total).unwrap_or(usize::MAX);
-            let wanted = announced.min((2 * self.bytes.capacity()).max(RESERVE_BYTES)).max(needed);
+            let doubled = (2 * self.bytes.capacity()).max(RESERVE_BYTES);
+            let wanted = doubled.min(announced).max(needed);
             self.bytes.reserve_exact(wanted - self.bytes.len());
         }
     }
@@ -156,7 +159,8 @@ impl BodyDecoder {
             (BodyState::Size, b'\r') if self.line > 0 => Ok(BodyState::SizeLf),
             (BodyState::Size | BodyState::SizeSpace, b';') if self.line > 0 => self.add_extension(),
             (BodyState::Size | BodyState::SizeSpace, b' ' | b'\t') if self.line > 0 => {
-                self.add_to_line().map(|()| BodyState::SizeSpace)
+                self.add_to_line()?;
+                Ok(BodyState::SizeSpace)
             }
             (BodyState::Size | BodyState::SizeSpace, _) => {
                 Err(malformed("a chunk size is not a hexadecimal number"))
@@ -190,6 +194,7 @@ impl BodyDecoder {
         if self.line == 16 {
             return Err(malformed("the size of a chunk has more than 16 digits"));
         }
+
         let digit = char::from(byte).to_digit(16).expect("the caller matched a hex digit");
         self.left = self.left << 4 | u64::from(digit);
         self.line += 1;
@@ -201,7 +206,8 @@ impl BodyDecoder {
         if self.extension_bytes > CHUNK_EXTENSION_BYTES_MAX {
             return Err(malformed(format!("the chunk extensions exceed {CHUNK_EXTENSION_BYTES_MAX} bytes")));
         }
-        self.add_to_line().map(|()| BodyState::Extension)
+        self.add_to_line()?;
+        Ok(BodyState::Extension)
     }
 
     fn add_to_line(&mut self) -> Result<(), Problem> {
@@ -231,6 +237,7 @@ impl BodyDecoder {
             let detail = format!("the body's trailers are longer than {TRAILER_BYTES_MAX} bytes");
             return Err(Problem::new(Status::REQUEST_HEADER_FIELDS_TOO_LARGE, "headers-too-large", detail));
         }
+
         match (self.state, byte) {
             (BodyState::TrailerStart, b'\r') => Ok(BodyState::EndLf),
             (BodyState::TrailerStart | BodyState::TrailerName, byte) if is_token_byte(byte) => {

@@ -1,4 +1,5 @@
-//! The headers that determine the length of a body and the reuse of a connection (RFC 9112, sections 3.2, 6 and 9).
+//! The headers that determine the length of a body and the reuse of a connection (RFC 9112, sections 3.2, 6
+//! and 9).
 
 use crate::http::head::{RequestHead, malformed};
 use crate::http::problem::Problem;
@@ -43,8 +44,8 @@ impl Framing {
     pub fn of(head: &RequestHead<'_, '_>) -> Result<Framing, Problem> {
         check_host(head)?;
         let length = body_length(head)?;
-        // HTTP/1.0 has no `100 Continue`, so a client that asks for it does not wait. With any other expectation, the
-        // client may be waiting; that request is refused later with 417.
+        // HTTP/1.0 has no `100 Continue`, so a client that asks for it does not wait. With any other
+        // expectation, the client may be waiting; that request is refused later with 417.
         let expects_continue = head.members("expect").any(|member| !head.is_http_10 || !is_continue(member));
         Ok(Framing { length, persistence: persistence(head), expects_continue })
     }
@@ -69,11 +70,17 @@ pub(crate) fn is_host_byte(byte: u8) -> bool {
 fn body_length(head: &RequestHead<'_, '_>) -> Result<BodyLength, Problem> {
     let content_length = head.single("content-length")?;
     let has_coding = head.values("transfer-encoding").next().is_some();
-    match (content_length, has_coding) {
-        (None, false) => Ok(BodyLength::None),
-        (Some(value), false) => parse_content_length(value).map(BodyLength::Bytes),
-        (None, true) => check_transfer_coding(head).map(|()| BodyLength::Chunked),
-        (Some(_), true) => Err(malformed("Content-Length and Transfer-Encoding must not both be given")),
+    if content_length.is_some() && has_coding {
+        return Err(malformed("Content-Length and Transfer-Encoding must not both be given"));
+    }
+
+    if let Some(value) = content_length {
+        Ok(BodyLength::Bytes(parse_content_length(value)?))
+    } else if has_coding {
+        check_transfer_coding(head)?;
+        Ok(BodyLength::Chunked)
+    } else {
+        Ok(BodyLength::None)
     }
 }
 
@@ -81,15 +88,22 @@ fn parse_content_length(value: &[u8]) -> Result<u64, Problem> {
     if value.is_empty() || !value.iter().all(u8::is_ascii_digit) {
         return Err(malformed("Content-Length is not a number"));
     }
+
     // A length beyond 64 bits saturates, and is then refused as too large.
-    Ok(value.iter().fold(0u64, |sum, digit| sum.saturating_mul(10).saturating_add(u64::from(digit - b'0'))))
+    let mut length: u64 = 0;
+    for digit in value {
+        length = length.saturating_mul(10).saturating_add(u64::from(digit - b'0'));
+    }
+    Ok(length)
 }
 
-/// Section 6.1: `chunked` must be the last coding. It must also be the only one, because no other is supported.
+/// Section 6.1: `chunked` must be the last coding. It must also be the only one, because no other is
+/// supported.
 fn check_transfer_coding(head: &RequestHead<'_, '_>) -> Result<(), Problem> {
     if head.is_http_10 {
         return Err(malformed("Transfer-Encoding does not exist in HTTP/1.0"));
     }
+
     let codings = || head.members("transfer-encoding");
     let is_chunked = |coding: &&[u8]| coding.eq_ignore_ascii_case(b"chunked");
     if !codings().last().as_ref().is_some_and(is_chunked) {
@@ -108,11 +122,14 @@ fn check_transfer_coding(head: &RequestHead<'_, '_>) -> Result<(), Problem> {
 /// Section 9.3: `close` takes precedence. An HTTP/1.0 connection stays open only with `keep-alive`.
 fn persistence(head: &RequestHead<'_, '_>) -> Persistence {
     let says = |name: &[u8]| head.members("connection").any(|option| option.eq_ignore_ascii_case(name));
-    match (head.is_http_10, says(b"keep-alive")) {
-        _ if says(b"close") => Persistence::Close,
-        (false, _) => Persistence::Implied,
-        (true, true) => Persistence::KeepAlive,
-        (true, false) => Persistence::Close,
+    if says(b"close") {
+        Persistence::Close
+    } else if !head.is_http_10 {
+        Persistence::Implied
+    } else if says(b"keep-alive") {
+        Persistence::KeepAlive
+    } else {
+        Persistence::Close
     }
 }
 

@@ -1,5 +1,5 @@
-//! Finds the end of a request's head (the request line and the headers) in a stream of bytes, and parses the head (RFC
-//! 9112, sections 2 to 5).
+//! Finds the end of a request's head (the request line and the headers) in a stream of bytes, and parses the
+//! head (RFC 9112, sections 2 to 5).
 
 use std::mem::MaybeUninit;
 
@@ -14,8 +14,8 @@ pub const REQUEST_BLANK_LINES_MAX: usize = 4;
 /// The first byte of a TLS handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Finds the end of a head. Each byte is scanned once, and each error is detected at a fixed position, so the result
-/// does not depend on how the input is split into reads.
+/// Finds the end of a head. Each byte is scanned once, and each error is detected at a fixed position, so the
+/// result does not depend on how the input is split into reads.
 #[derive(Debug, Default)]
 pub struct HeadScanner {
     /// Where the current line begins.
@@ -43,8 +43,9 @@ pub struct RequestHead<'h, 'b> {
 }
 
 impl HeadScanner {
-    /// Continues the scan. Between calls, the caller may only append to `input`. Returns the length of the head,
-    /// including its empty line, once it is complete. Empty lines before the head are removed from `input`.
+    /// Continues the scan. Between calls, the caller may only append to `input`. Returns the length of the
+    /// head, including its empty line, once it is complete. Empty lines before the head are removed from
+    /// `input`.
     ///
     /// # Errors
     /// The bytes cannot be the start of a head, or the head is too long.
@@ -55,29 +56,35 @@ impl HeadScanner {
             let limit = bytes.len().min(REQUEST_HEAD_BYTES_MAX);
             let Some(offset) = memchr::memchr(b'\n', &bytes[self.scanned..limit]) else {
                 self.scanned = limit;
-                return self.check_length(limit).map(|()| None);
+                self.check_length(limit)?;
+                return Ok(None);
             };
+
             let end = self.scanned + offset;
             self.check_length(end)?;
             if end == self.line_start || bytes[end - 1] != b'\r' {
                 return Err(malformed("a line of the request's head ends with LF alone instead of CR LF"));
             }
+
             let line = &bytes[self.line_start..end - 1];
-            match (self.line_start, line.is_empty()) {
-                (0, true) => {
-                    self.blank_lines += 1;
-                    if self.blank_lines > REQUEST_BLANK_LINES_MAX {
-                        return Err(malformed("there are too many empty lines before the request line"));
-                    }
-                    input.consume(end + 1);
-                    self.scanned = 0;
-                    continue;
+            let is_first_line = self.line_start == 0;
+            if is_first_line && line.is_empty() {
+                self.blank_lines += 1;
+                if self.blank_lines > REQUEST_BLANK_LINES_MAX {
+                    return Err(malformed("there are too many empty lines before the request line"));
                 }
-                (0, false) => check_version(line)?,
-                (_, true) => return Ok(Some(end + 1)),
-                (_, false) => {}
+                input.consume(end + 1);
+                self.scanned = 0;
+                continue;
             }
-            (self.line_start, self.scanned) = (end + 1, end + 1);
+
+            if is_first_line {
+                check_version(line)?;
+            } else if line.is_empty() {
+                return Ok(Some(end + 1));
+            }
+            self.line_start = end + 1;
+            self.scanned = end + 1;
         }
     }
 
@@ -107,15 +114,15 @@ fn check_first_byte(rest: &[u8]) -> Result<(), Problem> {
     }
 }
 
-/// Checks the version as soon as the request line is complete: no headers follow an HTTP/0.9 request or the HTTP/2
-/// preface.
+/// Checks the version as soon as the request line is complete: no headers follow an HTTP/0.9 request or the
+/// HTTP/2 preface.
 fn check_version(line: &[u8]) -> Result<(), Problem> {
     let version = line.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
     if version == b"HTTP/1.1" || version == b"HTTP/1.0" {
         return Ok(());
     }
-    let is_version = matches!(version, [b'H', b'T', b'T', b'P', b'/', rest @ ..]
-        if rest.first().is_some_and(u8::is_ascii_digit));
+
+    let is_version = matches!(version.strip_prefix(b"HTTP/"), Some([b'0'..=b'9', ..]));
     if is_version {
         let detail = "this server speaks HTTP/1.1 and HTTP/1.0 only; with curl use --http1.1";
         return Err(Problem::new(Status::HTTP_VERSION_NOT_SUPPORTED, "http-version", detail));
@@ -135,6 +142,7 @@ impl<'h, 'b> RequestHead<'h, 'b> {
             Ok(httparse::Status::Partial) => return Err(malformed("the request's head is incomplete")),
             Err(error) => return Err(explain(error)),
         }
+
         let (Some(method), Some(target), Some(minor)) = (request.method, request.path, request.version)
         else {
             return Err(malformed("the request line is incomplete"));
@@ -179,7 +187,8 @@ pub fn malformed(detail: impl Into<std::borrow::Cow<'static, str>>) -> Problem {
     Problem::bad_request("malformed-request", detail)
 }
 
-/// Whether the byte may be part of an HTTP token, such as a method or a header name (RFC 9110, section 5.6.2).
+/// Whether the byte may be part of an HTTP token, such as a method or a header name (RFC 9110, section
+/// 5.6.2).
 #[must_use]
 pub fn is_token_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
@@ -193,7 +202,8 @@ fn explain(error: httparse::Error) -> Problem {
             format!("the request has more than {REQUEST_HEADERS_MAX} headers"),
         ),
         httparse::Error::HeaderName => malformed(
-            "a header's name is malformed: no white space before the colon, no line may begin with white space",
+            "a header's name is malformed: no white space before the colon, no line may begin with white \
+             space",
         ),
         httparse::Error::HeaderValue => {
             malformed("a header's value contains a control character or does not end with CR LF")

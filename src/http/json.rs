@@ -13,21 +13,23 @@ fn has_long_escape(byte: u8) -> bool {
     byte < b' ' && !matches!(byte, 8 | b'\t' | b'\n' | 12 | b'\r')
 }
 
+/// Each long escape takes six bytes, so text with many of them is sent as base64.
+fn has_few_long_escapes(value: &[u8]) -> bool {
+    let long_escapes = value.iter().filter(|byte| has_long_escape(**byte)).count();
+    4 * long_escapes <= value.len().max(1024)
+}
+
 /// Writes a comma and the field `value`, or `value_base64` if the value is not text.
 pub(crate) fn write_value(value: &[u8], out: &mut Vec<u8>) {
-    match std::str::from_utf8(value) {
-        // Each long escape takes six bytes, so text with many of them is sent as base64.
-        Ok(text)
-            if 4 * value.iter().filter(|byte| has_long_escape(**byte)).count() <= value.len().max(1024) =>
-        {
-            out.extend_from_slice(b",\"value\":");
-            write_string(text, out);
-        }
-        _ => {
-            out.extend_from_slice(b",\"value_base64\":\"");
-            out.extend_from_slice(BASE64.encode(value).as_bytes());
-            out.push(b'"');
-        }
+    if let Ok(text) = std::str::from_utf8(value)
+        && has_few_long_escapes(value)
+    {
+        out.extend_from_slice(b",\"value\":");
+        write_string(text, out);
+    } else {
+        out.extend_from_slice(b",\"value_base64\":\"");
+        out.extend_from_slice(BASE64.encode(value).as_bytes());
+        out.push(b'"');
     }
 }
 

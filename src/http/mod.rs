@@ -1,10 +1,10 @@
 //! HTTP/1.1 message framing and messages (RFC 9112, RFC 9110), without sockets and clocks.
 //!
-//! Parsing is strict, to prevent request smuggling: a request that two implementations could read differently is
-//! refused, and its connection is closed.
+//! Parsing is strict, to prevent request smuggling: a request that two implementations could read differently
+//! is refused, and its connection is closed.
 //!
-//! Not supported here: HTTP/2, minor versions above 1.1 (there are none), TLS, content codings, ranges, trailers
-//! (checked and dropped), upgrades.
+//! Not supported here: HTTP/2, minor versions above 1.1 (there are none), TLS, content codings, ranges,
+//! trailers (checked and dropped), upgrades.
 
 pub mod body;
 pub mod framing;

@@ -4,12 +4,13 @@ use std::borrow::Cow;
 
 use crate::http::response::Response;
 use crate::http::status::Status;
+use crate::raft::types::Index;
 
 /// The media type of problem details.
 pub const PROBLEM_JSON: &str = "application/problem+json";
 
-/// An error response. The request had no effect, except with [`Status::GATEWAY_TIMEOUT`]: then it may have taken
-/// effect, or may still do so.
+/// An error response. The request had no effect, except with [`Status::GATEWAY_TIMEOUT`]: then it may have
+/// taken effect, or may still do so.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
     /// The status code.
@@ -20,12 +21,14 @@ pub struct Problem {
     pub detail: Cow<'static, str>,
     /// `Allow`, with 405.
     pub allow: Option<&'static str>,
+    /// `Keva-Revision`, if the error is a fact about the keys at that revision.
+    pub revision: Option<Index>,
 }
 
 impl Problem {
     /// A problem without an `Allow`.
     pub fn new(status: Status, code: &'static str, detail: impl Into<Cow<'static, str>>) -> Problem {
-        Problem { status, code, detail: detail.into(), allow: None }
+        Problem { status, code, detail: detail.into(), allow: None, revision: None }
     }
 
     /// A 400.
@@ -33,17 +36,30 @@ impl Problem {
         Problem::new(Status::BAD_REQUEST, code, detail)
     }
 
-    /// The problem as a response. The field `error` repeats `detail` under the name that the original Keva used.
+    /// Adds the revision of the state that the error comes from.
+    #[must_use]
+    pub fn at(self, revision: Index) -> Problem {
+        Problem { revision: Some(revision), ..self }
+    }
+
+    /// The problem as a response. The field `error` repeats `detail` under the name that the original Keva
+    /// used.
     #[must_use]
     pub fn to_response(&self) -> Response {
         let detail = serde_json::to_string(&self.detail).expect("a string is JSON");
         let applied = if self.status == Status::GATEWAY_TIMEOUT { "unknown" } else { "no" };
-        let (status, title, code) = (self.status.code, self.status.reason, self.code);
+        let Status { code: status, reason: title } = self.status;
+        let code = self.code;
+
         let body = format!(
             "{{\"type\":\"about:blank\",\"title\":\"{title}\",\"status\":{status},\"detail\":{detail},\
              \"code\":\"{code}\",\"applied\":\"{applied}\",\"error\":{detail}}}"
         );
-        Response { allow: self.allow, ..Response::new(self.status, PROBLEM_JSON, body) }
+        Response {
+            allow: self.allow,
+            revision: self.revision,
+            ..Response::new(self.status, PROBLEM_JSON, body)
+        }
     }
 }
 

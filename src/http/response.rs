@@ -1,4 +1,6 @@
-//! Responses and their serialization. Keva sends a small, fixed set of headers, so they are fields and not a map.
+//! Responses and their serialization.
+//!
+//! Keva sends a small, fixed set of headers, so they are fields and not a map.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -11,15 +13,18 @@ pub const JSON: &str = "application/json; charset=utf-8";
 /// Text, and values that are UTF-8.
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
-/// `no-store`: a browser would revalidate a cached response with its `ETag`. A `?wait=` request would then block,
-/// although the web page set no condition. `no-transform`: a proxy that compresses a stream delays its events.
+/// `no-store`: a browser would revalidate a cached response with its `ETag`. A `?wait=` request would then
+/// block, although the web page set no condition. `no-transform`: a proxy that compresses a stream delays its
+/// events.
 const CACHE_CONTROL: &[u8] = b"Cache-Control: no-store, no-transform\r\n";
 
-/// The authentication schemes, sent with 401 (RFC 9110, section 11.6.1). `Basic` makes browsers prompt for a password.
-const CHALLENGE: &[u8] =
-    b"WWW-Authenticate: Basic realm=\"keva\", charset=\"UTF-8\"\r\nWWW-Authenticate: Bearer realm=\"keva\"\r\n";
+/// The authentication schemes, sent with 401 (RFC 9110, section 11.6.1). `Basic` makes browsers prompt for a
+/// password.
+const CHALLENGE: &[u8] = b"WWW-Authenticate: Basic realm=\"keva\", charset=\"UTF-8\"\r\n\
+                           WWW-Authenticate: Bearer realm=\"keva\"\r\n";
 
-/// The [`Response::policy`] for data written by clients: browsers must not run it as a script or guess its type.
+/// The [`Response::policy`] for data written by clients: browsers must not run it as a script or guess its
+/// type.
 pub const SANDBOX: &str = "sandbox";
 
 /// A response before serialization. The common headers (`Content-Length`, `Connection`, `Date`, `Keva-Node`,
@@ -36,8 +41,8 @@ pub struct Response {
     pub etag: Option<Index>,
     /// `Keva-Revision`.
     pub revision: Option<Index>,
-    /// The name of a second header with the value of `Keva-Revision`.
-    pub revision_alias: Option<&'static str>,
+    /// The name and value of a header that has no field here.
+    pub other_header: Option<Box<(&'static str, String)>>,
     /// `Keva-TTL`: the key's remaining time to live, in seconds.
     pub ttl_s: Option<u64>,
     /// `Keva-Next`: the last key of the page, percent-encoded, if another page follows.
@@ -48,8 +53,8 @@ pub struct Response {
     pub allow: Option<&'static str>,
     /// `Content-Security-Policy`: [`SANDBOX`], or the policy of one of Keva's own pages.
     pub policy: Option<&'static str>,
-    /// The format of the body depends on `Accept`, so `Vary` is sent. All formats share one `ETag`, which is therefore
-    /// weak (RFC 9110, section 8.8.1).
+    /// The format of the body depends on `Accept`, so `Vary` is sent. All formats share one `ETag`, which is
+    /// therefore weak (RFC 9110, section 8.8.1).
     pub is_negotiated: bool,
 }
 
@@ -67,7 +72,8 @@ pub enum Body {
 /// How a stream is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamOptions {
-    /// Each piece is a chunk (RFC 9112, section 7.1). Otherwise, for HTTP/1.0, closing the connection ends the body.
+    /// Each piece is a chunk (RFC 9112, section 7.1). Otherwise, for HTTP/1.0, closing the connection ends
+    /// the body.
     pub is_chunked: bool,
     /// The stream has no end of its own: it lasts until the client disconnects or the node stops.
     pub is_endless: bool,
@@ -94,7 +100,7 @@ impl Response {
             body: Body::Owned(body.into()),
             etag: None,
             revision: None,
-            revision_alias: None,
+            other_header: None,
             ttl_s: None,
             next: None,
             location: None,
@@ -110,32 +116,46 @@ impl Response {
         Response::new(status, TEXT, "")
     }
 
-    /// Writes the head, including its empty line. `date` is the `Date` header line, or empty. `names` holds the header
-    /// lines `Keva-Node` and `Keva-Leader`.
+    /// Adds the revision of the state that the response comes from.
+    #[must_use]
+    pub fn at(self, revision: Index) -> Response {
+        Response { revision: Some(revision), ..self }
+    }
+
+    /// Writes the head, including its empty line. `date` is the `Date` header line, or empty. `names` holds
+    /// the header lines `Keva-Node` and `Keva-Leader`.
     pub fn write_head(&self, persistence: Persistence, date: &str, names: &[u8], out: &mut Vec<u8>) {
         let mut digits = itoa::Buffer::new();
         write_all(["HTTP/1.1 ", digits.format(self.status.code), " ", self.status.reason, "\r\n", date], out);
         if !self.status.is_bodiless() {
             self.write_content_headers(out);
         }
+
         if let Some(etag) = self.etag {
             let weak = if self.is_negotiated { "W/" } else { "" };
             write_all(["ETag: ", weak, "\"", digits.format(etag.0), "\"\r\n"], out);
         }
-        write_header("Keva-Revision", self.revision.map(|revision| digits.format(revision.0)), out);
-        if let Some(name) = self.revision_alias {
-            write_header(name, self.revision.map(|revision| digits.format(revision.0)), out);
+        if let Some(revision) = self.revision {
+            write_header("Keva-Revision", digits.format(revision.0), out);
         }
-        write_header("Keva-TTL", self.ttl_s.map(|seconds| digits.format(seconds)), out);
-        write_header("Keva-Next", self.next.as_deref(), out);
+        if let Some((name, value)) = self.other_header.as_deref() {
+            write_header(name, value, out);
+        }
+        if let Some(seconds) = self.ttl_s {
+            write_header("Keva-TTL", digits.format(seconds), out);
+        }
+        if let Some(next) = &self.next {
+            write_header("Keva-Next", next, out);
+        }
+
         // A client that fails authentication must not learn the names of nodes.
-        out.extend_from_slice(if self.status == Status::UNAUTHORIZED { CHALLENGE } else { names });
-        out.extend_from_slice(CACHE_CONTROL);
-        write_header("Vary", self.is_negotiated.then_some("Accept"), out);
-        write_header("Location", self.location.as_deref(), out);
-        write_header("Allow", self.allow, out);
-        // A 503 is temporary.
-        write_header("Retry-After", (self.status == Status::SERVICE_UNAVAILABLE).then_some("1"), out);
+        if self.status == Status::UNAUTHORIZED {
+            out.extend_from_slice(CHALLENGE);
+        } else {
+            out.extend_from_slice(names);
+        }
+        self.write_advice_headers(out);
+
         out.extend_from_slice(match persistence {
             Persistence::Implied => b"\r\n",
             Persistence::KeepAlive => b"Connection: keep-alive\r\n\r\n",
@@ -143,31 +163,53 @@ impl Response {
         });
     }
 
+    /// The headers that tell a client or a cache what to do next.
+    #[inline]
+    fn write_advice_headers(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(CACHE_CONTROL);
+        if self.is_negotiated {
+            write_header("Vary", "Accept", out);
+        }
+        if let Some(location) = &self.location {
+            write_header("Location", location, out);
+        }
+        if let Some(allow) = self.allow {
+            write_header("Allow", allow, out);
+        }
+        // A 503 is temporary.
+        if self.status == Status::SERVICE_UNAVAILABLE {
+            write_header("Retry-After", "1", out);
+        }
+    }
+
     fn write_content_headers(&self, out: &mut Vec<u8>) {
         let length = self.body.as_slice().len();
-        // An empty value and a stream have a content type too; they are recognized by their `policy`. Other empty
-        // responses have no content type.
-        let has_type = length > 0 || self.policy.is_some();
-        write_header("Content-Type", has_type.then_some(&self.content_type), out);
-        match self.body {
-            // Proxies must pass every piece on at once.
-            Body::Stream(StreamOptions { is_chunked, .. }) => {
-                write_header("Transfer-Encoding", is_chunked.then_some("chunked"), out);
-                write_header("X-Accel-Buffering", Some("no"), out);
-            }
-            _ => write_header("Content-Length", Some(itoa::Buffer::new().format(length)), out),
+        // An empty value and a stream have a content type too; they are recognized by their `policy`. Other
+        // empty responses have no content type.
+        if length > 0 || self.policy.is_some() {
+            write_header("Content-Type", &self.content_type, out);
         }
-        write_header("X-Content-Type-Options", self.policy.map(|_| "nosniff"), out);
-        write_header("Content-Security-Policy", self.policy, out);
+
+        if let Body::Stream(stream) = self.body {
+            if stream.is_chunked {
+                write_header("Transfer-Encoding", "chunked", out);
+            }
+            // Proxies must pass every piece on at once.
+            write_header("X-Accel-Buffering", "no", out);
+        } else {
+            write_header("Content-Length", itoa::Buffer::new().format(length), out);
+        }
+
+        if let Some(policy) = self.policy {
+            write_header("X-Content-Type-Options", "nosniff", out);
+            write_header("Content-Security-Policy", policy, out);
+        }
     }
 }
 
-/// Adds a header, if it has a value.
 #[inline]
-fn write_header(name: &str, value: Option<&str>, out: &mut Vec<u8>) {
-    if let Some(value) = value {
-        write_all([name, ": ", value, "\r\n"], out);
-    }
+fn write_header(name: &str, value: &str, out: &mut Vec<u8>) {
+    write_all([name, ": ", value, "\r\n"], out);
 }
 
 /// Avoids `write!`, which took a twelfth of all instructions of a read.

@@ -1,4 +1,6 @@
-//! Streams the whole state to one client at a time. The next piece is produced when the client has read the previous one.
+//! Streams the whole state to one client at a time.
+//!
+//! The next piece is produced when the client has read the previous one.
 
 use std::sync::Arc;
 
@@ -44,11 +46,15 @@ impl Backups {
         if self.is_stopping {
             return Some(not_applied(NotApplied::Stopping));
         }
-        let detail = "this node is sending a snapshot to another client; try again, or use another node";
-        self.current.as_ref().map(|_| Problem::new(Status::SERVICE_UNAVAILABLE, "overloaded", detail))
+        if self.current.is_some() {
+            let detail = "this node is sending a snapshot to another client; try again, or use another node";
+            return Some(Problem::new(Status::SERVICE_UNAVAILABLE, "overloaded", detail));
+        }
+        None
     }
 
-    /// Starts a backup of the current state. Nothing is sent until the client's stream is open: see [`Backups::drained`].
+    /// Starts a backup of the current state. Nothing is sent until the client's stream is open: see
+    /// [`Backups::drained`].
     ///
     /// # Panics
     /// If there is a [`Backups::refusal`].
@@ -56,6 +62,7 @@ impl Backups {
         assert!(self.current.is_none(), "one client at a time");
         let mut piece = Vec::new();
         replica.begin_backup();
+
         let store = replica.store();
         let cluster = replica.membership().map(|membership| membership.cluster);
         let writer = BackupWriter::begin(
@@ -71,8 +78,10 @@ impl Backups {
 
     /// A client's stream has opened, or its buffer has drained to half of the limit.
     pub fn drained(&mut self, id: Ticket) {
-        if let Some(backup) = &mut self.current {
-            backup.is_ready |= backup.id == id;
+        if let Some(backup) = &mut self.current
+            && backup.id == id
+        {
+            backup.is_ready = true;
         }
     }
 
@@ -89,17 +98,20 @@ impl Backups {
         replica: &mut Replica<S>,
         outlets: &mut impl Outlets,
     ) {
-        let Some(backup) = self.current.as_mut().filter(|backup| backup.is_ready) else { return };
-        let Backup { id, writer, piece, is_ready } = backup;
+        let Some(Backup { id, writer, piece, is_ready }) = &mut self.current else { return };
+        if !*is_ready {
+            return;
+        }
         *is_ready = false;
         if outlets.unsent_bytes(*id).is_none() {
             return;
         }
-        let give = |key: &str, item: &Item| writer.item(key, item, piece);
-        let Some(is_whole) = replica.advance_backup(self.piece_bytes, give) else {
+
+        let write_item = |key: &str, item: &Item| writer.item(key, item, piece);
+        let Some(is_whole) = replica.advance_backup(self.piece_bytes, write_item) else {
             log::warn!(
-                "aborted a client's backup: the client reads too slowly for the current write rate, or this node has \
-                 installed a snapshot from the leader"
+                "aborted a client's backup: the client reads too slowly for the current write rate, or this \
+                 node has installed a snapshot from the leader"
             );
             outlets.close(*id);
             self.current = None;
@@ -111,6 +123,7 @@ impl Backups {
             *is_ready = true;
             return;
         }
+
         outlets.send(now, *id, &Arc::from(std::mem::take(piece)));
         if is_whole {
             outlets.end(now, *id);
@@ -126,7 +139,8 @@ impl Backups {
         }
     }
 
-    /// Aborts the backup and refuses new ones, for a shutdown. The client's partial backup must not look complete.
+    /// Aborts the backup and refuses new ones, for a shutdown. The client's partial backup must not look
+    /// complete.
     pub fn abort<S: NodeStorage>(&mut self, replica: &mut Replica<S>, outlets: &mut impl Outlets) {
         self.is_stopping = true;
         let Some(Backup { id, .. }) = self.current.take() else { return };

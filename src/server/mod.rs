@@ -1,19 +1,22 @@
 //! The poll loop (also called the event loop), which runs one replica on one thread.
 //!
-//! [`Step`] describes one turn of the loop. This file connects the [`Node`] to the operating system: the poll, the clock,
-//! the signals and the listening sockets. `requests.rs` follows a client's request from its arrival to its response.
+//! [`Step`] describes one turn of the loop. This file connects the [`Node`] to the operating system: the
+//! poll, the clock, the signals and the listening sockets. `requests.rs` follows a client's request from its
+//! arrival to its response.
 
 pub mod backup;
 pub mod client;
 pub mod node;
 pub(crate) mod system;
 
+mod following;
+mod node_state;
 mod requests;
 pub(crate) mod revocation;
 pub(crate) mod setup;
 pub(crate) mod status_tracker;
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -45,24 +48,24 @@ pub const ACCEPTS_PER_TURN_MAX: usize = 64;
 /// Most events from one poll. The next poll reports the rest.
 pub const POLL_EVENTS_MAX: usize = 1024;
 
-/// Runs a node until a signal stops it. Returns the storage, fully synced, for the caller to close. `clock` must have
-/// just been started.
+/// Runs a node until a signal stops it. Returns the storage, fully synced, for the caller to close. `clock`
+/// must have just been started.
 ///
 /// # Errors
-/// If the storage or an essential system call fails, or a second signal forces the stop. The process must then exit
-/// without using the storage again.
+/// If the storage or an essential system call fails, or a second signal forces the stop. The process must
+/// then exit without using the storage again.
 pub fn run<S: NodeStorage>(
     mut setup: NodeSetup<'_, S>,
     mut listeners: Listeners,
     mut signals: Signals,
     clock: Clock,
 ) -> Result<S, RunError> {
-    let system = |action| move |source| RunError::System { action, source };
-    let poll = Poll::new().map_err(system("watch sockets"))?;
-    let tcp = Tcp(Rc::new(poll.registry().try_clone().map_err(system("watch sockets"))?));
-    signals.register(poll.registry(), Token::from(Source::Signals)).map_err(system("watch for signals"))?;
+    let poll = Poll::new().map_err(cannot("watch sockets"))?;
+    let tcp = Tcp(Rc::new(poll.registry().try_clone().map_err(cannot("watch sockets"))?));
+    signals.register(poll.registry(), Token::from(Source::Signals)).map_err(cannot("watch for signals"))?;
     let waker = Waker::new(poll.registry(), Token::from(Source::Disk))
-        .map_err(system("create the waker for disk threads"))?;
+        .map_err(cannot("create the waker for disk threads"))?;
+
     let connections_max = reserve_descriptors(setup.config.limits.client_connections_max);
     setup.storage.start_helper(Arc::new(move || waker.wake().expect("the poll can be woken")))?;
     let memory = Memory::new(setup.config.limits, SystemMemory::default());
@@ -70,16 +73,23 @@ pub fn run<S: NodeStorage>(
     config.limits.memory_bytes_max = Some(memory.limit());
     let setup = NodeSetup { config: &config, ..setup };
     let node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
-    listeners.register(poll.registry()).map_err(system("watch sockets"))?;
+    listeners.register(poll.registry()).map_err(cannot("watch sockets"))?;
     notify_ready();
+
     let events = Events::with_capacity(POLL_EVENTS_MAX);
     let mut event_loop = EventLoop { poll, events, tcp, clock, signals, listeners, memory, node };
     while !event_loop.node.is_done(clock.now()) {
         event_loop.turn()?;
     }
+
     let storage = event_loop.node.finish()?;
     log::info!("stopped");
     Ok(storage)
+}
+
+/// Turns the failure of a system call into the error that ends the node.
+fn cannot(action: &'static str) -> impl FnOnce(io::Error) -> RunError {
+    move |source| RunError::System { action, source }
 }
 
 /// A node and its operating system resources.
@@ -98,7 +108,9 @@ impl<S: NodeStorage> EventLoop<S> {
     fn turn(&mut self) -> Result<(), RunError> {
         self.wait()?;
         self.take_events()?;
-        let (clock, context) = (self.clock, Rc::clone(&self.node.context));
+
+        let clock = self.clock;
+        let context = Rc::clone(&self.node.context);
         let read_clock = || {
             let elapsed = clock.elapsed();
             context.responses.time.set(elapsed);
@@ -107,6 +119,7 @@ impl<S: NodeStorage> EventLoop<S> {
         if let Some(memory) = self.memory.measure(clock, self.node.now, self.node.replica.held_bytes()) {
             self.node.replica.set_memory_use(memory);
         }
+
         self.node.do_step(&read_clock)?;
         while self.node.step() != Step::Read {
             self.node.do_step(&read_clock)?;
@@ -123,19 +136,20 @@ impl<S: NodeStorage> EventLoop<S> {
         let sleep = Duration::from_millis(deadline.min(self.listeners.next_deadline()) - now);
         let is_making_snapshot = self.node.replica.raft().storage().snapshot_draft().is_some();
         self.node.turns.end(self.clock.elapsed(), is_making_snapshot);
-        // If clients and peers share this processor, yielding lets more requests arrive. Otherwise each turn would find
-        // only one or two requests, and send a whole round of messages for them. On an idle processor this returns at
-        // once.
+
+        // If clients and peers share this processor, yielding lets more requests arrive. Otherwise each turn
+        // would find only one or two requests, and send a whole round of messages for them. On an idle
+        // processor this returns at once.
         if self.node.is_busy() {
             std::thread::yield_now();
         }
-        match self.poll.poll(&mut self.events, Some(sleep)) {
-            Err(source) if source.kind() != ErrorKind::Interrupted => {
-                return Err(RunError::System { action: "wait for sockets", source });
-            }
-            // An interrupted poll returns no events.
-            _ => {}
+        // An interrupted poll returns no events.
+        if let Err(source) = self.poll.poll(&mut self.events, Some(sleep))
+            && source.kind() != ErrorKind::Interrupted
+        {
+            return Err(RunError::System { action: "wait for sockets", source });
         }
+
         self.node.turns.begin(self.clock.elapsed());
         // Only the Date header uses this, so a wrong wall clock does no harm.
         if let Ok(since_epoch) = SystemTime::now().duration_since(UNIX_EPOCH) {
@@ -144,7 +158,8 @@ impl<S: NodeStorage> EventLoop<S> {
         Ok(())
     }
 
-    /// Dispatches the poll's events. The first signal starts a clean shutdown; the second one ends the process.
+    /// Dispatches the poll's events. The first signal starts a clean shutdown; the second one ends the
+    /// process.
     fn take_events(&mut self) -> Result<(), RunError> {
         let now = self.clock.now();
         let mut has_signal = false;
@@ -160,7 +175,9 @@ impl<S: NodeStorage> EventLoop<S> {
                 source => self.node.handle_event(now, source, event.into()),
             }
         }
-        self.accept(now);
+        self.accept_peers(now);
+        self.accept_clients(now);
+
         if has_signal {
             if self.node.is_stopping() {
                 return Err(RunError::Forced);
@@ -172,18 +189,24 @@ impl<S: NodeStorage> EventLoop<S> {
         Ok(())
     }
 
-    fn accept(&mut self, now: Millis) {
+    fn accept_peers(&mut self, now: Millis) {
         for _ in 0..ACCEPTS_PER_TURN_MAX {
             let Some((stream, remote)) = self.listeners.peers.accept(now) else { break };
             self.node.peers.accept(now, self.tcp.socket(stream), remote);
         }
+    }
+
+    fn accept_clients(&mut self, now: Millis) {
         for _ in 0..ACCEPTS_PER_TURN_MAX {
-            let clients = self.listeners.clients.as_mut();
-            let Some(listener) = clients.filter(|clients| clients.next_deadline() <= now) else { break };
+            let Some(listener) = &mut self.listeners.clients else { break };
+            if listener.next_deadline() > now {
+                break;
+            }
             if !self.node.clients.can_accept(now) {
                 listener.pause(now);
                 break;
             }
+
             let Some((stream, _)) = listener.accept(now) else { break };
             #[cfg(feature = "tls")]
             let address = stream.local_addr().ok().map(|address| address.ip());

@@ -1,8 +1,8 @@
 //! A node without its poll, clock and listening sockets: the steps of a turn.
 //!
-//! The event loop runs a [`Node`] over real sockets, and the simulator runs it over an in-memory network. Both pass it
-//! the socket events and then run one [`Step`] at a time. Steps pass data to each other in plain fields, so the simulator
-//! can inspect that data, and can pause or kill the process between any two steps.
+//! The event loop runs a [`Node`] over real sockets, and the simulator runs it over an in-memory network.
+//! Both pass it the socket events and then run one [`Step`] at a time. Steps pass data to each other in plain
+//! fields, so the simulator can inspect that data, and can pause or kill the process between any two steps.
 
 use std::rc::Rc;
 
@@ -12,7 +12,7 @@ use crate::net::socket::{Network, Readiness};
 use crate::net::source::Source;
 use crate::peer::{PeerEvent, Peers};
 use crate::raft::message::Envelope;
-use crate::replica::io::{NodeStorage, Reply, StorageError};
+use crate::replica::io::{NodeStorage, ReplicaStatus, Reply, StorageError};
 use crate::replica::replica::Replica;
 use crate::server::backup::Backups;
 use crate::server::client::ClientContext;
@@ -24,52 +24,53 @@ use crate::server::status_tracker::StatusTracker;
 use crate::util::time::Millis;
 use crate::watch::Hub;
 
-/// A node that reaches no leader for this many election timeouts closes its streams when a comment is due. A normal
-/// failover takes up to two.
+/// A node that reaches no leader for this many election timeouts closes its streams when a comment is due. A
+/// normal failover takes up to two.
 pub const WATCH_READ_BARRIER_ELECTIONS: u64 = 3;
-/// With this many waiting requests or uncommitted entries, a node yields the CPU before its next turn. With fewer, yielding
-/// only adds delay: next to a running compiler, it halved a single client's throughput.
+/// With this many waiting requests or uncommitted entries, a node yields the CPU before its next turn. With
+/// fewer, yielding only adds delay: next to a running compiler, it halved a single client's throughput.
 pub const BUSY_REQUESTS_MIN: usize = 5;
 
 /// One turn of the event loop, in order.
 ///
-/// One thread runs all steps. It waits for the disk only in rare cases: for example when the disk is full, when too
-/// many writes are queued, or to install the leader's snapshot. Between turns it polls the sockets until an event
-/// arrives or the next deadline is due; if work is left, the poll returns at once. Helper threads do the slow disk
-/// work, and wake the poll when they finish.
+/// One thread runs all steps. It waits for the disk only in rare cases: for example when the disk is full,
+/// when too many writes are queued, or to install the leader's snapshot. Between turns it polls the sockets
+/// until an event arrives or the next deadline is due; if work is left, the poll returns at once. Helper
+/// threads do the slow disk work, and wake the poll when they finish.
 ///
 /// Correctness and speed both depend on the order:
 ///
-/// - Input comes before deadlines. A heartbeat that waited in a socket during a slow turn is handled before the election
-///   timer is checked, so a slow turn does not start an election against a live leader.
-/// - Sending comes before the sync. The followers write the leader's entries while the leader's own disk writes them.
-/// - Raft holds votes and acknowledgements back until the sync that covers them has finished, so they cannot be sent
-///   early.
+/// - Input comes before deadlines. A heartbeat that waited in a socket during a slow turn is handled before
+///   the election timer is checked, so a slow turn does not start an election against a live leader.
+/// - Sending comes before the sync. The followers write the leader's entries while the leader's own disk
+///   writes them.
+/// - Raft holds votes and acknowledgements back until the sync that covers them has finished, so they cannot
+///   be sent early.
 /// - A storage error ends the turn at once, and nothing more is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Reads from the sockets of peers and clients, up to a byte limit.
     Read,
-    /// Handles one input, and repeats until none is left: peers' events first, then clients' requests. It appends to
-    /// the log and queues output, but does not write to sockets.
+    /// Handles one input, and repeats until none is left: peers' events first, then clients' requests. It
+    /// appends to the log and queues output, but does not write to sockets.
     Input,
     /// Handles the timers that are due: elections, heartbeats, timeouts and new connections to peers.
     Deadlines,
-    /// Proposes or forwards the waiting writes. Collects the messages that need no sync, such as the leader's new
-    /// entries.
+    /// Proposes or forwards the waiting writes. Collects the messages that need no sync, such as the leader's
+    /// new entries.
     Collect,
     /// Sends those messages.
     Send,
-    /// Takes the result of a finished sync, and starts the next one unless a sync is still running. One sync covers
-    /// everything written since the previous one started. Then applies the committed entries.
+    /// Takes the result of a finished sync, and starts the next one unless a sync is still running. One sync
+    /// covers everything written since the previous one started. Then applies the committed entries.
     Sync,
-    /// Turns replies into responses, and changes into watch events. Collects the messages that the sync made possible,
-    /// such as a new commit index.
+    /// Turns replies into responses, and changes into watch events. Collects the messages that the sync made
+    /// possible, such as a new commit index.
     Answer,
     /// Writes messages, responses and events to the sockets.
     Write,
-    /// Advances background work (the next part of a snapshot, the next log file, maintenance), and cancels the requests
-    /// of clients that have disconnected.
+    /// Advances background work (the next part of a snapshot, the next log file, maintenance), and cancels
+    /// the requests of clients that have disconnected.
     Background,
 }
 
@@ -126,16 +127,14 @@ impl<S: NodeStorage> Node<S> {
         let seed = setup.seed.wrapping_add(1);
         let peers = Peers::new(setup.identity(), &setup.dial_targets(), network, heartbeat_ms, seed);
         let own = setup.node.member(setup.id, setup.process_id);
-        let tracker = StatusTracker::new([own].into_iter().chain(others).collect());
+        let mut members = vec![own];
+        members.extend(others);
+        let tracker = StatusTracker::new(members);
+
         let replica = Replica::new(setup.replica_config(), setup.storage, now)?;
-        let status = replica.status();
         context.set_names(&setup.node.identity, None);
-        log::info!(
-            "the Raft log ends at entry {} in term {}, and is applied up to entry {}",
-            status.last_index,
-            status.term,
-            status.applied_index
-        );
+        log_recovery(&replica.status());
+
         let mut node = Node {
             hub: Hub::new(replica.history(), replica.store()),
             backups: Backups::new(setup.batch_sizes.backup_bytes),
@@ -196,9 +195,8 @@ impl<S: NodeStorage> Node<S> {
                 Step::Collect
             }
             Step::Collect => {
-                // The process may have been suspended since it read the clock. Read it again, so that the input does
-                // not seem older than it is:
-                // a key's TTL starts at this time.
+                // The process may have been suspended since it read the clock. Read it again, so that the
+                // input does not seem older than it is: a key's TTL starts at this time.
                 self.now = clock();
                 self.replica.drain_immediate(self.now, &mut self.messages)?;
                 Step::Send
@@ -212,10 +210,7 @@ impl<S: NodeStorage> Node<S> {
                 Step::Answer
             }
             Step::Answer => {
-                self.adopt_tokens();
-                self.answer_all();
-                self.advance_streams();
-                self.replica.drain_immediate(self.now, &mut self.messages)?;
+                self.answer_clients()?;
                 Step::Write
             }
             Step::Write => {
@@ -224,12 +219,7 @@ impl<S: NodeStorage> Node<S> {
                 Step::Background
             }
             Step::Background => {
-                self.replica.prepare(self.snapshot_bytes)?;
-                if self.maintenance_at <= self.now {
-                    self.maintenance_at = self.now.after(MAINTENANCE_PAUSE_MS);
-                    self.replica.maintain()?;
-                }
-                self.forget_cancelled();
+                self.advance_background()?;
                 Step::Read
             }
         };
@@ -293,18 +283,30 @@ impl<S: NodeStorage> Node<S> {
     /// Passes changes of membership and leadership on to the peers and the response headers, and logs them.
     fn publish_status(&mut self) {
         let raft = self.replica.raft();
-        let (index, configuration) = (raft.configuration_index(), raft.configuration());
+        let index = raft.configuration_index();
+        let configuration = raft.configuration();
         let membership = self.replica.membership();
         self.peers.set_membership(self.now, membership);
         self.peers.is_about_to_found = self.replica.is_about_to_found();
+
         let members_changed = membership.is_some() && self.tracker.update_members(index, configuration);
         if members_changed {
             self.peers.set_members(self.now, configuration.members());
         }
+
         let status = self.replica.status();
-        if self.tracker.update(self.now, &status) || members_changed {
+        let leader_changed = self.tracker.update(self.now, &status);
+        if leader_changed || members_changed {
             self.context.set_names(self.tracker.own_name(), self.tracker.leader());
         }
+    }
+
+    fn answer_clients(&mut self) -> Result<(), StorageError> {
+        self.adopt_tokens();
+        self.answer_all();
+        self.advance_streams();
+        self.replica.drain_immediate(self.now, &mut self.messages)?;
+        Ok(())
     }
 
     fn write(&mut self) {
@@ -313,6 +315,16 @@ impl<S: NodeStorage> Node<S> {
             self.hub.drained(ticket);
             self.backups.drained(ticket);
         }
+    }
+
+    fn advance_background(&mut self) -> Result<(), StorageError> {
+        self.replica.prepare(self.snapshot_bytes)?;
+        if self.maintenance_at <= self.now {
+            self.maintenance_at = self.now.after(MAINTENANCE_PAUSE_MS);
+            self.replica.maintain()?;
+        }
+        self.forget_cancelled();
+        Ok(())
     }
 
     fn forget_cancelled(&mut self) {
@@ -329,14 +341,18 @@ impl<S: NodeStorage> Node<S> {
     /// Whether work is left that no poll event will announce.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        let has_input = self.is_asked_to_stop || self.peers.has_work() || self.clients.has_work();
-        let has_input = has_input || self.replica.has_snapshot_to_write();
-        has_input || self.backups.has_work() || self.hub.has_work(self.replica.history())
+        self.is_asked_to_stop
+            || self.peers.has_work()
+            || self.clients.has_work()
+            || self.replica.has_snapshot_to_write()
+            || self.backups.has_work()
+            || self.hub.has_work(self.replica.history())
     }
 
     /// Whether so many requests are pending that it is better to delay the turn and collect a larger batch.
     pub(super) fn is_busy(&self) -> bool {
-        let (waiting, raft) = (self.replica.in_flight(), self.replica.raft());
+        let waiting = self.replica.in_flight();
+        let raft = self.replica.raft();
         waiting.writes + waiting.reads >= BUSY_REQUESTS_MIN
             || raft.last_index().0 - raft.commit_index().0 >= BUSY_REQUESTS_MIN as u64
     }
@@ -400,4 +416,13 @@ impl<S: NodeStorage> Node<S> {
         self.replica.close()?;
         Ok(self.replica.into_storage())
     }
+}
+
+fn log_recovery(status: &ReplicaStatus) {
+    log::info!(
+        "the Raft log ends at entry {} in term {}, and is applied up to entry {}",
+        status.last_index,
+        status.term,
+        status.applied_index
+    );
 }

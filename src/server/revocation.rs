@@ -1,47 +1,48 @@
 //! Decides when a node may rely on its copy of the stored tokens.
 //!
-//! The rule: **an answer is checked against the tokens of the state that it comes from, and a refusal is final only if
-//! that state is up to date.** So no answer carries data that was written after its token was removed, and a node that
-//! cannot know sends the client on.
+//! The rule: **an answer is checked against the tokens of the state that it comes from, and a refusal is
+//! final only if that state is up to date.** So no answer carries data that was written after its token was
+//! removed, and a node that cannot know sends the client on.
 //!
-//! A removed token must also stop working soon. So the applied tokens are trusted only for [`TOKENS_TRUSTED_MS`] after the
-//! start of a read barrier that passed. The node renews this trust in the background, and requests normally do not wait.
+//! A removed token must also stop working soon. So the applied tokens are trusted only for
+//! [`TOKENS_TRUSTED_MS`] after the start of a read barrier that passed. The node renews this trust in the
+//! background, and requests normally do not wait.
 //!
 //! | request | is held for a barrier | if the barrier fails |
 //! |---|---|---|
 //! | a linearizable read | never: it is a barrier itself | |
-//! | a change | while the trust has lapsed; always if it depends on the current tokens, keys or members | 503 |
+//! | a change | while the trust has lapsed; always if it depends on current tokens, keys or members | 503 |
 //! | a refusal because of a stored token | always | 503 |
 //! | a stale read | while the trust has lapsed | 503, unless the node is stuck |
 //! | the status | while the trust has lapsed | it is answered |
 //!
-//! A node is stuck if it cannot catch up, because it hears no leader or has no space. It then holds only changes.
+//! A node is stuck if it cannot catch up, because it hears no leader or has no space. It then holds only
+//! changes.
 //!
-//! A cluster that has never stored a token runs no barriers in the background. There, only the derived root token can be
-//! revoked. Unbroken contact with the leader renews the trust.
+//! A cluster that has never stored a token runs no barriers in the background. There, only the derived root
+//! token can be revoked. Unbroken contact with the leader renews the trust.
 
 use std::collections::BTreeMap;
 
-use crate::api::action::Denial;
+use crate::api::action::{Action, Delivery, Denial, Effect, Submission};
 use crate::api::failure::{outcome_withheld, tokens_unconfirmed};
-use crate::api::{Action, Render, check_token_change};
+use crate::api::responder::failure;
 use crate::http::problem::Problem;
 use crate::http::status::Status;
-use crate::kv::command::{Command, Write};
 use crate::limits::TOKENS_TRUSTED_MS;
-use crate::replica::io::{
-    Applied, NodeStorage, NotApplied, Outcome, Reply, Request, TOKENS_LEVEL, Ticket, TokenChange,
-};
+use crate::replica::io::{Applied, NodeStorage, NotApplied, Outcome, Reply, Request, TOKENS_LEVEL, Ticket};
 use crate::server::node::Node;
 use crate::util::time::Millis;
 use crate::watch::Outlets;
 
-/// Milliseconds between the read barriers that renew this trust, so that requests do not have to wait for one.
+/// Milliseconds between the read barriers that renew this trust, so that requests do not have to wait for
+/// one.
 pub const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
 
 /// The ticket for the barriers in the background. Clients' tickets never get this high.
 pub(super) const RENEWAL_TICKET: Ticket = Ticket(u64::MAX);
-/// How long a refusal or a stale read is held while a leader is heard, in milliseconds. A barrier over slow links fits.
+/// How long a refusal or a stale read is held while a leader is heard, in milliseconds. A barrier over slow
+/// links fits.
 const HOLD_MS_MAX: u64 = 2_000;
 
 /// How far this node can rely on its copy of the stored tokens, and the requests that wait for that.
@@ -58,106 +59,75 @@ pub(super) struct Revocation {
     pub(super) held: BTreeMap<Ticket, (Millis, Action)>,
 }
 
-fn is_change(action: &Action) -> bool {
-    matches!(
-        action,
-        Action::TransferLeader { .. }
-            | Action::Submit { request: Request::Write(_) | Request::Remove { .. }, .. }
-    )
-}
-
-fn token_change(action: &Action) -> Option<&TokenChange> {
-    match action {
-        Action::Submit { request: Request::Write(Write { command: Command::Token(change), .. }), .. } => {
-            Some(change)
-        }
-        _ => None,
-    }
-}
-
 impl<S: NodeStorage> Node<S> {
-    /// Starts a request that has been received completely, or holds it for a barrier.
-    pub(super) fn admit(&mut self, ticket: Ticket, action: Action) {
-        let Some(deadline) = self.hold_until(ticket, &action) else {
-            return self.start_checked(ticket, action);
-        };
-        self.clients.set_held(ticket, true);
-        self.revocation.held.insert(ticket, (self.now, action));
-        self.replica.submit(self.now, ticket, Request::Barrier, deadline);
-    }
-
     /// The deadline of the barrier that the request must wait for, if any.
-    fn hold_until(&self, ticket: Ticket, action: &Action) -> Option<Millis> {
+    pub(super) fn hold_until(&self, ticket: Ticket, action: &Action) -> Option<Millis> {
         let depends_on_state = self.depends_on_state(action);
         if !self.context.access.asks_for_tokens() && !depends_on_state {
             return None;
         }
+
         let pending = &self.clients.waiting[&ticket];
         let is_in_doubt = pending.revocable.is_some() && !self.trusts_tokens();
         let may_be_revoked = is_in_doubt && self.stores_tokens();
         let needs_barrier = match action {
-            Action::Submit { timeout_ms, .. } | Action::TransferLeader { timeout_ms, .. }
-                if is_change(action) =>
-            {
+            Action::Submit(submission) if action.effect() != Effect::None => {
                 if is_in_doubt || depends_on_state {
-                    return Some(self.deadline(*timeout_ms, pending.standstill_ms));
+                    return Some(self.deadline(submission.timeout_ms, pending.standstill_ms));
                 }
                 false
             }
-            Action::Submit { request, render, .. } => {
+            Action::Submit(Submission { request, delivery, .. }) => {
                 let applied = self.replica.store().applied_index();
-                let begins_at_once =
-                    render.subscription().is_some_and(|wanted| wanted.begins_at_once(applied));
-                may_be_revoked && (request.is_stale() || begins_at_once)
+                may_be_revoked && (request.is_stale() || delivery.begins_at_once(applied))
             }
             Action::Describe(_) => may_be_revoked,
             Action::Deny(_) => true,
-            Action::TransferLeader { .. } | Action::Answer(_) => false,
+            Action::Answer(_) => false,
         };
         if !needs_barrier || self.is_stuck() {
             return None;
         }
+
         let is_worth_waiting = self.has_contact() && !matches!(action, Action::Describe(_));
-        Some(self.now.after(if is_worth_waiting { HOLD_MS_MAX } else { TOKENS_TRUSTED_MS }))
+        let hold_ms = if is_worth_waiting { HOLD_MS_MAX } else { TOKENS_TRUSTED_MS };
+        Some(self.now.after(hold_ms))
     }
 
     /// Whether this node interprets or refuses the change by its own state, which must then be up to date.
     fn depends_on_state(&self, action: &Action) -> bool {
         match action {
-            Action::TransferLeader { to: Some(name), .. } => {
-                self.tracker.members().iter().all(|member| member.name != *name)
+            Action::Submit(Submission { delivery: Delivery::Once(responder), .. }) => {
+                responder.depends_on_state(self)
             }
-            _ => action.depends_on_keys() || token_change(action).is_some(),
+            _ => false,
         }
     }
 
-    fn start_checked(&mut self, ticket: Ticket, mut action: Action) {
-        action.resolve(self.replica.store());
-        match self.check_against_tokens(ticket, &action) {
-            Ok(()) => self.start_request(ticket, action),
-            Err(problem) => self.deny(ticket, problem),
-        }
+    /// Makes the request wait for a barrier, and with it the later ones of its connection.
+    pub(super) fn hold(&mut self, ticket: Ticket, action: Action, deadline: Millis) {
+        self.clients.set_held(ticket, true);
+        self.revocation.held.insert(ticket, (self.now, action));
+        self.replica.submit(self.now, ticket, Request::Barrier, deadline);
     }
 
-    fn check_against_tokens(&self, ticket: Ticket, action: &Action) -> Result<(), Problem> {
+    /// Checks a request against the rights that its token has now.
+    pub(super) fn check_token(&self, ticket: Ticket, action: &Action) -> Result<(), Problem> {
         let access = &self.context.access;
         if !access.asks_for_tokens() || matches!(action, Action::Deny(_)) {
             return Ok(());
         }
-        if let Some(grant) = &self.clients.waiting[&ticket].revocable {
-            access.check(grant, action)?;
-        }
-        match token_change(action) {
-            Some(change) => check_token_change(access, self.replica.store().tokens(), change),
+        match &self.clients.waiting[&ticket].revocable {
+            Some(grant) => access.check(grant, action),
             None => Ok(()),
         }
     }
 
     /// Refuses a request that its connection had allowed.
-    fn deny(&mut self, ticket: Ticket, problem: Problem) {
+    pub(super) fn deny(&mut self, ticket: Ticket, problem: Problem) {
         let token = self.clients.waiting[&ticket].revocable.as_ref().and_then(|grant| grant.token());
         match self.context.access.refusal(token, problem) {
-            Action::Answer(response) => self.respond(ticket, response),
+            Action::Answer(answer) => self.respond(ticket, answer),
             denial => self.admit(ticket, denial),
         }
     }
@@ -165,16 +135,16 @@ impl<S: NodeStorage> Node<S> {
     /// Answers a denial. `is_current`: a barrier has passed since the request arrived.
     pub(super) fn settle(&mut self, ticket: Ticket, denial: &Denial, is_current: bool) {
         if !is_current || !self.context.access.upholds(denial) {
-            return self.refuse(ticket, &tokens_unconfirmed());
+            return self.refuse(ticket, tokens_unconfirmed());
         }
         if denial.problem.status == Status::UNAUTHORIZED {
             self.context.warn_of_token(self.now, &denial.problem.detail);
         }
-        self.refuse(ticket, &denial.problem);
+        self.refuse(ticket, denial.problem.clone());
     }
 
-    /// Handles the reply if it belongs to a barrier of this module, or if its client may no longer see it. Otherwise
-    /// returns it.
+    /// Handles the reply if it belongs to a barrier of this module, or if its client may no longer see it.
+    /// Otherwise returns it.
     pub(super) fn screen_reply(&mut self, reply: Reply) -> Option<Reply> {
         let ticket = reply.ticket;
         if ticket == RENEWAL_TICKET {
@@ -186,10 +156,11 @@ impl<S: NodeStorage> Node<S> {
             self.release(reply, since, action);
             return None;
         }
+
         // A write is not ended with its token, because it may take effect. Its outcome may hold values.
         let has_data = matches!(&reply.outcome, Outcome::Applied(applied) if *applied != Applied::Written);
         if has_data && self.check_undiminished(ticket).is_err() {
-            self.refuse(ticket, &outcome_withheld());
+            self.refuse(ticket, outcome_withheld());
             return None;
         }
         Some(reply)
@@ -214,17 +185,20 @@ impl<S: NodeStorage> Node<S> {
 
         match (action, &reply.outcome) {
             (Action::Deny(denial), outcome) => self.settle(ticket, &denial, *outcome == Outcome::Reached),
-            (action, _) if is_confirmed => self.start_checked(ticket, action),
-            (action @ Action::Describe(_), _) => self.start_checked(ticket, action),
-            (Action::Submit { request: Request::Write(write), render, .. }, Outcome::NotApplied(reason)) => {
-                self.clients.expect_reply(ticket, render);
+            (action, _) if is_confirmed => self.start_request(ticket, action),
+            (action @ Action::Describe(_), _) => self.start_request(ticket, action),
+            (
+                Action::Submit(Submission { request: Request::Write(write), delivery, .. }),
+                Outcome::NotApplied(reason),
+            ) => {
+                self.clients.expect_reply(ticket, delivery);
                 self.replica.refuse_write(ticket, &write, *reason);
             }
-            (action, _) if is_change(&action) => {
-                self.respond(ticket, self.render(Render::Write { is_put: false, wanted: None }, reply));
+            (action, outcome) if action.effect() != Effect::None => {
+                self.refuse(ticket, failure(outcome, self))
             }
-            (action, _) if self.is_stuck() => self.start_checked(ticket, action),
-            _ => self.refuse(ticket, &tokens_unconfirmed()),
+            (action, _) if self.is_stuck() => self.start_request(ticket, action),
+            _ => self.refuse(ticket, tokens_unconfirmed()),
         }
     }
 
@@ -232,7 +206,8 @@ impl<S: NodeStorage> Node<S> {
     fn on_barrier(&mut self, since: Millis, outcome: &Outcome) -> bool {
         let until = since.after(TOKENS_TRUSTED_MS);
         let may_be_cut_off = match outcome {
-            // A cluster that was given up changes no tokens, and the operator must still be able to remove members.
+            // A cluster that was given up changes no tokens, and the operator must still be able to remove
+            // members.
             Outcome::Reached | Outcome::NotApplied(NotApplied::GivenUp) => {
                 self.revocation.trusted_until = self.revocation.trusted_until.max(until);
                 return true;
@@ -243,7 +218,9 @@ impl<S: NodeStorage> Node<S> {
             }
             outcome => *outcome == Outcome::NotApplied(NotApplied::NotReady),
         };
-        self.revocation.is_cut_off |= may_be_cut_off && !self.has_contact();
+        if may_be_cut_off && !self.has_contact() {
+            self.revocation.is_cut_off = true;
+        }
         false
     }
 
@@ -260,7 +237,7 @@ impl<S: NodeStorage> Node<S> {
 
     /// Whether a leader was heard recently.
     fn has_contact(&self) -> bool {
-        self.replica.last_contact(self.now).is_some_and(|at| self.now - at < TOKENS_TRUSTED_MS)
+        self.replica.last_contact(self.now).is_some_and(|contact| self.now - contact < TOKENS_TRUSTED_MS)
     }
 
     fn stores_tokens(&self) -> bool {
@@ -272,16 +249,19 @@ impl<S: NodeStorage> Node<S> {
         if !self.context.access.asks_for_tokens() {
             return;
         }
+
         let now = self.now;
         if self.revocation.is_cut_off && self.has_contact() {
             self.revocation.is_cut_off = false;
         }
-        if self.renewal_deadline().is_some_and(|at| at <= now) {
+
+        if self.renewal_deadline().is_some_and(|deadline| deadline <= now) {
             self.revocation.renewing_since = Some(now);
             self.revocation.renew_at = now.after(TOKENS_RENEWAL_MS);
             self.replica.submit(now, RENEWAL_TICKET, Request::OwnBarrier, now.after(TOKENS_TRUSTED_MS));
         } else if !self.stores_tokens() && self.trusts_tokens() && !self.replica.is_catching_up() {
-            let until = self.replica.last_contact(now).map_or(now, |at| at.after(TOKENS_TRUSTED_MS));
+            let until =
+                self.replica.last_contact(now).map_or(now, |contact| contact.after(TOKENS_TRUSTED_MS));
             self.revocation.trusted_until = self.revocation.trusted_until.max(until);
         }
     }
@@ -296,20 +276,18 @@ impl<S: NodeStorage> Node<S> {
         None
     }
 
-    /// Passes a change of the stored tokens on to the connections. Ends the reads, waits and streams of each token that
-    /// has lost a right. Call it before anything is answered from the state that has the change.
+    /// Passes a change of the stored tokens on to the connections. Ends the reads, waits and streams of each
+    /// token that has lost a right. Call it before anything is answered from the state that has the change.
     pub(super) fn adopt_tokens(&mut self) {
         if !self.context.access.set_stored(self.replica.store().tokens()) {
             return;
         }
+
         let mut ended = BTreeMap::new();
         for (ticket, pending) in &self.clients.waiting {
-            // A change that was admitted may take effect, so it waits for its outcome. A held request is checked later.
-            let is_change = matches!(
-                pending.render,
-                Some(Render::Write { .. } | Render::TransferLeader | Render::Remove { .. })
-            );
-            if !is_change
+            // A change that was admitted may take effect, so it waits for its outcome. A held request is
+            // checked later.
+            if pending.effect == Effect::None
                 && !self.revocation.held.contains_key(ticket)
                 && let Err(problem) = self.check_undiminished(*ticket)
             {
@@ -319,17 +297,17 @@ impl<S: NodeStorage> Node<S> {
 
         self.replies.retain(|reply| !ended.contains_key(&reply.ticket));
         for (ticket, problem) in ended {
-            let Some(render) = self.clients.take_render(ticket) else {
+            let Some(delivery) = self.clients.take_delivery(ticket) else {
                 Outlets::close(&mut self.clients, ticket);
                 continue;
             };
             self.replica.cancel(ticket);
             self.hub.remove(ticket);
-            if problem.status == Status::UNAUTHORIZED || matches!(render, Render::Wait(_)) {
+            if problem.status == Status::UNAUTHORIZED || matches!(delivery, Delivery::Wait(_)) {
                 self.deny(ticket, problem);
             } else {
                 // The right that the token has lost may be one that this read does not need.
-                self.refuse(ticket, &tokens_unconfirmed());
+                self.refuse(ticket, tokens_unconfirmed());
             }
         }
     }

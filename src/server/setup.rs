@@ -22,21 +22,25 @@ use crate::server::system::memory::history_bytes;
 use crate::util::hash::fnv1a_64;
 use crate::util::rng::Rng;
 
-/// Milliseconds that a new commit index waits for entries to travel with: see [`Config`](crate::raft::raft::Config). Under
-/// load this saves most commit-only messages, and the turns that peers spend on them.
+/// Milliseconds that a new commit index waits for entries to travel with: see
+/// [`Config`](crate::raft::raft::Config). Under load this saves most commit-only messages, and the turns that
+/// peers spend on them.
 pub const COMMIT_NEWS_PAUSE_MS: u64 = 2;
-/// Most keys that one turn deletes by prefix, counts, or restores from a received snapshot. That takes 1 to 2 ms.
+/// Most keys that one turn deletes by prefix, counts, or restores from a received snapshot. That takes 1 to 2
+/// ms.
 pub const KEYS_PER_TURN_MAX: usize = 2048;
 /// File descriptors reserved for log files, peer links and listening sockets.
 pub const DESCRIPTORS_RESERVED: u64 = 128;
-/// Milliseconds that new nodes wait for the other nodes of their file before a majority bootstraps a cluster. A host that
-/// boots later may have the data of an earlier cluster. If all nodes are on one host, an election timeout is enough.
+/// Milliseconds that new nodes wait for the other nodes of their file before a majority bootstraps a cluster.
+/// A host that boots later may have the data of an earlier cluster. If all nodes are on one host, an election
+/// timeout is enough.
 pub const FOUNDING_PAUSE_MS: u64 = 30_000;
-/// Milliseconds that a new node waits before it bootstraps a cluster, if it is alone in its file and other hosts can reach
-/// it. It may have lost its data, and then its former peers connect to it.
+/// Milliseconds that a new node waits before it bootstraps a cluster, if it is alone in its file and other
+/// hosts can reach it. It may have lost its data, and then its former peers connect to it.
 pub const LONE_PAUSE_MS: u64 = 2_000;
-/// Election timeouts that the new hosts of a `--join` list wait for a call from an existing cluster, but at least
-/// [`LONE_PAUSE_MS`]. By default this is longer than [`ADDRESS_TIMEOUT_MS`](crate::limits::ADDRESS_TIMEOUT_MS), so that a caller has tried each address.
+/// Election timeouts that the new hosts of a `--join` list wait for a call from an existing cluster, but at
+/// least [`LONE_PAUSE_MS`]. By default this is longer than
+/// [`ADDRESS_TIMEOUT_MS`](crate::limits::ADDRESS_TIMEOUT_MS), so that a caller has tried each address.
 pub const LIST_PAUSE_TIMEOUTS: u64 = 5;
 
 /// The parameters that a node starts with.
@@ -111,8 +115,8 @@ fn explain(error: &StorageError) -> String {
         }
         StorageError::Refused(_) | StorageError::Removed | StorageError::StartOver(_) => error.to_string(),
         StorageError::Io { .. } => format!(
-            "{error}; the node stops at once, because the contents of the disk are unknown: check the disk, then start \
-             the node again"
+            "{error}; the node stops at once, because the contents of the disk are unknown: check the disk, \
+             then start the node again"
         ),
     }
 }
@@ -139,23 +143,33 @@ impl<S> NodeSetup<'_, S> {
     }
 
     fn bootstrap_config(&self) -> BootstrapConfig {
-        let is_one_host = self.config.nodes.iter().all(NodeConfig::is_loopback);
         BootstrapConfig {
             own: self.node.member(self.id, self.process_id),
             others: self.others().into_iter().filter(|other| other.may_vote).collect(),
             join_list: self.join_list(),
             cluster_name: self.config.cluster.clone(),
             cluster: ClusterId(Rng::new(self.seed).range(1, u64::MAX)),
-            pause_ms: match (is_one_host, self.config.nodes.len()) {
-                _ if !self.config.contacts.is_empty() => {
-                    LONE_PAUSE_MS.max(LIST_PAUSE_TIMEOUTS * self.node.wait_time_ms)
-                }
-                (true, 1) => 0,
-                (true, _) => self.node.wait_time_ms,
-                (false, 1) => LONE_PAUSE_MS,
-                (false, _) => FOUNDING_PAUSE_MS,
-            },
+            pause_ms: self.founding_pause_ms(),
             has_lost_data: self.has_lost_data,
+        }
+    }
+
+    /// How long a new node waits for others before it bootstraps a cluster.
+    fn founding_pause_ms(&self) -> u64 {
+        if !self.config.contacts.is_empty() {
+            return LONE_PAUSE_MS.max(LIST_PAUSE_TIMEOUTS * self.node.wait_time_ms);
+        }
+
+        let is_one_host = self.config.nodes.iter().all(NodeConfig::is_loopback);
+        let is_alone = self.config.nodes.len() == 1;
+        if is_one_host && is_alone {
+            0
+        } else if is_one_host {
+            self.node.wait_time_ms
+        } else if is_alone {
+            LONE_PAUSE_MS
+        } else {
+            FOUNDING_PAUSE_MS
         }
     }
 
@@ -169,22 +183,23 @@ impl<S> NodeSetup<'_, S> {
     /// The nodes and addresses to dial until the log provides the membership.
     pub(super) fn dial_targets(&self) -> Vec<Member> {
         let mut rng = Rng::new(self.seed.wrapping_add(3));
-        let contact = |(name, (host, port)): (String, &(String, u16))| Member {
-            name,
-            address: host.clone(),
-            keva_port: *port,
-            ..self.node.member(NodeId(rng.range(1, u64::MAX)), ProcessId::default())
-        };
-        self.others().into_iter().chain(self.contacts().into_iter().map(contact)).collect()
+        let mut targets = self.others();
+        for (name, (host, port)) in self.contacts() {
+            let placeholder = self.node.member(NodeId(rng.range(1, u64::MAX)), ProcessId::default());
+            targets.push(Member { name, address: host.clone(), keva_port: *port, ..placeholder });
+        }
+        targets
     }
 
-    /// The hosts from `--join`, by `host:port`. Their order, case and repetition on the command line do not matter.
+    /// The hosts from `--join`, by `host:port`. Their order, case and repetition on the command line do not
+    /// matter.
     fn contacts(&self) -> BTreeMap<String, &(String, u16)> {
-        self.config
-            .contacts
-            .iter()
-            .map(|it| (format!("{}:{}", it.0.to_ascii_lowercase(), it.1), it))
-            .collect()
+        let mut contacts = BTreeMap::new();
+        for contact in &self.config.contacts {
+            let (host, port) = contact;
+            contacts.insert(format!("{}:{port}", host.to_ascii_lowercase()), contact);
+        }
+        contacts
     }
 
     fn join_list(&self) -> Vec<String> {
@@ -210,8 +225,8 @@ impl<S> NodeSetup<'_, S> {
     }
 
     pub(super) fn client_context(&self) -> ClientContext {
-        // A node that listens only on loopback answers only to localhost: an attacker in the network could control what
-        // other names resolve to.
+        // A node that listens only on loopback answers only to localhost: an attacker in the network could
+        // control what other names resolve to.
         let nodes = if self.node.is_open_to_clients() { self.config.node_names() } else { Vec::new() };
         let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
         let hosts = HostNames::new(&nodes, &self.config.access.host_names);
@@ -222,34 +237,45 @@ impl<S> NodeSetup<'_, S> {
         if !self.config.guards(self.node) {
             return Access::default();
         }
+
         let AccessSettings { tokens, anonymous, allows_plain_http, .. } = self.config.access.clone();
-        let tokens = tokens.into_iter().map(|token| (token.sha256, token.name, token.rights));
-        let root = |secret| (Token::root(secret).hash(), ROOT.to_owned(), Rights::all());
+        let secrets = &self.config.secrets;
+        let file_tokens = tokens.into_iter().map(|token| (token.sha256, token.name, token.rights));
+        let root_tokens =
+            secrets.iter().map(|secret| (Token::root(secret).hash(), ROOT.to_owned(), Rights::all()));
+        let secret_hashes = secrets.iter().map(|secret| Token::of_secret(secret).hash());
+
         // A node without a `[[node]]` table does not know its address, but it is named after its host.
         let has_address = self.node.address != ADDRESS_UNKNOWN;
         let host = if has_address { &self.node.address } else { &self.node.identity };
-        let https_address = (!allows_plain_http).then(|| host_and_port(host, self.node.user_port));
-        Access::guarded(tokens.chain(self.config.secrets.iter().map(root)), anonymous, https_address)
-            .with_secrets(self.config.secrets.iter().map(|secret| Token::of_secret(secret).hash()))
+        let https_address =
+            if allows_plain_http { None } else { Some(host_and_port(host, self.node.user_port)) };
+        Access::guarded(file_tokens.chain(root_tokens), anonymous, https_address).with_secrets(secret_hashes)
     }
 }
 
-/// A hash that is equal on nodes whose configurations list the same identities and the same voters, in any order.
+/// A hash that is equal on nodes whose configurations list the same identities and the same voters, in any
+/// order.
 fn digest(nodes: &[NodeConfig]) -> u64 {
-    let marked =
-        |node: &NodeConfig| if node.votes { node.identity.clone() } else { format!("({})", node.identity) };
-    let mut names: Vec<String> = nodes.iter().map(marked).collect();
+    let mut names = Vec::new();
+    for node in nodes {
+        if node.votes {
+            names.push(node.identity.clone());
+        } else {
+            names.push(format!("({})", node.identity));
+        }
+    }
     names.sort_unstable();
     fnv1a_64(names.join("\n").as_bytes())
 }
 
-/// Raises the limit of open files for `wanted` client connections, as far as the system allows. Returns how many
-/// connections fit.
+/// Raises the limit of open files for `wanted` client connections, as far as the system allows. Returns how
+/// many connections fit.
 pub(super) fn reserve_descriptors(wanted: usize) -> usize {
     let reserved = DESCRIPTORS_RESERVED + CLIENTS_REFUSED_MAX as u64;
     let capacity = raise_descriptor_limit(wanted, reserved);
-    // Linux doubles the descriptor table on demand. Once there is a second thread, each doubling stalls `accept` for up
-    // to 25 ms, so grow the table now. A failure here only costs that time later.
+    // Linux doubles the descriptor table on demand. Once there is a second thread, each doubling stalls
+    // `accept` for up to 25 ms, so grow the table now. A failure here only costs that time later.
     if let Ok(highest) = i32::try_from(capacity as u64 + reserved - 1) {
         let _ = fcntl_dupfd_cloexec(io::stderr(), highest);
     }
@@ -262,17 +288,19 @@ fn raise_descriptor_limit(wanted: usize, reserved: u64) -> usize {
     if limit.current.is_none_or(|current| current >= needed) {
         return wanted;
     }
+
     let raised = limit.maximum.map_or(needed, |maximum| maximum.min(needed));
     let target = Rlimit { current: Some(raised), maximum: limit.maximum };
     let current = match setrlimit(Resource::Nofile, target) {
         Ok(()) => raised,
         Err(_) => limit.current.unwrap_or(needed),
     };
+
     let capacity = usize::try_from(current.saturating_sub(reserved)).unwrap_or(wanted).clamp(1, wanted);
     if capacity < wanted {
         log::warn!(
-            "the limit of {current} open files allows only {capacity} client connections instead of {wanted}; raise it \
-             (ulimit -n, LimitNOFILE=) or lower client_connections in keva.toml"
+            "the limit of {current} open files allows only {capacity} client connections instead of \
+             {wanted}; raise it (ulimit -n, LimitNOFILE=) or lower client_connections in keva.toml"
         );
     }
     capacity
@@ -289,7 +317,11 @@ mod tests {
             let source = io::Error::from_raw_os_error(number);
             RunError::Storage(StorageError::Io { action: "cannot write f".into(), source }).to_string()
         };
-        let (failing, no_addresses, full, over_quota) = (5, 12, 28, 122);
+        let failing = 5;
+        let no_addresses = 12;
+        let full = 28;
+        let over_quota = 122;
+
         assert!(text(failing).contains("check the disk"), "{}", text(failing));
         for number in [full, over_quota] {
             let text = text(number);
@@ -307,8 +339,8 @@ mod tests {
         let damaged = StorageError::Damaged { file: "d/f".into(), offset: 7, detail };
         assert_eq!(
             RunError::Storage(damaged).to_string(),
-            "the node stops at once, so that the damaged data is not used: d/f is damaged at byte 7: wrong. Start \
-             the node again: it repairs it."
+            "the node stops at once, so that the damaged data is not used: d/f is damaged at byte 7: wrong. \
+             Start the node again: it repairs it."
         );
         let refused = RunError::Storage(StorageError::Refused("too new: start a newer Keva".into()));
         assert_eq!(refused.to_string(), "too new: start a newer Keva");
@@ -317,7 +349,10 @@ mod tests {
     #[test]
     fn the_digest_depends_on_the_members_but_not_their_order() {
         let node = |identity: &str| Config::one_node(identity).expect("a good identity").nodes[0].clone();
-        let (one, two, three) = (node("host1"), node("host2"), node("host3"));
+        let one = node("host1");
+        let two = node("host2");
+        let three = node("host3");
+
         let both = digest(&[one.clone(), two.clone()]);
         assert_eq!(both, digest(&[two.clone(), one.clone()]));
         assert_ne!(both, digest(&[one.clone(), three.clone()]));

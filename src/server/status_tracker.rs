@@ -68,7 +68,7 @@ impl StatusTracker {
         }
         self.members_index = index;
         self.members = configuration.members().to_vec();
-        self.members.sort_by(|one, other| one.name.cmp(&other.name));
+        self.members.sort_by(|left, right| left.name.cmp(&right.name));
         set_log_names(&self.members);
         true
     }
@@ -82,7 +82,8 @@ impl StatusTracker {
     /// Logs what has changed since the last update. Returns whether the leader has changed.
     pub(super) fn update(&mut self, now: Millis, status: &ReplicaStatus) -> bool {
         self.log_replay(now, status);
-        self.log_health(status);
+        self.log_member_status(status.member_status);
+        self.log_space(status);
         self.update_role(status)
     }
 
@@ -98,7 +99,8 @@ impl StatusTracker {
     /// Replaying a long log at startup takes time, so the progress is logged.
     fn log_replay(&mut self, now: Millis, status: &ReplicaStatus) {
         let Some(logged_at) = self.replay_logged_at else { return };
-        let (applied, committed) = (status.applied_index, status.commit_index);
+        let applied = status.applied_index;
+        let committed = status.commit_index;
         if applied >= committed {
             self.replay_logged_at = None;
         } else if now - logged_at >= RECOVERY_PROGRESS_MS {
@@ -108,21 +110,27 @@ impl StatusTracker {
     }
 
     fn update_role(&mut self, status: &ReplicaStatus) -> bool {
-        let (role, term, leader) = (status.role, status.term, status.leader);
-        if (role, term, leader) == (self.role, self.term, self.leader) {
+        let ReplicaStatus { role, term, leader, .. } = *status;
+        if role == self.role && term == self.term && leader == self.leader {
             return false;
         }
+
         log::debug!("{} in term {term}", role.as_str());
-        match (leader.and_then(|leader| self.identity(leader)), self.leader()) {
-            (Some(_), _) if role == RoleName::Leader => log::info!("this node is the leader of term {term}"),
-            (Some(leader), _) => log::info!("following {leader} in term {term}"),
-            (None, Some(old)) => {
-                log::info!("{old}, the leader of term {}, is gone: looking for another", self.term);
+        if let Some(name) = leader.and_then(|leader| self.identity(leader)) {
+            if role == RoleName::Leader {
+                log::info!("this node is the leader of term {term}");
+            } else {
+                log::info!("following {name} in term {term}");
             }
-            (None, None) => {}
+        } else if let Some(old) = self.leader() {
+            log::info!("{old}, the leader of term {}, is gone: looking for another", self.term);
         }
-        (self.role, self.term) = (role, term);
-        std::mem::replace(&mut self.leader, leader) != leader
+
+        let leader_changed = leader != self.leader;
+        self.role = role;
+        self.term = term;
+        self.leader = leader;
+        leader_changed
     }
 
     /// A member's name.
@@ -131,11 +139,14 @@ impl StatusTracker {
         self.members.iter().find(|member| member.id == id).map(|member| member.name.as_str())
     }
 
-    /// Logs changes of this node's voting status, and when this node or the leader runs out of space or recovers.
-    fn log_health(&mut self, status: &ReplicaStatus) {
-        let old = std::mem::replace(&mut self.member_status, status.member_status);
-        match status.member_status {
-            new if new == old => {}
+    /// Logs changes of this node's voting status.
+    fn log_member_status(&mut self, member_status: MemberStatus) {
+        if member_status == self.member_status {
+            return;
+        }
+        self.member_status = member_status;
+
+        match member_status {
             MemberStatus::Voter => log::info!("this node is now a voter"),
             MemberStatus::Learner => {
                 log::info!(
@@ -148,22 +159,28 @@ impl StatusTracker {
             MemberStatus::ReadOnly => log::info!("this node is a read-only member: it does not vote"),
             _ => {}
         }
-        match (std::mem::replace(&mut self.is_full, status.is_full), status.is_full) {
-            (false, true) => log::warn!(
-                "there is no space for more data: this node refuses writes that need space with 507; make space on the \
-                 disk of its working directory, or delete keys; writes then resume automatically"
-            ),
-            (true, false) => log::info!("there is space again"),
-            _ => {}
+    }
+
+    /// Logs when this node or the leader runs out of space or recovers.
+    fn log_space(&mut self, status: &ReplicaStatus) {
+        if status.is_full && !self.is_full {
+            log::warn!(
+                "there is no space for more data: this node refuses writes that need space with 507; make \
+                 space on the disk of its working directory, or delete keys; writes then resume automatically"
+            );
+        } else if self.is_full && !status.is_full {
+            log::info!("there is space again");
         }
-        let leader_was_full = std::mem::replace(&mut self.leader_is_full, status.leader_is_full);
-        if leader_was_full != status.leader_is_full && !status.is_full {
+        self.is_full = status.is_full;
+
+        if self.leader_is_full != status.leader_is_full && !status.is_full {
             if status.leader_is_full {
                 log::warn!("the leader's disk is full: writes that need space are refused with 507");
             } else {
                 log::info!("the leader's disk has space again: writes are accepted");
             }
         }
+        self.leader_is_full = status.leader_is_full;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use keva::api::{Access, Action};
+use keva::api::{Access, Action, Submission};
 use keva::config::Rights;
 use keva::kv::command::{Command, CommandError};
 use keva::limits::{
@@ -10,12 +10,13 @@ use keva::limits::{
 };
 use keva::replica::io::{Listing, Request};
 use keva::secrets::TokenHash;
-use keva::server::client::{Call, ClientContext};
+use keva::server::client::ClientContext;
 use keva::util::rng::Rng;
 
 use crate::bytes::{below, mutate, noise, one_in, pick, pieces};
 use crate::driver::drive;
 use support::http::{self, Answer, Client, VALUE_BYTES_MAX, parse};
+use support::http_connection::BareConnection;
 
 const REQUESTS: [&str; 28] = [
     "GET /v1/storage/key/a HTTP/1.1\r\nHost: h\r\n\r\n",
@@ -100,7 +101,7 @@ struct Outcome {
 }
 
 fn check_action(action: &Action) {
-    let Action::Submit { request, .. } = action else { return };
+    let Action::Submit(Submission { request, .. }) = action else { return };
     match request {
         Request::Write(command) => {
             let checked = command.check();
@@ -123,13 +124,11 @@ fn check_action(action: &Action) {
 }
 
 /// Responds to all calls of the connection and takes its output.
-fn run(client: &mut Client) {
+fn run(client: &mut BareConnection) {
     loop {
-        while let Some(Call { id, action, .. }) = client.connection.next_call(client.now) {
-            check_action(&action);
-            client.calls.push(format!("{action:?}"));
-            let response = client.node.answer(action);
-            client.connection.respond(client.now, id, response);
+        while let Some(call) = client.next_call() {
+            check_action(&call.action);
+            client.answer(&call);
         }
         assert!(client.connection.memory_bytes() <= MEMORY_BYTES_MAX);
         if client.drain() == 0 {
@@ -152,7 +151,7 @@ fn context() -> Rc<ClientContext> {
 }
 
 fn converse(pieces: &[&[u8]], ends: bool, has_head: bool) -> Outcome {
-    let mut client = Client::with(context());
+    let mut client = BareConnection::with(context());
     for piece in pieces {
         client.connection.receive(client.now, piece);
         run(&mut client);
@@ -174,6 +173,15 @@ fn converse(pieces: &[&[u8]], ends: bool, has_head: bool) -> Outcome {
     Outcome { answers, calls: client.calls, is_closing }
 }
 
+/// A real node answers with well-formed responses.
+fn ask_node(bytes: &[u8], has_head: bool) {
+    let mut client = Client::with(context());
+    client.feed(bytes);
+    if !has_head {
+        assert!(client.responses().len() >= client.calls.len(), "a call without an answer");
+    }
+}
+
 fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
     let mut bytes = Vec::new();
     for _ in 0..1 + below(rng, 4) {
@@ -191,6 +199,10 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
     let cut = converse(&pieces(rng, &bytes), ends, has_head);
     let whole = converse(&[&bytes], ends, has_head);
     assert_eq!(cut, whole, "cuts do not matter: {:?}", String::from_utf8_lossy(&bytes));
+    // Starting a node takes much longer than a request.
+    if one_in(rng, 20) {
+        ask_node(&bytes, has_head);
+    }
     let refused = |answer: &Answer| [400, 401, 408, 414, 417, 431, 501, 505].contains(&answer.status);
     !whole.answers.iter().any(refused)
 }

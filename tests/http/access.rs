@@ -154,7 +154,7 @@ fn pages_of_other_origins_cannot_write() {
             ("POST", "/v1/storage/key/k?add=0", ""),
             ("POST", "/v1/storage/txn", "{\"then\":[]}"),
             ("DELETE", "/v1/storage/keys?all", ""),
-            ("POST", "/v1/cluster/leader", ""),
+            ("POST", "/v1/cluster/leader?to=host1", ""),
         ] {
             let mut client = client();
             let answer = client.tell(method, target, headers, body);

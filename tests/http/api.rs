@@ -1,21 +1,14 @@
 //! The API: the meaning of requests, and the form of responses, byte by byte where it matters.
 
-use keva::api::{Action, Render, render};
+use keva::api::{Action, Submission};
 use keva::kv::command::{Command, Condition, Matcher, Write};
 use keva::raft::types::Index;
 use keva::replica::io::{NotApplied, Outcome, Request};
-use keva::util::time::LogicalTime;
 
-use support::http::{self, Client, reply, request};
+use support::http::{self, Client, request};
+use support::http_connection::understood;
 
 const K: &str = "/v1/storage/key/k";
-
-fn submit(method: &str, target: &str, headers: &str, body: &str) -> (Request, Option<u64>, Render) {
-    match Client::understood(method, target, headers, body) {
-        Action::Submit { request, timeout_ms, render } => (request, timeout_ms, render),
-        other => panic!("{method} {target} asks for {other:?}"),
-    }
-}
 
 fn revisions(list: &[u64]) -> Option<Matcher> {
     Some(Matcher::Revisions(list.iter().copied().map(Index).collect()))
@@ -27,7 +20,7 @@ fn answers_of_the_original() {
     let mut client = Client::new();
     client.feed(request("POST", K, "Content-Type: application/x-www-form-urlencoded\r\n", "hello"));
     let written = "HTTP/1.1 200 OK\r\nContent-Type: application/json; charset=utf-8\r\nContent-Length: 15\r\n\
-                   ETag: \"1\"\r\nKeva-Revision: 1\r\nKeva-Node: host1\r\nKeva-Leader: host2\r\n\
+                   ETag: \"2\"\r\nKeva-Revision: 2\r\nKeva-Node: host1\r\nKeva-Leader: host1\r\n\
                    Cache-Control: no-store, no-transform\r\n\r\n{\"done\":\"true\"}";
     assert_eq!(String::from_utf8_lossy(&client.sent), written);
 
@@ -35,7 +28,7 @@ fn answers_of_the_original() {
     client.feed(http::get("k"));
     let value = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 5\r\n\
                  X-Content-Type-Options: nosniff\r\nContent-Security-Policy: sandbox\r\n\
-                 ETag: \"1\"\r\nKeva-Revision: 1\r\nKeva-Node: host1\r\nKeva-Leader: host2\r\n\
+                 ETag: \"2\"\r\nKeva-Revision: 2\r\nKeva-Node: host1\r\nKeva-Leader: host1\r\n\
                  Cache-Control: no-store, no-transform\r\n\r\nhello";
     assert_eq!(String::from_utf8_lossy(&client.sent), value);
 
@@ -45,7 +38,7 @@ fn answers_of_the_original() {
         assert_eq!(answer.header("etag"), None, "a deleted key has no revision of its own");
     }
     client.feed(http::get("k"));
-    let missing = "HTTP/1.1 204 No Content\r\nKeva-Revision: 3\r\nKeva-Node: host1\r\nKeva-Leader: host2\r\n\
+    let missing = "HTTP/1.1 204 No Content\r\nKeva-Revision: 4\r\nKeva-Node: host1\r\nKeva-Leader: host1\r\n\
                    Cache-Control: no-store, no-transform\r\n\r\n";
     assert_eq!(String::from_utf8_lossy(&client.sent), missing);
 
@@ -54,7 +47,7 @@ fn answers_of_the_original() {
     let empty = client.tell("GET", K, "", "");
     assert_eq!(
         (empty.status, empty.header("content-length"), empty.header("etag")),
-        (200, Some("0"), Some("\"1\""))
+        (200, Some("0"), Some("\"2\""))
     );
 }
 
@@ -63,7 +56,7 @@ fn a_missing_key_can_be_an_error() {
     let mut client = Client::new();
     let answer = client.tell("GET", &format!("{K}?missing=404"), "", "");
     assert_eq!((answer.status, answer.member("code").as_str()), (404, "key-not-found"));
-    assert_eq!(answer.header("keva-revision"), Some("0"));
+    assert_eq!(answer.header("keva-revision"), Some("1"));
     // RFC 9110, section 13.2.1: what fails without a condition fails in the same way with one.
     for (target, status) in [(format!("{K}?missing=404"), 404), (K.to_owned(), 412)] {
         assert_eq!(client.tell("GET", &target, "If-Match: \"1\"\r\n", "").status, status, "{target}");
@@ -145,7 +138,9 @@ fn content_types() {
 #[test]
 fn conditions_of_writes() {
     let condition = |target: &str, headers: &str| {
-        let (request, _, _) = submit("PUT", target, headers, "v");
+        let Action::Submit(Submission { request, .. }) = understood("PUT", target, headers, "v") else {
+            panic!("{target} is not submitted")
+        };
         match request {
             Request::Write(Write { command: Command::Put { condition, .. }, .. }) => condition,
             other => panic!("{other:?}"),
@@ -220,27 +215,27 @@ fn conditions_of_writes() {
 fn precondition_failed_tells_the_revision() {
     let mut client = Client::new();
     let target = "/v1/storage/key/app/x";
-    let absent = client.tell("PUT", &format!("{target}?if_rev=3"), "", "v");
+    let absent = client.tell("PUT", &format!("{target}?if_rev=4"), "", "v");
     assert_eq!((absent.status, absent.header("etag")), (412, None));
-    assert_eq!(absent.member("detail"), "key \"app/x\" does not exist, so it is not at revision 3");
-    assert_eq!(client.tell("PUT", &format!("{target}?if_absent"), "", "v").header("etag"), Some("\"2\""));
-    let stale = client.tell("PUT", target, "If-Match: \"1\"\r\n", "w");
+    assert_eq!(absent.member("detail"), "key \"app/x\" does not exist, so it is not at revision 4");
+    assert_eq!(client.tell("PUT", &format!("{target}?if_absent"), "", "v").header("etag"), Some("\"3\""));
+    let stale = client.tell("PUT", target, "If-Match: \"2\"\r\n", "w");
     assert_eq!(
         (stale.status, stale.header("etag"), stale.header("keva-revision")),
-        (412, Some("\"2\""), Some("3"))
+        (412, Some("\"3\""), Some("4"))
     );
-    assert_eq!(stale.member("detail"), "key \"app/x\" is at revision 2, not 1");
+    assert_eq!(stale.member("detail"), "key \"app/x\" is at revision 3, not 2");
     assert_eq!(stale.member("error"), stale.member("detail"));
     assert_eq!((stale.member("code"), stale.member("applied")), ("precondition-failed".into(), "no".into()));
     let exists = client.tell("DELETE", target, "If-None-Match: *\r\n", "");
-    assert_eq!(exists.member("detail"), "key \"app/x\" exists, at revision 2");
-    assert_eq!(client.tell("DELETE", target, "If-Match: \"2\"\r\n", "").status, 200);
+    assert_eq!(exists.member("detail"), "key \"app/x\" exists, at revision 3");
+    assert_eq!(client.tell("DELETE", target, "If-Match: \"3\"\r\n", "").status, 200);
     let gone = client.tell("PUT", target, "If-Match: *\r\n", "w");
     assert_eq!(gone.member("detail"), "key \"app/x\" does not exist");
     client.tell("PUT", target, "", "v");
     for method in ["PUT", "GET"] {
-        let weak = client.tell(method, target, "If-Match: W/\"7\"\r\n", "");
-        assert_eq!((weak.status, weak.header("etag")), (412, Some("\"7\"")));
+        let weak = client.tell(method, target, "If-Match: W/\"8\"\r\n", "");
+        assert_eq!((weak.status, weak.header("etag")), (412, Some("\"8\"")));
         assert!(weak.member("detail").contains("send the number in quotes without W/"), "{weak:?}");
     }
 }
@@ -251,17 +246,17 @@ fn conditions_of_reads() {
     client.tell("PUT", "/v1/storage/key/other", "", "1");
     client.tell("PUT", K, "", "value");
     let rows: &[(&str, &str, u16)] = &[
-        ("", "If-None-Match: \"2\"\r\n", 304),
-        ("", "If-None-Match: W/\"2\"\r\n", 304),
-        ("", "If-None-Match: \"1\", \"2\"\r\n", 304),
+        ("", "If-None-Match: \"3\"\r\n", 304),
+        ("", "If-None-Match: W/\"3\"\r\n", 304),
+        ("", "If-None-Match: \"2\", \"3\"\r\n", 304),
         ("", "If-None-Match: *\r\n", 304),
-        ("", "If-None-Match: \"1\"\r\n", 200),
+        ("", "If-None-Match: \"2\"\r\n", 200),
         ("", "If-None-Match: \"\"\r\n", 200),
-        ("", "If-Match: \"2\"\r\n", 200),
-        ("", "If-Match: W/\"2\"\r\n", 412),
-        ("", "If-Match: \"1\"\r\nIf-None-Match: \"2\"\r\n", 412),
+        ("", "If-Match: \"3\"\r\n", 200),
+        ("", "If-Match: W/\"3\"\r\n", 412),
+        ("", "If-Match: \"2\"\r\nIf-None-Match: \"3\"\r\n", 412),
         ("missing", "If-None-Match: *\r\n", 204),
-        ("missing", "If-None-Match: \"2\"\r\n", 204),
+        ("missing", "If-None-Match: \"3\"\r\n", 204),
         ("missing", "If-Match: *\r\n", 412),
         ("", "If-None-Match: 2\r\n", 400),
     ];
@@ -269,12 +264,12 @@ fn conditions_of_reads() {
         for method in ["GET", "HEAD"] {
             let answer = client.tell(method, &format!("{K}{suffix}"), headers, "");
             assert_eq!(answer.status, *status, "{method} {suffix} {headers}");
-            let etag = (suffix.is_empty() && *status != 400).then_some("\"2\"");
+            let etag = (suffix.is_empty() && *status != 400).then_some("\"3\"");
             assert_eq!(answer.header("etag"), etag, "{method} {suffix} {headers}");
         }
     }
-    let unchanged = client.tell("GET", K, "If-None-Match: \"2\"\r\n", "");
-    assert_eq!((unchanged.header("content-type"), unchanged.header("keva-revision")), (None, Some("2")));
+    let unchanged = client.tell("GET", K, "If-None-Match: \"3\"\r\n", "");
+    assert_eq!((unchanged.header("content-type"), unchanged.header("keva-revision")), (None, Some("3")));
 }
 
 /// Caches remove If-None-Match from a request, so a waiting client can give the same condition in the query.
@@ -287,8 +282,9 @@ fn waits_take_conditions_in_the_query() {
         ("/v1/storage/keys", "since=7", "If-None-Match: \"7\"\r\n"),
         ("/v1/storage/keys", "since=0", ""),
     ] {
-        let asked =
-            |query: &str, header| Client::understood("GET", &format!("{path}?wait=5s{query}"), header, "");
+        let asked = |query: &str, header| {
+            format!("{:?}", understood("GET", &format!("{path}?wait=5s{query}"), header, ""))
+        };
         let with_header = asked("", header);
         assert_eq!(asked(&format!("&{twin}"), ""), with_header, "{path} {twin}");
         assert_eq!(asked(&format!("&{twin}"), header), with_header, "{path} {twin} and {header}");
@@ -366,10 +362,8 @@ fn nothing_is_ignored() {
 /// 503 and 507: certainly not applied. 504: unknown. The retries of clients depend on this.
 #[test]
 fn failures_of_the_node() {
-    let write = || Render::Write { is_put: true, wanted: None };
-    let read = Render::Read { missing_is_error: None, condition: Condition::default() };
-    let no_leader = reply(7, Outcome::NotApplied(NotApplied::NoLeader));
-    assert_eq!(render(read, no_leader, None, LogicalTime(0)).status.code, 503, "not 204: the key may exist");
+    let read = Client::answer_to(Outcome::NotApplied(NotApplied::NoLeader), "GET", K, "");
+    assert_eq!(read.status, 503, "not 204: the key may exist");
     let rows = [
         (Outcome::NotApplied(NotApplied::Overloaded), 503, "overloaded", "no"),
         (Outcome::NotApplied(NotApplied::NoLeader), 503, "no-leader", "no"),
@@ -382,33 +376,23 @@ fn failures_of_the_node() {
         (Outcome::OutcomeUnknown, 504, "outcome-unknown", "unknown"),
     ];
     for (outcome, status, code, applied) in rows {
-        let response = render(write(), reply(9, outcome), None, LogicalTime(0));
-        let json: serde_json::Value = serde_json::from_slice(response.body.as_slice()).unwrap();
-        assert_eq!(response.status.code, status);
-        assert_eq!((json["code"].as_str(), json["applied"].as_str()), (Some(code), Some(applied)));
-        assert_eq!(response.revision, None, "nothing is reflected by a failure");
+        let answer = Client::answer_to(outcome, "PUT", K, "v");
+        assert_eq!(answer.problem(), (status, code.into()));
+        assert_eq!(answer.member("applied"), applied);
+        assert_eq!(answer.header("keva-revision"), None, "nothing is reflected by a failure");
     }
 }
 
 /// The message says what is wrong and what to do.
 #[test]
 fn a_full_disk_and_a_node_in_repair_say_what_to_do() {
-    let detail = |reason| {
-        let response = render(
-            Render::Write { is_put: true, wanted: None },
-            reply(9, Outcome::NotApplied(reason)),
-            Some("host2"),
-            LogicalTime(0),
-        );
-        let json: serde_json::Value = serde_json::from_slice(response.body.as_slice()).unwrap();
-        json["detail"].as_str().unwrap().to_owned()
-    };
+    let detail = |reason| Client::answer_to(Outcome::NotApplied(reason), "PUT", K, "v").member("detail");
     let full = detail(NotApplied::DiskFull);
     for part in ["is full", "nothing was written", "make space", "delete keys"] {
         assert!(full.contains(part), "{full}");
     }
     let behind = detail(NotApplied::Behind);
-    for part in ["is too full", "had no effect", "send it to host2 or another node", "make space", "stale"] {
+    for part in ["is too full", "had no effect", "send it to host1 or another node", "make space", "stale"] {
         assert!(behind.contains(part), "{behind}");
     }
     let repair = detail(NotApplied::NotReady);
@@ -432,7 +416,7 @@ fn every_answer_names_its_node() {
         let answer = client.tell(method, target, "", "");
         assert_eq!(answer.status, status, "{target}");
         let names = (answer.header("keva-node"), answer.header("keva-leader"));
-        assert_eq!(names, (Some("host1"), Some("host2")), "{target}");
+        assert_eq!(names, (Some("host1"), Some("host1")), "{target}");
     }
     client.context.set_names("host1", None);
     let answer = client.tell("GET", "/livez", "", "");

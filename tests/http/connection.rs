@@ -1,28 +1,31 @@
 //! A client connection: interim responses, back-pressure, timeouts, and closing.
 
+use std::sync::Arc;
+
+use keva::api::Answer;
 use keva::http::response::{Response, TEXT};
 use keva::http::status::Status;
-use keva::kv::store::Store;
 use keva::limits::{LINGER_MS, LINGER_MS_MAX, PIPELINED_REQUESTS_MAX, SHUTDOWN_GRACE_MS, UNSENT_BYTES_MAX};
 use keva::server::client::{Call, ClientConnection};
 use keva::util::time::Millis;
 
-use support::http::{Client, VALUE_BYTES_MAX, context, get, put, request};
+use support::http::{VALUE_BYTES_MAX, context, get, put, request};
+use support::http_connection::BareConnection;
 
 const K: &str = "/v1/storage/key/k";
 
-fn text(body: &str) -> Response {
-    Response::new(Status::OK, TEXT, body)
+fn text(body: &str) -> Answer {
+    Ok(Response::new(Status::OK, TEXT, body))
 }
 
-fn calls(client: &mut Client) -> Vec<Call> {
+fn calls(client: &mut BareConnection) -> Vec<Call> {
     std::iter::from_fn(|| client.next_call()).collect()
 }
 
 #[test]
 #[should_panic(expected = "answered once")]
 fn a_call_is_answered_once() {
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     let calls = client.receive(get("a") + &get("b"));
     client.connection.respond(client.now, calls[1].id, text("b"));
     client.connection.respond(client.now, calls[1].id, text("b"));
@@ -32,7 +35,7 @@ fn a_call_is_answered_once() {
 #[test]
 fn continue_comes_in_order() {
     let head = format!("PUT {K} HTTP/1.1\r\nHost: h\r\nExpect: 100-Continue\r\nContent-Length: 3\r\n\r\n");
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     let first = client.receive(get("a") + &head);
     assert_eq!((first.len(), client.drain()), (1, 0), "the earlier response comes first");
     client.now = Millis(500_000);
@@ -50,23 +53,23 @@ fn continue_comes_in_order() {
     client.feed("abc");
     assert_eq!(client.statuses(), [200, 100, 200]);
 
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(&head);
     assert_eq!(client.statuses(), [100]);
     client.feed("a").feed("b").feed("c");
     assert_eq!(client.statuses(), [100, 200], "100 Continue is sent once");
 
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(head + "abc");
     assert_eq!(client.statuses(), [200], "the body was there already");
 
     let chunked =
         format!("PUT {K} HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n");
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(&chunked).feed("3\r\nabc\r\n0\r\n\r\n");
     assert_eq!(client.statuses(), [100, 200]);
     let empty = format!("PUT {K} HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 0\r\n\r\n");
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(empty);
     assert_eq!(client.statuses(), [200], "there is no body to wait for");
 }
@@ -74,7 +77,7 @@ fn continue_comes_in_order() {
 /// A client that sends many requests and reads nothing holds a bounded number of calls and bytes.
 #[test]
 fn pipelines_are_bounded() {
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     let many = get("k").repeat(200);
     let first = client.receive(many);
     assert_eq!(first.len(), PIPELINED_REQUESTS_MAX);
@@ -94,7 +97,7 @@ fn pipelines_are_bounded() {
 /// Values that wait for the node count as much as values that wait to be sent.
 #[test]
 fn values_that_wait_are_bounded() {
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     let value = "x".repeat(VALUE_BYTES_MAX);
     let mut waiting = Vec::new();
     while client.connection.wants_input() {
@@ -130,7 +133,7 @@ fn long_answers_come_one_by_one() {
         request("POST", "/v1/storage/txn", "", "{\"if\":[],\"then\":[],\"else\":[{\"get\":\"k\"}]}"),
         wait,
     ] {
-        let mut client = Client::new();
+        let mut client = BareConnection::new();
         client.connection.receive(client.now, long.repeat(64).as_bytes());
         for number in 0..64 {
             let open = calls(&mut client);
@@ -144,7 +147,7 @@ fn long_answers_come_one_by_one() {
         assert_eq!(client.statuses(), [200; 64]);
     }
     // Requests before a long one do not wait for it. Requests after it do.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     let write =
         request("POST", "/v1/storage/txn", "", "{\"if\":[],\"then\":[{\"put\":\"k\",\"value\":\"v\"}]}");
     client.connection.receive(client.now, (get("a") + &write + &list("count") + &get("b")).as_bytes());
@@ -157,7 +160,7 @@ fn long_answers_come_one_by_one() {
 fn hanging_up_ends_a_wait() {
     let wait = request("GET", "/v1/storage/key/k?wait=5m", "", "");
     for close in ["", "Connection: close\r\n"] {
-        let mut client = Client::new();
+        let mut client = BareConnection::new();
         let wait = request("GET", "/v1/storage/key/k?wait=5m", close, "");
         client.connection.receive(client.now, wait.as_bytes());
         assert_eq!(calls(&mut client).len(), 1);
@@ -166,7 +169,7 @@ fn hanging_up_ends_a_wait() {
         assert!(client.connection.is_finished() && client.sent.is_empty());
     }
     // Requests that do not wait get their responses even after a half-close.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     let open = client.receive(get("a") + &wait);
     client.connection.receive_end(client.now);
     assert!(!client.connection.is_finished());
@@ -176,7 +179,7 @@ fn hanging_up_ends_a_wait() {
     assert!(client.connection.is_finished());
     assert_eq!(client.statuses(), [200]);
     // This holds even if the end is announced before all bytes were received.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.connection.announce_end(client.now);
     client.feed(get("a")).end();
     assert_eq!(client.statuses(), [204]);
@@ -184,15 +187,13 @@ fn hanging_up_ends_a_wait() {
 
 #[test]
 fn unsent_output_stops_reading() {
-    let mut client = Client::new();
-    let value = "x".repeat(10_000);
-    client.feed(put("k", &value));
-    client.sent.clear();
+    let mut client = BareConnection::new();
+    client.value = Some(Arc::from([b'x'; 10_000]));
     client.connection.receive(client.now, get("k").repeat(64).as_bytes());
 
     client.answer_calls();
     assert!(!client.connection.wants_input());
-    let answered = client.calls.len() - 1;
+    let answered = client.calls.len();
     assert!(answered < 40, "{answered} responses wait");
     assert!(
         client.connection.memory_bytes() < UNSENT_BYTES_MAX + 64 * 1024,
@@ -207,7 +208,7 @@ fn unsent_output_stops_reading() {
 /// A body that has started is read to its end even if the output is full. The next request is not read.
 #[test]
 fn a_body_is_finished_though_the_output_is_full() {
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     let (start, rest) = ("PUT /v1/storage/key/k HTTP/1.1\r\nHost: h\r\nContent-Length: 4\r\n\r\nab", "cd");
     client.connection.receive(client.now, (get("a") + &get("b") + start).as_bytes());
     for call in calls(&mut client) {
@@ -224,12 +225,12 @@ fn a_body_is_finished_though_the_output_is_full() {
 /// Long values are shared, not copied, and arrive intact however little the socket takes at once.
 #[test]
 fn long_values_in_small_writes() {
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     let value: String = (0..VALUE_BYTES_MAX / 10).map(|i| format!("{i:09}\n")).collect();
-    client.feed(put("k", &value));
-    client.sent.clear();
-    client.connection.receive(client.now, (get("k") + &get("none") + &get("k")).as_bytes());
-    client.answer_calls();
+    for (position, call) in client.receive(get("k") + &get("none") + &get("k")).iter().enumerate() {
+        client.value = if position == 1 { None } else { Some(Arc::from(value.as_bytes())) };
+        client.answer(call);
+    }
     let mut step = 1;
     while !client.connection.output().is_empty() {
         let count = client.connection.output().len().min(step);
@@ -244,7 +245,7 @@ fn long_values_in_small_writes() {
 
 #[test]
 fn memory_is_given_back() {
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     let idle = client.connection.memory_bytes();
     assert_eq!(idle, 0, "a new connection costs no buffers");
     let value = "x".repeat(VALUE_BYTES_MAX);
@@ -252,12 +253,13 @@ fn memory_is_given_back() {
         client.feed(chunk);
         assert!(client.connection.memory_bytes() < 2 * VALUE_BYTES_MAX);
     }
+    client.value = Some(Arc::from(value.as_bytes()));
     client.feed(get("k"));
     assert_eq!(client.statuses(), [200, 200]);
     assert!(client.connection.memory_bytes() <= 32 << 10, "{}", client.connection.memory_bytes());
 
     // Announcing a body costs nothing before it comes.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(format!("PUT {K} HTTP/1.1\r\nHost: h\r\nContent-Length: {VALUE_BYTES_MAX}\r\n\r\nx"));
     assert!(client.connection.memory_bytes() <= 32 << 10, "{}", client.connection.memory_bytes());
 }
@@ -266,21 +268,20 @@ fn memory_is_given_back() {
 /// would exceed the memory limit of all connections and be disconnected.
 #[test]
 fn a_shared_value_is_counted_once() {
-    let mut writer = Client::new();
-    writer.feed(put("k", &"x".repeat(VALUE_BYTES_MAX)));
-    let mut readers: Vec<Client> = (0..20).map(|_| Client::new()).collect();
+    let stored: Arc<[u8]> = Arc::from(vec![b'x'; VALUE_BYTES_MAX]);
+    let mut readers: Vec<BareConnection> = (0..20).map(|_| BareConnection::new()).collect();
     for reader in &mut readers {
-        reader.node.store = writer.node.store.clone();
+        reader.value = Some(Arc::clone(&stored));
         reader.connection.receive(reader.now, (get("k") + &get("k")).as_bytes());
         reader.answer_calls();
     }
     let held: usize = readers.iter().map(|reader| reader.connection.memory_bytes()).sum();
     assert!(held < VALUE_BYTES_MAX + readers.len() * 4096, "{held} bytes");
     // If the store no longer has the value, it counts in full for its last reader.
-    writer.node.store = Store::default();
+    drop(stored);
     let mut last = readers.pop().unwrap();
     readers.clear();
-    last.node.store = Store::default();
+    last.value = None;
     assert!(last.connection.memory_bytes() >= VALUE_BYTES_MAX, "{}", last.connection.memory_bytes());
 }
 
@@ -288,7 +289,7 @@ fn a_shared_value_is_counted_once() {
 #[test]
 fn slow_clients() {
     // The client sends nothing: the connection is closed without a response.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     assert_eq!(client.connection.next_deadline(), Millis(11_000));
     client.at(10_999);
     assert!(!client.connection.is_finished());
@@ -296,7 +297,7 @@ fn slow_clients() {
     assert!(client.connection.is_finished() && client.sent.is_empty());
 
     // A head arrives slowly: its timeout runs from its first byte.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     for (offset, byte) in get("k").bytes().enumerate().take(9) {
         client.at(1_000 + offset as u64 * 1_200).feed([byte]);
     }
@@ -308,7 +309,7 @@ fn slow_clients() {
     assert!(client.calls.is_empty() && client.is_closing());
 
     // A body that stops.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(put("k", "value").strip_suffix("lue").unwrap()).at(30_999);
     assert!(client.sent.is_empty());
     client.at(31_000);
@@ -316,7 +317,7 @@ fn slow_clients() {
     assert!(client.calls.is_empty());
 
     // A body that trickles.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(put("k", &"x".repeat(1000)).trim_end_matches('x'));
     let mut time = 1_000;
     while client.sent.is_empty() && time < 100_000 {
@@ -328,7 +329,7 @@ fn slow_clients() {
     assert!((30_000..33_000).contains(&time), "{time}");
 
     // An idle connection that was used before has more time, and is closed without a response.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(get("k")).at(120_999);
     assert!(!client.connection.is_finished());
     client.at(121_000);
@@ -336,7 +337,7 @@ fn slow_clients() {
     assert_eq!(client.statuses(), [204]);
 
     // A refused request whose body does not come gets no second answer.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed("PUT /nowhere HTTP/1.1\r\nHost: h\r\nContent-Length: 10\r\n\r\n").at(31_000);
     assert_eq!(client.statuses(), [404]);
     assert!(client.is_closing());
@@ -344,12 +345,9 @@ fn slow_clients() {
 
 #[test]
 fn clients_that_do_not_read() {
-    let mut client = Client::new();
-    client.feed(put("k", &"x".repeat(VALUE_BYTES_MAX)));
-    client.connection.receive(client.now, get("k").as_bytes());
-    let Call { id, action, .. } = client.next_call().unwrap();
-    let response = client.node.answer(action);
-    client.connection.respond(Millis(5_000), id, response);
+    let mut client = BareConnection::new();
+    let call = client.receive(get("k")).remove(0);
+    client.connection.respond(Millis(5_000), call.id, text(&"x".repeat(VALUE_BYTES_MAX)));
     assert_eq!(client.connection.next_deadline(), Millis(35_000));
     client.connection.sent(Millis(20_000), 100);
     assert_eq!(
@@ -367,7 +365,7 @@ fn clients_that_do_not_read() {
 #[test]
 fn lingering_close() {
     let bad = "GET / HTTP/1.1\r\nHost : h\r\n\r\n";
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.connection.receive(client.now, bad.as_bytes());
     assert!(client.next_call().is_none());
     assert!(!client.connection.wants_shutdown_write(), "first the response");
@@ -380,14 +378,14 @@ fn lingering_close() {
     client.end();
     assert!(client.connection.is_finished(), "the client has seen the end");
 
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(bad);
     assert_eq!(client.connection.next_deadline(), Millis(1_000 + LINGER_MS));
     client.at(1_000 + LINGER_MS);
     assert!(client.connection.is_finished(), "time is bounded");
 
     // Many clients send their whole request before they read, however long it is.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(bad);
     let chunk = vec![0; 1 << 20];
     let begin = client.now;
@@ -401,7 +399,7 @@ fn lingering_close() {
     assert!(client.connection.is_finished(), "all time is bounded");
 
     // A node that stops does not wait as long.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(bad);
     client.connection.start_shutdown(client.now);
     for _ in 0..LINGER_MS / 1_000 {
@@ -415,7 +413,7 @@ fn lingering_close() {
 #[test]
 fn shutdown() {
     // An idle connection: a request may be on its way. It gets the last response.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(get("k"));
     client.connection.start_shutdown(client.now);
     assert!(client.connection.wants_input() && !client.is_closing());
@@ -426,7 +424,7 @@ fn shutdown() {
 
     // No complete request comes: the connection is closed without a response.
     for start in ["", "GET /v1/sto"] {
-        let mut client = Client::new();
+        let mut client = BareConnection::new();
         client.feed(get("k") + start);
         client.connection.start_shutdown(client.now);
         let end = client.now.after(SHUTDOWN_GRACE_MS);
@@ -439,7 +437,7 @@ fn shutdown() {
     }
 
     // Everything that was received is answered; only the last answer ends the connection.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     let waiting = client.receive(get("a") + &get("b") + "GET /v1/sto");
     client.connection.start_shutdown(client.now);
     assert!(!client.connection.wants_input() && !client.connection.is_finished());
@@ -454,7 +452,7 @@ fn shutdown() {
     assert!(client.connection.wants_shutdown_write());
 
     // More requests than may be open at once: all get a response.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     let first = client.receive(get("k").repeat(70));
     client.connection.start_shutdown(client.now);
     client.connection.respond(client.now, first[0].id, text("0"));
@@ -469,7 +467,7 @@ fn shutdown() {
     assert_eq!(client.responses()[69].header("connection"), Some("close"));
 
     // Half a body: refused, and certainly not applied.
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.feed(put("k", "value").strip_suffix("lue").unwrap());
     client.connection.start_shutdown(client.now);
     client.run();
@@ -494,7 +492,7 @@ fn too_many_connections() {
         (probe("/metrics"), 200),
         (probe("/v1/cluster"), 200),
     ] {
-        let mut client = Client::new();
+        let mut client = BareConnection::new();
         client.connection = ClientConnection::surplus(client.now, context());
         assert!(client.connection.output().is_empty(), "there is no request yet");
         let (first, rest) = request.split_at(10);
@@ -507,4 +505,15 @@ fn too_many_connections() {
         assert_eq!(answers[0].header("retry-after").is_some(), status == 503);
         assert!(client.connection.wants_shutdown_write());
     }
+}
+
+/// A refused request has no body to finish, so it gives no right to read beyond the limit.
+#[test]
+fn refused_requests_are_bounded_too() {
+    let mut client = BareConnection::new();
+    let refused = request("GET", "/nowhere", "", "").repeat(3 * PIPELINED_REQUESTS_MAX);
+    let first = client.receive(get("a") + &refused + &get("b"));
+    assert_eq!(first.len(), 1, "the last request is not read while the first one waits");
+    client.answer(&first[0]);
+    assert_eq!(client.run().statuses().len(), 3 * PIPELINED_REQUESTS_MAX + 2);
 }

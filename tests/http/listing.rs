@@ -1,15 +1,15 @@
 //! Many keys: listings as text and as JSON, pages, counts, deletion by prefix.
 
-use keva::api::{Action, ListingForm, Render, render};
-use keva::kv::command::{Command, Condition};
+use keva::api::{Action, Submission};
+use keva::kv::command::Command;
 use keva::limits::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};
 use keva::replica::io::{Consistency, KeyRange, Listing, NotApplied, Outcome, Request};
 use keva::util::percent::percent_encoded as encoded;
-use keva::util::time::LogicalTime;
 use proptest::collection::btree_set;
 use proptest::prelude::*;
 
-use support::http::{Answer, Client, VALUE_BYTES_MAX, reply};
+use support::http::{Answer, Client, VALUE_BYTES_MAX};
+use support::http_connection::understood;
 
 const KEYS: &str = "/v1/storage/keys";
 const JSON: &str = "Accept: application/json\r\n";
@@ -32,8 +32,8 @@ fn list(client: &mut Client, query: &str, headers: &str) -> Answer {
 }
 
 fn request(query: &str) -> (Request, Option<u64>) {
-    match Client::understood("GET", &format!("{KEYS}?{query}"), JSON, "") {
-        Action::Submit { request, timeout_ms, .. } => (request, timeout_ms),
+    match understood("GET", &format!("{KEYS}?{query}"), JSON, "") {
+        Action::Submit(Submission { request, timeout_ms, .. }) => (request, timeout_ms),
         other => panic!("{other:?}"),
     }
 }
@@ -44,7 +44,7 @@ fn text_is_a_key_per_line() {
     let answer = list(&mut client, "", "");
     assert_eq!((answer.status, answer.text()), (200, "%0A\na%2B%25\na/x%20y\na/z\nb\n%C3%BC\n"));
     assert_eq!(answer.header("content-type"), Some("text/plain; charset=utf-8"));
-    assert_eq!((answer.header("etag"), answer.header("keva-revision")), (Some("W/\"6\""), Some("6")));
+    assert_eq!((answer.header("etag"), answer.header("keva-revision")), (Some("W/\"7\""), Some("7")));
     assert_eq!((answer.header("keva-next"), answer.header("vary")), (None, Some("Accept")));
     assert_eq!(answer.header("cache-control"), Some("no-store, no-transform"));
     assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
@@ -57,23 +57,22 @@ fn text_is_a_key_per_line() {
 #[test]
 fn json_has_all_fields() {
     let mut client = Client::new();
-    client.node.time = LogicalTime(5_000);
     put(&mut client, "a", "1");
     client.tell("PUT", "/v1/storage/key/b?ttl=30s", "", "\u{e4}\"");
     client.ask(b"PUT /v1/storage/key/c HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\n\xff\xfe\0");
-    client.node.time = LogicalTime(5_001);
+    client.pass(1);
     let answer = list(&mut client, "", JSON);
     assert_eq!(answer.header("content-type"), Some("application/json; charset=utf-8"));
-    let expected = "{\"revision\":3,\"keys\":[{\"key\":\"a\",\"revision\":1,\"size\":1},\
-                    {\"key\":\"b\",\"revision\":2,\"size\":3,\"ttl\":30},\
-                    {\"key\":\"c\",\"revision\":3,\"size\":3}],\"next\":null}\n";
+    let expected = "{\"revision\":4,\"keys\":[{\"key\":\"a\",\"revision\":2,\"size\":1},\
+                    {\"key\":\"b\",\"revision\":3,\"size\":3,\"ttl\":30},\
+                    {\"key\":\"c\",\"revision\":4,\"size\":3}],\"next\":null}\n";
     assert_eq!(answer.text(), expected);
-    let expected = "{\"revision\":3,\"keys\":[{\"key\":\"a\",\"revision\":1,\"size\":1,\"value\":\"1\"},\
-                    {\"key\":\"b\",\"revision\":2,\"size\":3,\"ttl\":30,\"value\":\"\u{e4}\\\"\"},\
-                    {\"key\":\"c\",\"revision\":3,\"size\":3,\"value_base64\":\"//4A\"}],\"next\":null}\n";
+    let expected = "{\"revision\":4,\"keys\":[{\"key\":\"a\",\"revision\":2,\"size\":1,\"value\":\"1\"},\
+                    {\"key\":\"b\",\"revision\":3,\"size\":3,\"ttl\":30,\"value\":\"\u{e4}\\\"\"},\
+                    {\"key\":\"c\",\"revision\":4,\"size\":3,\"value_base64\":\"//4A\"}],\"next\":null}\n";
     assert_eq!(list(&mut client, "values", JSON).text(), expected);
     assert_eq!(list(&mut client, "limit=1", JSON).json()["next"], "a");
-    assert_eq!(list(&mut client, "count", JSON).text(), "{\"revision\":3,\"count\":3}\n");
+    assert_eq!(list(&mut client, "count", JSON).text(), "{\"revision\":4,\"count\":3}\n");
     assert_eq!(list(&mut client, "count&prefix=b", "").text(), "1\n");
 }
 
@@ -248,23 +247,21 @@ fn large_values_make_short_pages() {
 fn conditions_of_listings() {
     let mut client = filled(&["a", "b"]);
     for (headers, status) in [
-        ("If-None-Match: \"2\"\r\n", 304),
-        ("If-None-Match: \"1\"\r\n", 200),
+        ("If-None-Match: \"3\"\r\n", 304),
+        ("If-None-Match: \"2\"\r\n", 200),
         ("If-None-Match: *\r\n", 304),
-        ("If-Match: \"2\"\r\n", 200),
-        ("If-Match: \"1\"\r\n", 412),
+        ("If-Match: \"3\"\r\n", 200),
+        ("If-Match: \"2\"\r\n", 412),
         ("If-None-Match: 2\r\n", 400),
     ] {
         for query in ["", "count"] {
             let answer = list(&mut client, query, headers);
             assert_eq!(answer.status, status, "{headers} {query}");
-            assert_eq!(answer.header("etag"), (status != 400).then_some("W/\"2\""), "{headers}");
+            assert_eq!(answer.header("etag"), (status != 400).then_some("W/\"3\""), "{headers}");
         }
     }
-    let form = ListingForm::Text;
-    let how = Render::Listing { form, condition: Condition::default() };
-    let failed = render(how, reply(3, Outcome::NotApplied(NotApplied::NoLeader)), None, LogicalTime(0));
-    assert_eq!((failed.status.code, failed.etag), (503, None));
+    let failed = Client::answer_to(Outcome::NotApplied(NotApplied::NoLeader), "GET", KEYS, "");
+    assert_eq!((failed.status, failed.header("etag")), (503, None));
 }
 
 /// A wait that times out gets the same response as an unchanged listing.
@@ -272,10 +269,10 @@ fn conditions_of_listings() {
 fn a_wait_ends_like_a_plain_listing() {
     let mut client = filled(&["a", "b"]);
     for (headers, status) in [
-        ("If-None-Match: \"2\"\r\n", 304),
-        ("If-None-Match: W/\"2\"\r\n", 304),
-        ("If-None-Match: \"2\"\r\nIf-Match: \"2\"\r\n", 304),
-        ("If-None-Match: \"2\"\r\nIf-Match: \"1\"\r\n", 412),
+        ("If-None-Match: \"3\"\r\n", 304),
+        ("If-None-Match: W/\"3\"\r\n", 304),
+        ("If-None-Match: \"3\"\r\nIf-Match: \"3\"\r\n", 304),
+        ("If-None-Match: \"3\"\r\nIf-Match: \"2\"\r\n", 412),
     ] {
         let (plain, wait) = (list(&mut client, "", headers), list(&mut client, "wait=1s", headers));
         assert_eq!((plain.status, wait.status), (status, status), "{headers}");
@@ -302,7 +299,7 @@ fn deletion_by_prefix() {
     let mut client = filled(&["a", "a/1", "a/2", "b"]);
     let answer = client.tell("DELETE", &format!("{KEYS}?prefix=a%2F"), "", "");
     assert_eq!((answer.status, answer.text()), (200, "{\"deleted\":2}"));
-    assert_eq!((answer.header("keva-revision"), answer.header("etag")), (Some("5"), None));
+    assert_eq!((answer.header("keva-revision"), answer.header("etag")), (Some("6"), None));
     assert_eq!(list(&mut client, "", "").text(), "a\nb\n");
     assert_eq!(client.tell("DELETE", &format!("{KEYS}?prefix=none"), "", "").text(), "{\"deleted\":0}");
     let key = "Idempotency-Key: d\r\n";
@@ -323,15 +320,15 @@ fn deletion_by_prefix() {
         ("prefix=a&if_rev=1", "", "unknown-parameter", "if_rev"),
         ("prefix=a&if_absent", "", "unknown-parameter", "if_absent"),
         ("prefix=a&limit=1", "", "unknown-parameter", "limit"),
-        ("prefix=a", "If-Match: \"1\"\r\n", "bad-condition", "/v1/storage/txn"),
+        ("prefix=a", "If-Match: \"2\"\r\n", "bad-condition", "/v1/storage/txn"),
         ("all", "If-None-Match: *\r\n", "bad-condition", "/v1/storage/txn"),
     ] {
         let answer = Client::refusal("DELETE", &format!("{KEYS}?{query}"), headers, "");
         assert_eq!(answer.problem(), (400, code.into()), "{query} {headers}");
         assert!(answer.member("detail").contains(part), "{}", answer.member("detail"));
     }
-    match Client::understood("DELETE", &format!("{KEYS}?all&timeout=1s"), "", "") {
-        Action::Submit { request: Request::Write(write), timeout_ms: Some(1_000), .. } => {
+    match understood("DELETE", &format!("{KEYS}?all&timeout=1s"), "", "") {
+        Action::Submit(Submission { request: Request::Write(write), timeout_ms: Some(1_000), .. }) => {
             assert_eq!(write.command, Command::DeletePrefix { prefix: String::new() });
         }
         other => panic!("{other:?}"),

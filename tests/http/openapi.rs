@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::rights;
 use support::http::{self, Client, request};
+use support::http_connection::BareConnection;
 
 /// The document.
 struct Document(Value);
@@ -181,7 +182,7 @@ fn every_operation_names_the_common_failures() {
         }
         // A browser on another host that uses http://.
         let mut client = rights::client(&[], None);
-        client.connection.set_plaintext(true);
+        client.pipe.state().is_plaintext = true;
         let answer = client.tell(&operation.method, &operation.target(), "Accept: text/html\r\n", "");
         assert!(operation.operation["responses"].get(answer.status.to_string()).is_some(), "{answer:?}");
     }
@@ -190,8 +191,8 @@ fn every_operation_names_the_common_failures() {
 /// No response may be cached or transformed: neither those of routes, nor those that the connection generates itself.
 #[test]
 fn every_response_forbids_caching() {
-    let check = |client: &Client, what: &str| {
-        let sent = String::from_utf8_lossy(&client.sent);
+    let check = |sent: &[u8], what: &str| {
+        let sent = String::from_utf8_lossy(sent);
         let head = sent.split("\r\n\r\n").next().unwrap_or_default();
         let lines: Vec<&str> = head.lines().filter(|line| line.starts_with("Cache-Control:")).collect();
         assert_eq!(lines, ["Cache-Control: no-store, no-transform"], "{what}: {sent}");
@@ -209,8 +210,8 @@ fn every_response_forbids_caching() {
                     client.feed(http::put("k", "1"));
                     client.sent.clear();
                     let target = format!("{}{query}", path.replace("{key}", "k").replace("{topic}", "api"));
-                    client.feed(request(method, &target, headers, ""));
-                    check(&client, &format!("{method} {target} {headers}"));
+                    client.feed(request(method, &target, headers, "")).await_output();
+                    check(&client.sent, &format!("{method} {target} {headers}"));
                 }
             }
         }
@@ -225,11 +226,11 @@ fn every_response_forbids_caching() {
     ] {
         let mut client = Client::new();
         client.feed(bytes);
-        client.at(60_000);
-        check(&client, bytes);
+        client.pass(60_000);
+        check(&client.sent, bytes);
     }
-    let mut client = Client::new();
+    let mut client = BareConnection::new();
     client.connection = ClientConnection::surplus(client.now, http::context());
     client.feed(http::get("k"));
-    check(&client, "one connection too many");
+    check(&client.sent, "one connection too many");
 }

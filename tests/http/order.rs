@@ -1,6 +1,6 @@
 //! Responses leave in the order of their requests, and the memory of a connection is bounded meanwhile.
 
-use keva::api::Action;
+use keva::api::{Action, Submission};
 use keva::http::response::{Response, TEXT};
 use keva::http::status::Status;
 use keva::limits::{PIPELINED_REQUESTS_MAX, UNSENT_BYTES_MAX};
@@ -9,7 +9,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use support::http::{Client, get, parse};
+use support::http::{get, parse};
+use support::http_connection::BareConnection;
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
@@ -21,7 +22,7 @@ proptest! {
         count in 1usize..150,
         length in 0usize..40_000,
     ) {
-        let mut client = Client::new();
+        let mut client = BareConnection::new();
         let input: String = (0..count).map(|i| get(&i.to_string())).collect();
         client.connection.receive(client.now, input.as_bytes());
         let mut waiting = Vec::new();
@@ -29,7 +30,9 @@ proptest! {
         let mut steps = steps.iter().cycle();
         loop {
             while let Some(call) = client.next_call() {
-                let Action::Submit { request: Request::Read { key, .. }, .. } = call.action else { panic!("a read") };
+                let Action::Submit(Submission { request: Request::Read { key, .. }, .. }) = call.action else {
+                    panic!("a read")
+                };
                 waiting.push((call.id, key));
             }
             let (pick, amount, answers) = steps.next().expect("an endless iterator");
@@ -43,7 +46,7 @@ proptest! {
             if (*answers || size == 0) && !waiting.is_empty() {
                 let (id, key) = waiting.swap_remove(pick.index(waiting.len()));
                 let body = format!("{key}{}", " ".repeat(length));
-                client.connection.respond(client.now, id, Response::new(Status::OK, TEXT, body));
+                client.connection.respond(client.now, id, Ok(Response::new(Status::OK, TEXT, body)));
             }
             prop_assert!(waiting.len() <= PIPELINED_REQUESTS_MAX);
             let held = client.connection.memory_bytes() - input.len().min(32 << 10);

@@ -1,7 +1,7 @@
 //! The status pages (first page, health, readiness, cluster), and requests to transfer leadership or remove a member.
 
 use keva::api::{
-    Action, Member, NodeView, StatusPage, describe, health_text, no_such_node, render_ready, render_remove,
+    Member, NodeView, StatusPage, describe, health_text, no_such_node, render_ready, render_remove,
     render_transfer,
 };
 use keva::config::Rights;
@@ -16,7 +16,7 @@ use keva::replica::io::{
 };
 use keva::util::time::Millis;
 
-use support::http::{Client, TestNode, node, reply, view};
+use support::http::{Client, node, reply, view};
 
 const FIREFOX: &str = "Accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8\r\n";
 
@@ -68,7 +68,7 @@ pub(crate) fn status() -> ReplicaStatus {
             data_bytes_max: 2 << 30,
         }),
         peers: vec![PeerStatus { id: NodeId(2), match_index: Index(17), last_contact: None }],
-        ..TestNode::default().status()
+        ..Client::new().node.replica.status()
     }
 }
 
@@ -325,7 +325,7 @@ fn readiness() {
     assert!(
         verbose
             .text()
-            .starts_with("ok\nleader: host2\nlinearizable read: works\nvotes: yes\ndisk: has space\n")
+            .starts_with("ok\nleader: host1\nlinearizable read: works\nvotes: yes\ndisk: has space\n")
     );
     let nodes = [node(1, "a")];
     let leaderless = view_of(&ReplicaStatus { leader: None, ..status() }, &nodes, LINK);
@@ -350,16 +350,16 @@ fn readiness() {
 
 #[test]
 fn requests_to_transfer_leadership() {
-    let asked = |target: &str| Client::understood("POST", target, "", "");
-    let transfer_leader =
-        |to: Option<&str>, timeout_ms| Action::TransferLeader { to: to.map(Into::into), timeout_ms };
-    assert_eq!(asked("/v1/cluster/leader?to=host2"), transfer_leader(Some("host2"), None));
-    assert_eq!(
-        asked("/v1/cluster/leader?to=h%C3%B6st&timeout=9s"),
-        transfer_leader(Some("h\u{f6}st"), Some(9_000))
-    );
-    assert_eq!(asked("/v1/cluster/leader"), transfer_leader(None, None));
-    assert_eq!(asked("/v1/cluster/leader?to="), transfer_leader(None, None));
+    let unknown = Client::new().tell("POST", "/v1/cluster/leader?to=h%C3%B6st&timeout=9s", "", "");
+    assert_eq!(unknown.member("detail"), "no node is called \"h\u{f6}st\"; the nodes are host1, host2");
+    for (query, subject) in
+        [("?to=host2", "host2 cannot"), ("", "no other node can"), ("?to=", "no other node can")]
+    {
+        let answer = Client::new().tell("POST", &format!("/v1/cluster/leader{query}"), "", "");
+        assert_eq!(answer.problem(), (503, "no-successor".into()), "{query}");
+        assert!(answer.member("detail").starts_with(subject), "{query}: {}", answer.text());
+    }
+
     let mut client = Client::new();
     for (method, query, status) in [
         ("POST", "?to=a&to=b", 400),
@@ -367,9 +367,8 @@ fn requests_to_transfer_leadership() {
         ("POST", "?timeout=0s", 400),
         ("GET", "?to=host1", 400),
         ("POST", "?to=host9", 400),
-        ("POST", "?to=host1", 200),
         // Curl sends `-X POST` without a length.
-        ("POST", "", 200),
+        ("POST", "?to=host1", 200),
     ] {
         let answer = client.ask(format!("{method} /v1/cluster/leader{query} HTTP/1.1\r\nHost: h\r\n\r\n"));
         assert_eq!(answer.status, status, "{method} {query}");
@@ -409,7 +408,6 @@ fn outcomes_of_a_leadership_transfer() {
 
 #[test]
 fn requests_to_remove_a_member() {
-    let mut client = Client::new();
     for (method, target, status) in [
         ("DELETE", "/v1/cluster/members/host2", 200),
         ("DELETE", "/v1/cluster/members/host2?timeout=9s", 200),
@@ -418,7 +416,7 @@ fn requests_to_remove_a_member() {
         ("GET", "/v1/cluster/members/host2", 405),
         ("DELETE", "/v1/cluster/members/host2?to=host1", 400),
     ] {
-        let answer = client.ask(format!("{method} {target} HTTP/1.1\r\nHost: h\r\n\r\n"));
+        let answer = Client::new().ask(format!("{method} {target} HTTP/1.1\r\nHost: h\r\n\r\n"));
         assert_eq!(answer.status, status, "{method} {target}");
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use keva::api::{Access, Action, Grant, HostNames, Render};
+use keva::api::{Access, Action, Grant, HostNames, Submission};
 use keva::config::{ROOT, Rights};
 use keva::kv::command::Command;
 use keva::replica::io::Request;
@@ -13,6 +13,7 @@ use keva::util::time::Millis;
 use proptest::prelude::*;
 
 use support::http::{Client, request};
+use support::http_connection::{BareConnection, understood};
 
 fn rights(read: &[&str], write: &[&str]) -> Rights {
     let list = |keys: &[&str]| keys.iter().map(ToString::to_string).collect();
@@ -24,9 +25,7 @@ pub(crate) fn client(tokens: &[(&Token, Rights)], anonymous: Option<Rights>) -> 
     let tokens = tokens.iter().map(|(token, rights)| (token.hash(), "web".to_owned(), rights.clone()));
     let access = Access::guarded(tokens, anonymous, Some("h:1".into()));
     let hosts = HostNames::new(&["h"], &[]);
-    let context = ClientContext { access, hosts, ..ClientContext::default() };
-    context.set_names("host1", Some("host2"));
-    Client::with(Rc::new(context))
+    Client::with(Rc::new(ClientContext { access, hosts, ..ClientContext::default() }))
 }
 
 pub(crate) fn bearer(token: &Token) -> String {
@@ -66,9 +65,9 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("GET", "/v1/openapi.json", "/v1/openapi.json", "", Needs::Nothing),
     ("GET", "/v1/cluster", "/v1/cluster", "", Needs::Token),
     ("GET", "/v1/cluster/leader", "/v1/cluster/leader", "", Needs::Token),
-    ("POST", "/v1/cluster/leader", "/v1/cluster/leader", "", Needs::WriteAll),
-    ("DELETE", "/v1/cluster/members/{name}", "/v1/cluster/members/a", "", Needs::WriteAll),
-    ("POST", "/v1/cluster/members/{name}", "/v1/cluster/members/a?delete", "", Needs::WriteAll),
+    ("POST", "/v1/cluster/leader", "/v1/cluster/leader?to=host1", "", Needs::WriteAll),
+    ("DELETE", "/v1/cluster/members/{name}", "/v1/cluster/members/host2", "", Needs::WriteAll),
+    ("POST", "/v1/cluster/members/{name}", "/v1/cluster/members/host2?delete", "", Needs::WriteAll),
     ("GET", "/v1/access", "/v1/access", "", Needs::Root),
     ("PUT", "/v1/access/{name}", "/v1/access/app", TOKEN_BODY, Needs::Root),
     ("DELETE", "/v1/access/{name}", "/v1/access/app", "", Needs::Root),
@@ -126,6 +125,7 @@ const UNDESCRIBED: &[(&str, &str, &str, &str, Needs)] = &[
 #[test]
 fn every_request_needs_its_right() {
     let token = Token::random();
+    let writer = Token::random();
     let unknown = Token::random();
     let grants = [
         (rights(&[], &[]), &[Needs::Nothing, Needs::Token][..]),
@@ -146,16 +146,23 @@ fn every_request_needs_its_right() {
         &ROWS.iter().chain(UNDESCRIBED).copied().chain(heads).collect::<Vec<_>>()
     {
         let ask = |rights: Option<&Rights>, is_anonymous: bool, headers: &str| {
-            let rights = rights.cloned();
-            let mut client = match rights {
-                Some(rights) if !is_anonymous => client(&[(&token, rights)], None),
-                rights => client(&[(&token, Rights::all())], rights),
+            let mut tokens = vec![(&writer, Rights::all())];
+            let mut client = match rights.cloned() {
+                Some(rights) if !is_anonymous => {
+                    tokens.push((&token, rights));
+                    client(&tokens, None)
+                }
+                rights => {
+                    tokens.push((&token, Rights::all()));
+                    client(&tokens, rights)
+                }
             };
             if target.starts_with("/v2/keys/") {
-                client.node.answer(Client::understood("PUT", "/v1/storage/key/app/k", "", "1"));
+                client.tell("PUT", "/v1/storage/key/app/k", &bearer(&writer), "1");
+                client.calls.clear();
             }
             // Some of the answers are streams.
-            client.feed(request(method, target, headers, body));
+            client.feed(request(method, target, headers, body)).await_output();
             let text = String::from_utf8_lossy(&client.sent).into_owned();
             (text.split_once("\r\n\r\n").unwrap().0.to_owned(), client.calls.len())
         };
@@ -302,7 +309,7 @@ fn not_every_idempotency_key_is_separated() {
         let head = format!("{}Idempotency-Key: nightly\r\n", bearer(&token));
         let body = r#"{"then":[{"get":"n"}]}"#;
         connection.receive(Millis(0), request("POST", "/v1/storage/txn", &head, body).as_bytes());
-        let Some(Call { action: Action::Submit { request: Request::Write(write), .. }, .. }) =
+        let Some(Call { action: Action::Submit(Submission { request: Request::Write(write), .. }), .. }) =
             connection.next_call(Millis(0))
         else {
             panic!("a write")
@@ -368,8 +375,8 @@ fn a_token_takes_no_rights_away_and_adds_its_own() {
 #[test]
 fn a_client_without_rights_proposes_nothing_for_the_leader() {
     for command in [Command::Tick, Command::Expire { keys: Vec::new() }] {
-        let request = Request::Write(command.into());
-        let action = Action::Submit { request, timeout_ms: None, render: Render::TransferLeader };
+        let Action::Submit(public) = understood("GET", "/readyz", "", "") else { panic!("a barrier") };
+        let action = Action::Submit(Submission { request: Request::Write(command.into()), ..public });
         assert!(Grant::default().check(&action).is_err(), "{action:?}");
     }
 }
@@ -378,13 +385,13 @@ fn a_client_without_rights_proposes_nothing_for_the_leader() {
 #[test]
 fn a_stranger_is_a_client_that_has_shown_no_token() {
     let token = Token::random();
-    let mut client = client(&[(&token, Rights::all())], Some(Rights::all()));
-    client.tell("GET", "/v1/version", "", "");
+    let mut client = BareConnection::with(client(&[(&token, Rights::all())], Some(Rights::all())).context);
+    client.feed(request("GET", "/v1/version", "", ""));
     assert!(client.connection.unauthenticated_since().is_some());
-    client.tell("GET", "/v1/version", &bearer(&token), "");
-    client.tell("GET", "/v1/version", "", "");
+    client.feed(request("GET", "/v1/version", &bearer(&token), ""));
+    client.feed(request("GET", "/v1/version", "", ""));
     assert_eq!(client.connection.unauthenticated_since(), None);
-    assert_eq!(Client::new().connection.unauthenticated_since(), None, "that node asks for no token");
+    assert_eq!(BareConnection::new().connection.unauthenticated_since(), None, "that node asks for no token");
 }
 
 /// Plaintext from another host can be read on the way, so no response may ask for a token. Requests that need no token work
@@ -405,8 +412,8 @@ fn plaintext_is_never_asked_for_a_token() {
                 let bytes = request(method, target, headers, body).replace("HTTP/1.1", version);
                 let [private, plaintext] = [false, true].map(|is_plaintext| {
                     let mut client = client(&[(&token, Rights::all())], anonymous.clone());
-                    client.connection.set_plaintext(is_plaintext);
-                    client.feed(&bytes);
+                    client.pipe.state().is_plaintext = is_plaintext;
+                    client.feed(&bytes).await_output();
                     String::from_utf8(client.sent).unwrap()
                 });
                 let is_page = !headers.is_empty() && matches!(method, "GET" | "HEAD");
@@ -425,7 +432,7 @@ fn plaintext_is_never_asked_for_a_token() {
     }
     for credentials in [bearer(&token), bearer(&Token::random()), "Authorization: Basic !\r\n".into()] {
         let mut client = client(&[(&token, Rights::all())], None);
-        client.connection.set_plaintext(true);
+        client.pipe.state().is_plaintext = true;
         let answer = client.tell("GET", "/", &format!("{page}{credentials}"), "");
         assert_eq!(
             (answer.problem(), answer.header("www-authenticate")),
@@ -456,7 +463,7 @@ fn browsers_are_redirected_to_the_same_url() {
         ("/help", "Host: evil.example:8380\r\n", None),
     ] {
         let mut client = client(&[], None);
-        client.connection.set_plaintext(true);
+        client.pipe.state().is_plaintext = true;
         let answer = client.ask(format!("GET {target} HTTP/1.0\r\nAccept: text/html\r\n{host}\r\n"));
         let expected = place.map(|place| format!("https://{place}/v1/storage/keys?prefix=a%2F&limit=2"));
         assert_eq!(answer.header("location"), expected.as_deref(), "{target} {host}");

@@ -295,12 +295,12 @@ fn an_incomplete_request_is_refused() {
         client.feed(&whole.as_bytes()[..cut]).end();
         assert!(client.calls.is_empty(), "cut at {cut}");
         assert_eq!(client.statuses(), if cut == 0 { vec![] } else { vec![400] }, "cut at {cut}");
-        assert!(client.connection.is_finished(), "cut at {cut}");
+        assert!(!client.pipe.is_open(), "cut at {cut}");
     }
     let mut client = Client::new();
     client.feed(&whole).end();
     assert_eq!(client.statuses(), [200], "a client may close its sending side and wait for the answer");
-    assert!(client.connection.is_finished());
+    assert!(!client.pipe.is_open());
     let mut client = Client::new();
     client.feed(whole + "\r\n").end();
     assert_eq!(client.statuses(), [200], "an empty line after a body is no request");

@@ -2,14 +2,12 @@
 
 use std::rc::Rc;
 
-use keva::api::{Access, HostNames, check_token_change, render_tokens};
+use keva::api::{Access, HostNames};
 use keva::config::{ROOT, Rights};
-use keva::kv::command::Command;
 use keva::secrets::TokenHash;
 use keva::server::client::ClientContext;
 use serde_json::{Value, json};
 
-use support::commands::{put_token, remove_token};
 use support::http::{Answer, Client};
 
 fn hash(token: &str) -> TokenHash {
@@ -78,29 +76,26 @@ fn tokens_are_added_changed_and_removed() {
 #[test]
 fn the_tokens_of_the_node_are_listed_and_cannot_be_changed() {
     let mut client = client();
-    let sources = |client: &Client| {
-        let list = render_tokens(&client.context.access, client.node.store.tokens()).body;
-        let list: Value = serde_json::from_slice(list.as_slice()).unwrap();
+    let sources = |client: &mut Client| {
+        let list = ask(client, "secret", "GET /v1/access", "").json();
         let line = |it: &Value| json!([it["name"], it["source"], it["write"]]);
         Value::from_iter(list["tokens"].as_array().unwrap().iter().map(line))
     };
-    assert_eq!(sources(&client), json!([["file", "keva.toml", [""]], ["root", "secret", [""]]]));
+    assert_eq!(sources(&mut client), json!([["file", "keva.toml", [""]], ["root", "secret", [""]]]));
     ask(&mut client, "secret", "PUT /v1/access/app", &body("one", &["a"]));
     ask(&mut client, "secret", "PUT /v1/access/root?replace", &body("new", &[]));
     let expected = json!([["app", "cluster", ["a"]], ["file", "keva.toml", [""]], ["root", "cluster", [""]]]);
-    assert_eq!(sources(&client), expected);
-    for (command, expected) in [
-        (put_token("file", "two", &[], true), Err("token-exists")),
-        (put_token("web", "file", &[], true), Err("token-exists")),
-        (put_token("web", "secret", &[], true), Err("token-exists")),
-        (put_token("root", "derived", &[], true), Err("token-exists")),
-        (remove_token("file"), Err("token-not-removable")),
-        (put_token("root", "two", &[], true), Ok(())),
+    assert_eq!(sources(&mut client), expected);
+    for (request, body, expected) in [
+        ("PUT /v1/access/file?replace", body("two", &[]), "token-exists"),
+        ("PUT /v1/access/web?replace", body("file", &[]), "token-exists"),
+        ("PUT /v1/access/web?replace", body("secret", &[]), "token-exists"),
+        ("PUT /v1/access/root?replace", body("derived", &[]), "token-exists"),
+        ("DELETE /v1/access/file", String::new(), "token-not-removable"),
     ] {
-        let Command::Token(change) = command else { unreachable!() };
-        let result = check_token_change(&client.context.access, client.node.store.tokens(), &change);
-        assert_eq!(result.map_err(|problem| problem.code), expected, "{change:?}");
+        assert_eq!(ask(&mut client, "secret", request, &body).problem(), (409, expected.into()), "{request}");
     }
+    assert_eq!(ask(&mut client, "secret", "PUT /v1/access/root?replace", &body("two", &[])).status, 200);
 }
 
 #[test]

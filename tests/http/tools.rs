@@ -1,14 +1,12 @@
 //! The requests of Terraform and Patroni, as tables of requests and responses.
 
-use keva::api::{Action, Render, render};
 use keva::config::Rights;
-use keva::replica::io::{NotApplied, Outcome, Request};
+use keva::replica::io::{NotApplied, Outcome};
 use keva::secrets::Token;
-use keva::util::time::LogicalTime;
 use serde_json::json;
 
 use crate::rights;
-use support::http::{Answer, Client, VALUE_BYTES_MAX, reply, request};
+use support::http::{Answer, Client, VALUE_BYTES_MAX, request};
 
 /// The method and target, the body, the expected status, and a part of the expected response body.
 type Row<'a> = (&'a str, &'a str, u16, &'a str);
@@ -19,8 +17,9 @@ fn play(client: &mut Client, base: &str, rows: &[Row<'_>]) {
         let answer = client.tell(method, &format!("{base}{target}"), "", body);
         let is_expected = answer.status == *status && answer.text().contains(part);
         assert!(is_expected, "row {position}, {line} {body}: {} {}", answer.status, answer.text());
-        // A wait of Patroni is the last request on its connection.
-        client.connection = Client::with(client.context.clone()).connection;
+        if client.is_closing() {
+            client.reconnect();
+        }
     }
 }
 
@@ -156,7 +155,7 @@ fn a_state_may_still_be_called_lock() {
     let narrow = Rights { read: Vec::new(), write: vec!["terraform/home/lock/".into()] };
     let mut client = rights::client(&[(&token, narrow)], None);
     assert_eq!(client.tell("LOCK", "/v1/terraform/home/lock", &rights::bearer(&token), ANN).status, 200);
-    assert!(client.node.store.get("terraform/home/lock/lock").is_some());
+    assert!(client.store().get("terraform/home/lock/lock").is_some());
 }
 
 #[test]
@@ -199,30 +198,28 @@ fn patroni_elects_a_leader() {
     let rows = [
         ("GET s/pg/?recursive=true&quorum=false", "", 404, r#""errorCode":100"#),
         ("PUT s/pg/leader", "value=a&ttl=30&prevValue=a", 404, r#""errorCode":100"#),
-        ("PUT s/pg/leader", "value=a&ttl=30&prevExist=false", 200, r#""modifiedIndex":2"#),
+        ("PUT s/pg/leader", "value=a&ttl=30&prevExist=false", 200, r#""modifiedIndex":3"#),
         ("PUT s/pg/leader", "value=b&ttl=30&prevExist=false", 412, r#""errorCode":105"#),
         ("PUT s/pg/leader", "value=b&ttl=30&prevValue=b", 412, r#""errorCode":101"#),
-        ("PUT s/pg/leader", "value=a&ttl=30&prevValue=a", 200, r#""modifiedIndex":5"#),
+        ("PUT s/pg/leader", "value=a&ttl=30&prevValue=a", 200, r#""modifiedIndex":6"#),
         ("GET s/pg/leader", "", 200, r#""ttl":30"#),
-        ("GET s/pg/leader?wait=true&waitIndex=5", "", 200, r#""action":"set""#),
-        // This node lets every wait time out at once.
-        ("GET s/pg/leader?wait=true&waitIndex=6", "", 400, r#""errorCode":400"#),
+        ("GET s/pg/leader?wait=true&waitIndex=6", "", 200, r#""action":"set""#),
         ("DELETE s/pg/leader?prevValue=b", "", 412, r#""errorCode":101"#),
         ("DELETE s/pg/leader?prevValue=a", "", 200, r#""action":"delete""#),
         ("DELETE s/pg/leader", "", 404, r#""errorCode":100"#),
-        ("GET s/pg/leader?wait=true&waitIndex=6", "", 200, r#""action":"delete""#),
+        ("GET s/pg/leader?wait=true&waitIndex=7", "", 200, r#""action":"delete""#),
         ("PUT s/pg/sync", "value=&prevExist=true", 404, r#""errorCode":100"#),
-        ("PUT s/pg/sync", "value=&prevIndex=0", 200, r#""modifiedIndex":10"#),
-        ("PUT s/pg/sync", "value=x&prevIndex=9", 412, r#""errorCode":101"#),
-        ("PUT s/pg/sync", "value=x+%2B%26&prevIndex=10", 200, r#""value":"x +&""#),
+        ("PUT s/pg/sync", "value=&prevIndex=0", 200, r#""modifiedIndex":11"#),
+        ("PUT s/pg/sync", "value=x&prevIndex=10", 412, r#""errorCode":101"#),
+        ("PUT s/pg/sync", "value=x+%2B%26&prevIndex=11", 200, r#""value":"x +&""#),
         ("PUT s/pg2/sync", "value=other", 200, ""),
     ];
     let mut client = Client::new();
     play(&mut client, "/v2/keys/", &rows);
     let listed = client.tell("GET", "/v2/keys/s/pg?recursive=true", "", "");
-    let nodes = json!([{"key": "/s/pg/sync", "value": "x +&", "modifiedIndex": 12}]);
+    let nodes = json!([{"key": "/s/pg/sync", "value": "x +&", "modifiedIndex": 13}]);
     assert_eq!(listed.json()["node"], json!({"key": "/s/pg", "dir": true, "nodes": nodes}));
-    assert_eq!(listed.header("x-etcd-index"), Some("13"));
+    assert_eq!(listed.header("x-etcd-index"), Some("14"));
     let large = format!("value={}", "x".repeat(170_000));
     let rows = [
         ("DELETE /v2/keys/s/pg?recursive=true", "", 200, ""),
@@ -249,13 +246,33 @@ fn patronis_directory_is_bounded_by_the_size_of_the_response() {
 fn patronis_wait_ends_with_a_change_from_its_index_on() {
     let mut client = Client::new();
     client.tell("PUT", "/v2/keys/k", "", "value=a");
-    let item = client.node.store.get("k");
-    for (index, item, ends) in [(1, item, true), (2, item, false), (2, None, true)] {
-        let action = Client::understood("GET", &format!("/v2/keys/k?wait=true&waitIndex={index}"), "", "");
-        let Action::Submit { request, render: Render::Wait(wait), .. } = action else { panic!("{action:?}") };
-        assert!(matches!(request, Request::Read { .. }) && !request.is_stale());
-        assert_eq!(wait.is_answer(item), ends, "{index} {item:?}");
+    for (change, expected) in [("PUT", r#""action":"set""#), ("DELETE", r#""action":"delete""#)] {
+        let target = format!("/v2/keys/k?wait=true&waitIndex={}", client.revision() + 1);
+        let waiting = client.pipe.clone();
+        client.feed(request("GET", &target, "", ""));
+        let head = String::from_utf8(std::mem::take(&mut client.sent)).unwrap();
+        assert!(
+            head.starts_with("HTTP/1.1 200 ") && head.ends_with("\r\n\r\n"),
+            "the head comes at once: {head}"
+        );
+
+        client.reconnect();
+        client.tell("PUT", "/v2/keys/other", "", "value=b");
+        assert_eq!(waiting.output(), "");
+        client.tell(change, "/v2/keys/k", "", "value=b");
+        let body = waiting.output();
+        assert!(body.contains(expected) && body.ends_with("\r\n0\r\n\r\n"), "{body}");
     }
+}
+
+/// After its head, a wait has no way to report an error. It must not look complete.
+#[test]
+fn patronis_wait_that_times_out_is_aborted() {
+    let mut client = Client::new();
+    client.tell("PUT", "/v2/keys/k", "", "value=a");
+    client.feed(request("GET", "/v2/keys/k?wait=true&waitIndex=9", "", "")).sent.clear();
+    client.await_output();
+    assert!(client.sent.is_empty() && !client.pipe.is_open());
 }
 
 #[test]
@@ -292,12 +309,7 @@ fn patroni_tries_again_after_a_failure() {
         (Outcome::OutcomeUnknown, 504, None),
     ];
     for (outcome, status, location) in failures {
-        let mut client = Client::new();
-        let call = client.receive(request("PUT", "/v2/keys/k", "", "value=a&prevValue=a")).remove(0);
-        let Action::Submit { render: how, .. } = call.action else { panic!("{:?}", call.action) };
-        let response = render(how, reply(1, outcome), None, LogicalTime::default());
-        client.connection.respond(client.now, call.id, response);
-        let answer = client.run().responses().remove(0);
+        let answer = Client::answer_to(outcome, "PUT", "/v2/keys/k", "value=a&prevValue=a");
         assert_eq!((answer.status, answer.header("location")), (status, location));
         assert_eq!(answer.json()["errorCode"], 300);
     }
@@ -311,7 +323,7 @@ fn patroni_gets_only_addresses_that_take_its_token() {
     let token = Token::random();
     let (mut client, bearer) = (rights::client(&[(&token, Rights::all())], None), rights::bearer(&token));
     assert_eq!(text(machines(&mut client, &bearer)), "http://h");
-    client.connection.set_tls(true);
+    client.pipe.state().is_tls = true;
     assert_eq!(text(machines(&mut client, &bearer)), "https://h, https://10.0.0.1:8000");
     let stranger = machines(&mut client, "");
     assert_eq!((stranger.status, &stranger.json()["errorCode"]), (401, &json!(110)));

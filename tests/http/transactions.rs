@@ -1,15 +1,15 @@
 //! Transactions: what their JSON means, what is wrong with it, and what the answers look like.
 
-use keva::api::Action;
 use keva::api::transaction_json::parse_transaction;
+use keva::api::{Action, Submission};
 use keva::http::status::Status;
 use keva::kv::command::{Command, Operation, Requirement, Transaction};
 use keva::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX};
 use keva::raft::types::Index;
 use keva::replica::io::Request;
-use keva::util::time::LogicalTime;
 
 use support::http::{Answer, Client, VALUE_BYTES_MAX};
+use support::http_connection::understood;
 
 const TXN: &str = "/v1/storage/txn";
 
@@ -234,22 +234,21 @@ fn a_value_has_the_bound_of_a_written_one() {
 #[test]
 fn answers() {
     let mut client = Client::new();
-    client.node.time = LogicalTime(1_000);
     let body = r#"{"if":[{"key":"a","absent":true}],
         "then":[{"get":"a"},{"put":"a","value":"x\"","ttl":"30s"},{"add":"n","by":5},{"get":"a"},{"delete":"zz"},{"delete":"a"},{"put":"b","value_base64":"/w=="},{"get":"b"}]}"#;
     let answer = tell(&mut client, body);
-    let expected = "{\"succeeded\":true,\"revision\":1,\"results\":[{\"get\":\"a\",\"missing\":true},\
-        {\"put\":\"a\",\"revision\":1},{\"add\":\"n\",\"value\":5},{\"get\":\"a\",\"revision\":1,\"value\":\"x\\\"\"},\
-        {\"delete\":\"zz\",\"existed\":false},{\"delete\":\"a\",\"existed\":true},{\"put\":\"b\",\"revision\":1},\
-        {\"get\":\"b\",\"revision\":1,\"value_base64\":\"/w==\"}]}\n";
+    let expected = "{\"succeeded\":true,\"revision\":2,\"results\":[{\"get\":\"a\",\"missing\":true},\
+        {\"put\":\"a\",\"revision\":2},{\"add\":\"n\",\"value\":5},{\"get\":\"a\",\"revision\":2,\"value\":\"x\\\"\"},\
+        {\"delete\":\"zz\",\"existed\":false},{\"delete\":\"a\",\"existed\":true},{\"put\":\"b\",\"revision\":2},\
+        {\"get\":\"b\",\"revision\":2,\"value_base64\":\"/w==\"}]}\n";
     assert_eq!((answer.status, answer.text()), (200, expected));
-    assert_eq!((answer.header("keva-revision"), answer.header("etag")), (Some("1"), None));
+    assert_eq!((answer.header("keva-revision"), answer.header("etag")), (Some("2"), None));
     assert_eq!(answer.header("content-type"), Some("application/json; charset=utf-8"));
     assert_eq!(client.tell("GET", "/v1/storage/key/n", "", "").text(), "5");
 
     let branch = r#"{"if":[{"key":"n","rev":99}],"then":[{"delete":"n"}],"else":[{"get":"n"}]}"#;
     let expected =
-        "{\"succeeded\":false,\"revision\":2,\"results\":[{\"get\":\"n\",\"revision\":1,\"value\":\"5\"}]}\n";
+        "{\"succeeded\":false,\"revision\":3,\"results\":[{\"get\":\"n\",\"revision\":2,\"value\":\"5\"}]}\n";
     assert_eq!(tell(&mut client, branch).text(), expected);
 
     let key = "Idempotency-Key: t\r\n";
@@ -268,11 +267,11 @@ fn the_first_condition_that_failed_is_named() {
     let mut client = Client::new();
     client.tell("PUT", "/v1/storage/key/a", "", "x");
     for (condition, detail) in [
-        (r#""key":"a","rev":7"#, "key \"a\" is at revision 1, not 7"),
+        (r#""key":"a","rev":7"#, "key \"a\" is at revision 2, not 7"),
         (r#""key":"b","rev":7"#, "key \"b\" does not exist, so it is not at revision 7"),
-        (r#""key":"a","absent":true"#, "key \"a\" exists, at revision 1"),
+        (r#""key":"a","absent":true"#, "key \"a\" exists, at revision 2"),
         (r#""key":"b","exists":true"#, "key \"b\" does not exist"),
-        (r#""key":"a","value":"y"#, "key \"a\" has another value, at revision 1"),
+        (r#""key":"a","value":"y"#, "key \"a\" has another value, at revision 2"),
         (r#""key":"b","value":"x"#, "key \"b\" does not exist"),
     ] {
         let quote = if condition.contains("value") { "\"" } else { "" };
@@ -290,8 +289,8 @@ fn the_first_condition_that_failed_is_named() {
 #[test]
 fn heads_of_transactions() {
     let body = "{\"then\":[]}";
-    match Client::understood("POST", &format!("{TXN}?timeout=2s"), "Content-Type: text/plain\r\n", body) {
-        Action::Submit { request: Request::Write(write), timeout_ms: Some(2_000), .. } => {
+    match understood("POST", &format!("{TXN}?timeout=2s"), "Content-Type: text/plain\r\n", body) {
+        Action::Submit(Submission { request: Request::Write(write), timeout_ms: Some(2_000), .. }) => {
             assert_eq!(write.command, Command::Transaction(Transaction::default()));
         }
         other => panic!("{other:?}"),

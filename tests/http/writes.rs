@@ -1,12 +1,13 @@
 //! Writes of one key beyond the plain ones: append, add, TTLs, idempotency keys.
 
-use keva::api::{Action, Render, render};
-use keva::kv::command::{Condition, Write};
+use keva::api::{Action, Submission};
+use keva::kv::command::Write;
 use keva::raft::types::Index;
 use keva::replica::io::{Applied, Item, Outcome, Refusal, Request};
 use keva::util::time::LogicalTime;
 
-use support::http::{Client, VALUE_BYTES_MAX, reply};
+use support::http::{Client, VALUE_BYTES_MAX};
+use support::http_connection::understood;
 
 const K: &str = "/v1/storage/key/k";
 
@@ -15,8 +16,8 @@ fn at(query: &str) -> String {
 }
 
 fn write(method: &str, target: &str, headers: &str, body: &str) -> Write {
-    match Client::understood(method, target, headers, body) {
-        Action::Submit { request: Request::Write(write), .. } => write,
+    match understood(method, target, headers, body) {
+        Action::Submit(Submission { request: Request::Write(write), .. }) => write,
         other => panic!("{other:?}"),
     }
 }
@@ -26,18 +27,18 @@ fn append_adds_bytes_to_the_value() {
     let mut client = Client::new();
     let first = client.tell("POST", &at("append"), "Content-Type: text/csv\r\n", "a,b\n");
     assert_eq!((first.status, first.text()), (200, "{\"done\":\"true\"}"));
-    assert_eq!((first.header("etag"), first.header("keva-revision")), (Some("\"1\""), Some("1")));
+    assert_eq!((first.header("etag"), first.header("keva-revision")), (Some("\"2\""), Some("2")));
     assert_eq!(client.tell("POST", &at("append"), "", "c,d\n").status, 200);
     assert_eq!(client.tell("POST", &at("append"), "", "").status, 200, "an empty body is valid");
     let read = client.tell("GET", K, "", "");
     assert_eq!((read.text(), read.header("content-type")), ("a,b\nc,d\n", Some("text/csv")));
-    assert_eq!(read.header("etag"), Some("\"3\""));
+    assert_eq!(read.header("etag"), Some("\"4\""));
     let failed = client.tell("POST", &at("append&if_rev=1"), "", "x");
     assert_eq!(
         (failed.problem(), failed.header("etag")),
-        ((412, "precondition-failed".into()), Some("\"3\""))
+        ((412, "precondition-failed".into()), Some("\"4\""))
     );
-    assert_eq!(failed.member("detail"), "key \"k\" is at revision 3, not 1");
+    assert_eq!(failed.member("detail"), "key \"k\" is at revision 4, not 1");
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn add_counts() {
         let answer = client.tell("POST", &at(&format!("add={by}")), "", "the body means nothing");
         assert_eq!((answer.status, answer.text()), (200, value), "{by}");
         assert_eq!(answer.header("content-type"), Some("text/plain; charset=utf-8"));
-        let revision = client.node.revision();
+        let revision = client.revision();
         assert_eq!(answer.header("etag"), Some(format!("\"{revision}\"").as_str()));
     }
     assert_eq!(client.tell("GET", K, "", "").text(), "-5");
@@ -85,7 +86,7 @@ fn add_counts() {
     client.tell("PUT", K, "", "7\n");
     assert_eq!(client.tell("POST", &at("add=1"), "", "").text(), "8", "what echo wrote is a number");
     let failed = client.tell("POST", &at("add=1&if_absent"), "", "");
-    assert_eq!(failed.member("detail"), "key \"k\" exists, at revision 8");
+    assert_eq!(failed.member("detail"), "key \"k\" exists, at revision 9");
 }
 
 #[test]
@@ -144,32 +145,29 @@ fn wrong_parameters_of_writes() {
 #[test]
 fn the_remaining_ttl_is_reported() {
     let mut client = Client::new();
-    client.node.time = LogicalTime(1_000_000);
     client.tell("PUT", &at("ttl=30s"), "", "v");
-    for (passed, left) in
-        [(0, "30"), (1, "30"), (999, "30"), (1_000, "29"), (29_001, "1"), (30_000, "0"), (99_000, "0")]
-    {
-        client.node.time = LogicalTime(1_000_000 + passed);
+    let written_at = client.now;
+    for (passed, left) in [(0, "30"), (1, "30"), (999, "30"), (1_000, "29"), (29_001, "1")] {
+        client.pass(written_at.after(passed) - client.now);
         for method in ["GET", "HEAD"] {
             let answer = client.tell(method, K, "", "");
             assert_eq!((answer.status, answer.header("keva-ttl")), (200, Some(left)), "after {passed} ms");
         }
-        let unchanged = client.tell("GET", K, "If-None-Match: \"1\"\r\n", "");
+        let unchanged = client.tell("GET", K, "If-None-Match: \"2\"\r\n", "");
         assert_eq!((unchanged.status, unchanged.header("keva-ttl")), (304, Some(left)));
     }
     client.tell("PUT", K, "", "w");
     assert_eq!(client.tell("GET", K, "", "").header("keva-ttl"), None, "a write without a TTL clears it");
     assert_eq!(client.tell("GET", "/v1/storage/key/missing", "", "").header("keva-ttl"), None);
-    // A node whose clock is behind the entry that it has just applied: no underflow, no wrong sign.
-    let item = Item {
-        value: b"v"[..].into(),
-        content_type: None,
-        revision: Index(1),
-        expires_at: Some(LogicalTime(u64::MAX)),
-    };
-    let how = Render::Read { missing_is_error: None, condition: Condition::default() };
-    let response = render(how, reply(1, Outcome::Value(Some(item))), None, LogicalTime(0));
-    assert_eq!(response.ttl_s, Some(u64::MAX.div_ceil(1000)));
+
+    // A key that is due but not deleted yet, and a node whose clock is far behind: no underflow, no wrong sign.
+    let now = Client::new().node.replica.logical_now(Client::new().now).0;
+    for (expires_at, left) in [(0, 0), (now, 0), (u64::MAX, (u64::MAX - now).div_ceil(1000))] {
+        let expires_at = Some(LogicalTime(expires_at));
+        let item = Item { value: b"v"[..].into(), content_type: None, revision: Index(1), expires_at };
+        let answer = Client::answer_to(Outcome::Value(Some(item)), "GET", K, "");
+        assert_eq!(answer.header("keva-ttl"), Some(left.to_string().as_str()), "{expires_at:?}");
+    }
 }
 
 #[test]
@@ -218,13 +216,11 @@ fn every_outcome_has_an_answer() {
         (Applied::KeyReused, 422),
     ];
     for (outcome, status) in rows {
-        for is_put in [true, false] {
-            let how = Render::Write { is_put, wanted: None };
-            let response = render(how, reply(7, Outcome::Applied(outcome.clone())), None, LogicalTime(0));
-            assert_eq!((response.status.code, response.revision), (status, Some(Index(7))), "{outcome:?}");
+        for method in ["PUT", "DELETE"] {
+            let answer = Client::answer_to(Outcome::Applied(outcome.clone()), method, K, "");
+            assert_eq!((answer.status, answer.header("keva-revision")), (status, Some("2")), "{outcome:?}");
             if status != 200 {
-                let json: serde_json::Value = serde_json::from_slice(response.body.as_slice()).unwrap();
-                assert_eq!(json["applied"], "no", "{outcome:?}");
+                assert_eq!(answer.member("applied"), "no", "{outcome:?}");
             }
         }
     }

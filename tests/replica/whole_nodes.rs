@@ -1,14 +1,6 @@
 //! Whole nodes, from HTTP to a disk in memory. The test carries the messages between them, and moves their clock.
 
-use std::cell::RefCell;
-use std::collections::VecDeque;
-use std::io::{self, ErrorKind, Read};
-use std::net::SocketAddr;
-use std::rc::Rc;
-
 use keva::config::{Config, Rights};
-use keva::net::socket::{Network, Readiness, Socket};
-use keva::net::source::Source;
 use keva::peer::PeerEvent;
 use keva::raft::members::{Configuration, Member};
 use keva::raft::message::{Envelope, Message};
@@ -23,70 +15,10 @@ use crate::cluster::{ELECTION_TIMEOUT_MS, config};
 use support::http::request;
 use support::members::{bootstrap, member, voters};
 use support::memory_storage::{Faults, MemoryStorage};
+pub(crate) use support::pipe::Pipe;
 
 /// Milliseconds between two turns, and the delay of each message.
 const TURN_MS: u64 = 5;
-
-/// A client's connection. The test and the node each hold a clone.
-#[derive(Clone, Default, Debug)]
-pub(crate) struct Pipe(Rc<RefCell<Buffers>>);
-
-#[derive(Default, Debug)]
-struct Buffers {
-    source: Option<Source>,
-    input: VecDeque<u8>,
-    output: String,
-}
-
-impl Read for Pipe {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let input = &mut self.0.borrow_mut().input;
-        if input.is_empty() { Err(ErrorKind::WouldBlock.into()) } else { input.read(buffer) }
-    }
-}
-
-impl Socket for Pipe {
-    fn register(&mut self, source: Source, _: u64) -> io::Result<()> {
-        self.0.borrow_mut().source = Some(source);
-        Ok(())
-    }
-
-    fn expect_reader(&self, _: u64) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.borrow_mut().output += &String::from_utf8_lossy(bytes);
-        Ok(bytes.len())
-    }
-
-    fn shut_down_write(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// No link comes up: the test carries the messages itself.
-impl Network for Pipe {
-    fn connect(&self, _: SocketAddr) -> io::Result<Box<dyn Socket>> {
-        Err(ErrorKind::NetworkUnreachable.into())
-    }
-}
-
-impl Pipe {
-    pub(crate) fn statuses(&self) -> Vec<u16> {
-        let output = self.output();
-        output.split("HTTP/1.1 ").skip(1).filter_map(|response| response.get(..3)?.parse().ok()).collect()
-    }
-
-    /// All that the node has sent.
-    pub(crate) fn output(&self) -> String {
-        self.0.borrow().output.clone()
-    }
-
-    pub(crate) fn is_open(&self) -> bool {
-        Rc::strong_count(&self.0) > 1
-    }
-}
 
 /// How a cluster is set up.
 #[derive(Clone, Copy, Default)]
@@ -266,13 +198,7 @@ impl World {
     }
 
     fn write(&mut self, node: usize, pipe: &Pipe, text: &str) {
-        pipe.0.borrow_mut().input.extend(text.bytes());
-        let source = pipe.0.borrow().source.expect("it was accepted");
-        self.nodes[node].handle_event(
-            self.now,
-            source,
-            Readiness { is_readable: true, ..Readiness::default() },
-        );
+        pipe.send(&mut self.nodes[node], self.now, text.as_bytes());
     }
 
     /// Sends a request on a new connection, and gives a healthy node the time to answer.
@@ -290,8 +216,7 @@ impl World {
     /// Runs until each connection has an answer, but at most this long.
     pub(crate) fn await_answers(&mut self, pipes: &[Pipe], millis: u64) {
         let until = self.now.after(millis);
-        while self.now < until && pipes.iter().any(|pipe| pipe.is_open() && pipe.0.borrow().output.is_empty())
-        {
+        while self.now < until && pipes.iter().any(|pipe| pipe.is_open() && pipe.state().output.is_empty()) {
             self.run(TURN_MS);
         }
     }

@@ -1,7 +1,8 @@
 //! One turn of a node: runs the steps of `keva::server::node`, with checks before and after each. The process may pause
 //! or die between any two steps.
 
-use keva::api::Render;
+use keva::api::Delivery;
+use keva::api::action::Effect;
 use keva::net::source::Source;
 use keva::peer::PeerEvent;
 use keva::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
@@ -184,10 +185,10 @@ impl Node {
         let timeout_ms = env.plan.timeout_ms;
         let process = self.process();
         let term = process.node.replica.raft().term();
-        for (ticket, render) in process.node.clients.waiting() {
+        for (ticket, pending) in process.node.clients.waiting() {
             process.asked.entry(ticket).or_insert_with(|| {
-                env.trace(|| format!("node{} is asked: {ticket:?}, {render:?}", index + 1));
-                let may_wait = matches!(render, Render::Watch(_) | Render::Wait(_) | Render::Backup(_));
+                env.trace(|| format!("node{} is asked: {ticket:?}, {:?}", index + 1, pending.delivery));
+                let may_wait = matches!(pending.delivery, Some(Delivery::Stream(_) | Delivery::Wait(_)));
                 (term, if may_wait { Millis::NEVER } else { now.after(timeout_ms) })
             });
         }
@@ -205,7 +206,7 @@ impl Node {
             || env.plan.classes.has(Class::Removals)
             // A learner that leads steps aside when the voter of the same name returns.
             || !raft.is_voter()
-            || node.clients.waiting().any(|(_, render)| *render == Render::TransferLeader);
+            || node.clients.waiting().any(|(_, pending)| pending.effect == Effect::Transfer);
         env.checks.leadership.on_look(index, raft.term(), raft.successor(), has_reason);
     }
 

@@ -1,39 +1,31 @@
-//! A client connection with a tiny one-node store behind it, and a strict reader of responses.
+//! A client of a real node that has no sockets and a disk in memory, and a strict reader of responses.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use keva::api::action::{Wait, WaitTarget};
-use keva::api::{
-    Access, Action, HostNames, Member, NodeView, Render, describe, no_such_node, render, render_ready,
-    render_remove, render_tokens, render_transfer,
-};
-use keva::config::LimitSettings;
-use keva::http::response::Response;
-use keva::kv::command::{Condition, Matcher, Write};
-use keva::kv::payload::Payload;
-use keva::kv::session::WriteId;
-use keva::kv::store::Store;
+use keva::api::{HostNames, Member, NodeView};
+use keva::config::{Config, LimitSettings};
+use keva::limits::{HISTORY_BYTES_DEFAULT, WAIT_MS_MAX};
 use keva::metrics::StorageUse;
-use keva::raft::members;
-use keva::raft::types::{ClusterId, EntryId, Incarnation, Index, NodeId, Term};
-use keva::replica::io::{
-    Applied, InFlight, Listing, MemberStatus, Outcome, ReplicaStatus, Reply, Request, RoleName, Ticket,
-};
-use keva::server::client::{Call, ClientConnection, ClientContext};
-use keva::util::time::{LogicalTime, Millis};
+use keva::raft::members::{self, Configuration};
+use keva::raft::types::{ClusterId, Index, NodeId};
+use keva::replica::io::{InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Store, Ticket};
+use keva::replica::replica::{Replica, ReplicaConfig};
+use keva::server::client::ClientContext;
+use keva::server::clients::Clients;
+use keva::server::node::{Node, Step};
+use keva::server::{BatchSizes, NodeSetup};
+use keva::util::time::Millis;
 
-use super::members::member;
+use crate::members::{bootstrap, member};
+use crate::memory_storage::MemoryStorage;
+use crate::pipe::Pipe;
 
 /// Longest value in these tests.
 pub const VALUE_BYTES_MAX: usize = 200_000;
 
-/// A state machine that applies writes at once.
-#[derive(Default)]
-pub struct TestNode {
-    pub store: Store,
-    pub time: LogicalTime,
-}
+const ELECTION_TIMEOUT_MS: u64 = 1_000;
 
 /// A node of the cluster, `10.0.0.1`, with the ports 7000 and 8000.
 pub fn node(id: u64, name: &str) -> members::Member {
@@ -42,7 +34,7 @@ pub fn node(id: u64, name: &str) -> members::Member {
         address: "10.0.0.1".into(),
         keva_port: 7000,
         user_port: 8000,
-        ..member(NodeId(id), 1_000)
+        ..member(NodeId(id), ELECTION_TIMEOUT_MS)
     }
 }
 
@@ -73,135 +65,64 @@ pub fn reply(revision: u64, outcome: Outcome) -> Reply {
     Reply { ticket: Ticket(0), revision: Index(revision), outcome }
 }
 
-impl TestNode {
-    pub fn revision(&self) -> u64 {
-        self.store.applied_index().0
-    }
-
-    pub fn answer(&mut self, mut action: Action) -> Response {
-        action.resolve(&self.store);
-        let status = self.status();
-        let nodes = [node(1, "host1"), node(2, "host2")];
-        let members = nodes.iter().map(|node| Member::new(Millis(0), &status, &nodes, node, None)).collect();
-        let view = view(status, members);
-        match action {
-            Action::Describe(page) => describe(page, &view),
-            Action::Submit { request, render: how, .. } => self.submit(request, how, &view),
-            Action::TransferLeader { to, .. } => match to {
-                Some(name) if name != "host1" => no_such_node(&name, &view).to_response(),
-                _ => render_transfer(Outcome::Transferred(NodeId(1)), &view),
-            },
-            Action::Answer(response) => response,
-            Action::Deny(denial) => denial.problem.to_response(),
-        }
-    }
-
-    /// A stream begins, and a long poll times out at once.
-    fn submit(&mut self, request: Request, how: Render, view: &NodeView<'_>) -> Response {
-        let (revision, outcome) = match &how {
-            Render::Watch(watch) => return watch.stream.response(self.store.applied_index()),
-            Render::Backup(stream) => return stream.response(self.store.applied_index()),
-            // As in `keva::server`.
-            Render::Wait(wait) if matches!(wait.target, WaitTarget::List { .. }) => {
-                let condition = Condition { if_none_match: Some(Matcher::Any), ..wait.condition.clone() };
-                let how = Wait { condition, ..(**wait).clone() }.into_render();
-                let reply =
-                    Reply { revision: wait.subscription.since.unwrap(), ..reply(0, Outcome::Count(0)) };
-                return render(how, reply, None, self.time);
-            }
-            _ => self.carry_out(request),
-        };
-        let reply = reply(revision.0, outcome);
-        match how {
-            Render::Tokens => render_tokens(&Access::default(), self.store.tokens()),
-            Render::Remove { name } => render_remove(&name, reply.outcome, view),
-            Render::Ready { verbose } => render_ready(verbose, &reply, view),
-            Render::Wait(wait) => render(wait.into_render(), reply, None, self.time),
-            how => render(how, reply, None, self.time),
-        }
-    }
-
-    pub fn status(&self) -> ReplicaStatus {
-        ReplicaStatus {
-            id: NodeId(1),
-            role: RoleName::Leader,
-            term: Term(3),
-            leader: Some(NodeId(2)),
-            commit_index: self.store.applied_index(),
-            applied_index: self.store.applied_index(),
-            last_index: self.store.applied_index(),
-            log_start: EntryId::default(),
-            snapshot: None,
-            snapshot_draft: None,
-            member_status: MemberStatus::Voter,
-            cluster: Some(ClusterId(7)),
-            configuration_index: Index(1),
-            is_full: false,
-            falls_behind: false,
-            join_error: None,
-            separated: Vec::new(),
-            founding_obstacle: None,
-            awaits: Vec::new(),
-            leader_is_full: false,
-            keys: self.store.key_count(),
-            data_bytes: self.store.data_bytes(),
-            data_memory_bytes: self.store.memory_bytes(),
-            memory: None,
-            peers: Vec::new(),
-        }
-    }
-
-    fn carry_out(&mut self, request: Request) -> (Index, Outcome) {
-        let applied = self.store.applied_index();
-        match request {
-            Request::Barrier | Request::OwnBarrier => (applied, Outcome::Reached),
-            Request::TransferLeader { .. } => {
-                unreachable!("HTTP requests name the target, and do not give its ID")
-            }
-            Request::Remove { .. } => (applied, Outcome::Removed),
-            Request::Read { key, .. } => (applied, Outcome::Value(self.store.get(&key).cloned())),
-            Request::List { range, listing: Listing::Count, .. } => {
-                (applied, Outcome::Count(self.store.range(&range).count() as u64))
-            }
-            Request::List { range, listing: Listing::Page { limit, with_values }, .. } => {
-                (applied, Outcome::Page(self.store.page(&range, limit, with_values)))
-            }
-            Request::List { range, listing: Listing::Whole, .. } => {
-                (applied, Outcome::Page(self.store.whole(&range)))
-            }
-            Request::Write(write) => self.apply(write),
-        }
-    }
-
-    fn apply(&mut self, write: Write) -> (Index, Outcome) {
-        assert_eq!(write.check(), Ok(()), "only valid writes reach the node");
-        let index = self.store.applied_index().next();
-        let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq: index.0 };
-        match self.store.apply(index, Payload { id, time: self.time, write }) {
-            Applied::Repeated { revision, first } => (revision, Outcome::Applied(*first)),
-            outcome => (index, Outcome::Applied(outcome)),
-        }
-    }
-}
-
 /// The context of a node with the host name `h`.
 pub fn context() -> Rc<ClientContext> {
     let limits = LimitSettings { value_bytes_max: VALUE_BYTES_MAX, ..LimitSettings::default() };
     let hosts = HostNames::new(&["h"], &[]);
-    let context = ClientContext { limits, hosts, ..ClientContext::default() };
-    context.set_names("host1", Some("host2"));
-    Rc::new(context)
+    Rc::new(ClientContext { limits, hosts, ..ClientContext::default() })
 }
 
-/// A connection, its node and everything it sent.
+/// Starts `host1`, the only voter of its cluster. `host2` is a read-only member that is never reached.
+fn start_node(now: Millis, context: &Rc<ClientContext>) -> Node<MemoryStorage> {
+    let own = node(1, "host1");
+    let other = members::Member { votes: false, may_vote: false, ..node(2, "host2") };
+    let founders = Configuration::new(ClusterId(7), None, vec![own.clone(), other]);
+    let config = ReplicaConfig {
+        bootstrap: bootstrap(own.id, &founders),
+        raft: RaftConfig {
+            id: own.id,
+            election_timeout_ms: own.wait_time_ms,
+            commit_delay_ms: 0,
+            seed: 1,
+            founders: Some(founders),
+            is_founding_unanimous: false,
+        },
+        digest: 0,
+        snapshot_log_bytes: u64::MAX,
+        history_bytes: HISTORY_BYTES_DEFAULT,
+        keys_per_turn: BatchSizes::default().keys,
+    };
+
+    let settings = Config::one_node(&own.name).unwrap();
+    let setup = NodeSetup {
+        config: &settings,
+        node: &settings.nodes[0],
+        storage: MemoryStorage::default(),
+        id: own.id,
+        process_id: own.process_id,
+        has_lost_data: false,
+        seed: 1,
+        batch_sizes: BatchSizes::default(),
+    };
+    let mut node = Node::new(now, setup, Box::new(Pipe::default()), 0).unwrap();
+    node.replica = Replica::new(config, MemoryStorage::default(), now).unwrap();
+    node.context = Rc::clone(context);
+    node.clients = Clients::new(Rc::clone(context), 100);
+    node
+}
+
+/// A node, one connection to it, and everything that it has sent there. Time passes only when the test says
+/// so, or while a request waits.
 pub struct Client {
-    pub connection: ClientConnection,
+    pub node: Node<MemoryStorage>,
     pub context: Rc<ClientContext>,
-    pub node: TestNode,
+    pub pipe: Pipe,
     pub now: Millis,
     pub sent: Vec<u8>,
-    /// What was asked of the node, as text.
-    pub calls: Vec<String>,
+    /// The requests that have reached the replica.
+    pub calls: BTreeSet<Ticket>,
+    /// Replaces the outcome of the replica's next reply.
+    pub forged_outcome: Option<Outcome>,
 }
 
 impl Client {
@@ -211,80 +132,98 @@ impl Client {
 
     pub fn with(context: Rc<ClientContext>) -> Client {
         let now = Millis(1_000);
-        Client {
-            connection: ClientConnection::new(now, Rc::clone(&context)),
+        let mut client = Client {
+            node: start_node(now, &context),
             context,
-            node: TestNode::default(),
+            pipe: Pipe::default(),
             now,
             sent: Vec::new(),
-            calls: Vec::new(),
-        }
+            calls: BTreeSet::new(),
+            forged_outcome: None,
+        };
+        client.pass(2 * ELECTION_TIMEOUT_MS);
+        assert_eq!(client.revision(), 1, "the node leads, and the first write gets revision 2");
+        client.reconnect();
+        client
     }
 
-    /// Gives the bytes to the connection, answers every call at once and takes all output.
+    /// Continues on a new connection.
+    pub fn reconnect(&mut self) {
+        self.pipe = Pipe::default();
+        self.node.clients.accept(self.now, Box::new(self.pipe.clone()));
+    }
+
+    pub fn store(&self) -> &Store {
+        self.node.replica.store()
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.store().applied_index().0
+    }
+
+    /// Gives the bytes to the node, and takes all that it can send without time passing.
     pub fn feed(&mut self, bytes: impl AsRef<[u8]>) -> &mut Client {
-        self.connection.receive(self.now, bytes.as_ref());
+        self.pipe.send(&mut self.node, self.now, bytes.as_ref());
         self.run()
     }
 
+    /// Closes the writing half.
     pub fn end(&mut self) -> &mut Client {
-        self.connection.receive_end(self.now);
-        self.run()
+        self.pipe.state().is_input_ended = true;
+        self.feed("")
     }
 
-    /// Answers and sends until nothing happens any more.
-    pub fn run(&mut self) -> &mut Client {
-        loop {
-            self.answer_calls();
-            if self.drain() == 0 {
+    /// The node wakes at each of its deadlines. It would take a jump for a suspension.
+    pub fn pass(&mut self, millis: u64) -> &mut Client {
+        let until = self.now.after(millis);
+        while self.now < until {
+            self.now = self.node.next_deadline().clamp(self.now.after(1), until);
+            self.run();
+        }
+        self
+    }
+
+    /// Lets time pass until the node sends something, or the longest wait is over.
+    pub fn await_output(&mut self) -> &mut Client {
+        let until = self.now.after(WAIT_MS_MAX);
+        while self.sent.is_empty() && self.now <= until {
+            self.pass((self.node.next_deadline() - self.now).max(1));
+        }
+        self
+    }
+
+    /// Runs turns until the node would sleep.
+    fn run(&mut self) -> &mut Client {
+        const TURNS_MAX: usize = 1_000;
+        for _ in 0..TURNS_MAX {
+            self.turn();
+            if !self.node.has_work() && self.node.next_deadline() > self.now {
+                self.sent.append(&mut self.pipe.state().output);
                 return self;
             }
         }
+        panic!("the node does not come to rest");
     }
 
-    /// Answers every call that the connection makes, and takes no output.
-    pub fn answer_calls(&mut self) {
-        while let Some(Call { id, action, .. }) = self.connection.next_call(self.now) {
-            if !matches!(action, Action::Deny(_)) {
-                self.calls.push(format!("{action:?}"));
+    fn turn(&mut self) {
+        let now = self.now;
+        loop {
+            self.node.do_step(&|| now).unwrap();
+            self.calls.extend(self.node.clients.waiting().map(|(ticket, _)| ticket));
+            if let Some(reply) = self.node.replies.first_mut()
+                && let Some(outcome) = self.forged_outcome.take()
+            {
+                reply.outcome = outcome;
             }
-            let response = self.node.answer(action);
-            self.context.access.set_stored(self.node.store.tokens());
-            self.connection.respond(self.now, id, response);
+            if self.node.step() == Step::Read {
+                return;
+            }
         }
-    }
-
-    /// Gives the bytes to the connection, and returns its calls without answering them.
-    pub fn receive(&mut self, bytes: impl AsRef<[u8]>) -> Vec<Call> {
-        self.connection.receive(self.now, bytes.as_ref());
-        std::iter::from_fn(|| self.next_call()).collect()
-    }
-
-    /// Takes all output; gives the number of bytes.
-    pub fn drain(&mut self) -> usize {
-        let before = self.sent.len();
-        while !self.connection.output().is_empty() {
-            let output = self.connection.output();
-            let count = output.len();
-            self.sent.extend_from_slice(output);
-            self.connection.sent(self.now, count);
-        }
-        self.sent.len() - before
-    }
-
-    pub fn next_call(&mut self) -> Option<Call> {
-        self.connection.next_call(self.now)
-    }
-
-    pub fn at(&mut self, millis: u64) -> &mut Client {
-        self.now = Millis(millis);
-        self.connection.handle_deadline(self.now);
-        self.run()
     }
 
     /// Whether the last response was sent and the connection ends.
     pub fn is_closing(&self) -> bool {
-        self.connection.wants_shutdown_write() || self.connection.is_finished()
+        !self.pipe.is_open() || self.pipe.state().is_output_ended
     }
 
     /// The responses sent so far. None of the requests may be a `HEAD`.
@@ -300,7 +239,7 @@ impl Client {
     pub fn ask(&mut self, request: impl AsRef<[u8]>) -> Answer {
         let is_head = request.as_ref().starts_with(b"HEAD ");
         self.sent.clear();
-        self.feed(request);
+        self.feed(request).await_output();
         let mut answers = parse(&self.sent, |_| is_head);
         assert_eq!(answers.len(), 1, "{}", String::from_utf8_lossy(&self.sent));
         self.sent.clear();
@@ -312,7 +251,7 @@ impl Client {
         self.ask(request(method, target, headers, body))
     }
 
-    /// The response to a request that does not reach the node, and leaves the connection open.
+    /// The response to a request that does not reach the replica, and leaves the connection open.
     #[track_caller]
     pub fn refusal(method: &str, target: &str, headers: &str, body: &str) -> Answer {
         let mut client = Client::new();
@@ -321,11 +260,13 @@ impl Client {
         answer
     }
 
-    /// The action that a valid request becomes.
-    pub fn understood(method: &str, target: &str, headers: &str, body: &str) -> Action {
+    /// The response to a request to which the replica replies with this outcome.
+    pub fn answer_to(outcome: Outcome, method: &str, target: &str, body: &str) -> Answer {
         let mut client = Client::new();
-        client.connection.receive(client.now, request(method, target, headers, body).as_bytes());
-        client.next_call().unwrap_or_else(|| panic!("{method} {target} is no call")).action
+        client.forged_outcome = Some(outcome);
+        let answer = client.tell(method, target, "", body);
+        assert_eq!(client.forged_outcome, None, "{method} {target} gets no reply");
+        answer
     }
 }
 

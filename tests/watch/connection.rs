@@ -3,23 +3,24 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use keva::api::{Action, Render};
+use keva::api::action::{Stream, StreamSource};
+use keva::api::{Action, Answer, Delivery, Submission};
 use keva::http::response::Response;
 use keva::raft::types::Index;
 use keva::replica::io::KeyRange;
 use keva::server::client::{Call, ClientConnection};
 use keva::util::time::Millis;
 use keva::watch::{Format, WatchKind};
-use support::http::Client;
+use support::http_connection::BareConnection;
 
 const WATCH: &str = "GET /v1/storage/key/k?watch HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
-fn new_client() -> Client {
-    Client::with(Rc::default())
+fn new_client() -> BareConnection {
+    BareConnection::with(Rc::default())
 }
 
 /// Asks for a stream and answers with one.
-fn watching(request: &str) -> Client {
+fn watching(request: &str) -> BareConnection {
     let mut client = new_client();
     let call = client.receive(request).pop().expect("a request");
     client.connection.respond(client.now, call.id, stream(&call));
@@ -27,22 +28,25 @@ fn watching(request: &str) -> Client {
     client
 }
 
-fn send(client: &mut Client, piece: &[u8]) {
+fn send(client: &mut BareConnection, piece: &[u8]) {
     client.connection.send_piece(client.now, &Arc::from(piece));
 }
 
 /// Takes all output, and returns everything that was sent so far.
-fn drain(client: &mut Client) -> &str {
+fn drain(client: &mut BareConnection) -> &str {
     client.drain();
     std::str::from_utf8(&client.sent).expect("text")
 }
 
-fn stream(call: &Call) -> Response {
+fn stream_of(call: &Call) -> &Stream {
     match &call.action {
-        Action::Submit { render: Render::Watch(watch), .. } => watch.stream.response(Index(8)),
-        Action::Submit { render: Render::Backup(stream), .. } => stream.response(Index(8)),
+        Action::Submit(Submission { delivery: Delivery::Stream(stream), .. }) => stream,
         action => panic!("{action:?} is no stream"),
     }
+}
+
+fn stream(call: &Call) -> Answer {
+    Ok(stream_of(call).head.response(Index(8)))
 }
 
 /// The head without its date, and what follows.
@@ -113,7 +117,7 @@ fn pipelines_end_with_a_stream() {
     client.connection.respond(
         client.now,
         calls[0].id,
-        Response::empty(keva::http::status::Status::NO_CONTENT),
+        Ok(Response::empty(keva::http::status::Status::NO_CONTENT)),
     );
     assert!(client.connection.stream_unsent_bytes().is_some());
     let text = wire(drain(&mut client));
@@ -202,9 +206,9 @@ fn parameters() {
         let text = drain(&mut client).to_owned();
         calls.into_iter().next().ok_or(text)
     };
-    let watch = |target: &str, headers: &str| match ask(target, headers).map(|call| call.action) {
-        Ok(Action::Submit { render: Render::Watch(watch), .. }) => watch.subscription,
-        other => panic!("{target}: {other:?}"),
+    let watch = |target: &str, headers: &str| match &stream_of(&ask(target, headers).expect(target)).source {
+        StreamSource::Changes(subscription) => subscription.clone(),
+        StreamSource::Backup => panic!("{target} is a backup"),
     };
     let plain = watch("a%2Fb?watch", "");
     assert_eq!(*plain.range, KeyRange::key("a/b"));

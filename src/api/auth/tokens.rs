@@ -2,20 +2,28 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::action::{Action, Render};
-use crate::api::auth::access::{Access, KnownToken, Source};
+use crate::api::action::{Action, Routed, Subject, Submission};
+use crate::api::auth::access::Access;
+use crate::api::auth::grant::{KnownToken, Source};
+use crate::api::keys::write::WriteResponder;
+use crate::api::request::HttpRequest;
 use crate::api::request::condition::refuse_conditions;
 use crate::api::request::headers::{ALLOW_READ, check_body, check_method, idempotency_key};
 use crate::api::request::query::Query;
+use crate::api::responder::{Answer, NodeState, Responder};
 use crate::config::{ROOT, Rights, check_identity};
-use crate::http::framing::BodyLength;
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Write};
-use crate::replica::io::{Request, StoredToken, TokenChange, Tokens};
+use crate::limits::TOKEN_PREFIX_BYTES_MAX;
+use crate::replica::io::{Reply, Request, StoredToken, TokenChange, Tokens};
 use crate::secrets::TokenHash;
+
+/// Longest body of a request that stores a token, in bytes. The longest rights fit even if JSON escapes every
+/// byte.
+pub const TOKEN_BODY_BYTES_MAX: usize = 8 * TOKEN_PREFIX_BYTES_MAX;
 
 /// The body of `PUT`.
 #[derive(Deserialize)]
@@ -41,64 +49,85 @@ struct TokenJson<'a> {
 /// Parses a request for the list.
 pub(crate) fn route_list(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     check_method(head, ALLOW_READ)?;
-    let timeout_ms = Query::parse(query, "timeout")?.timeout_ms()?;
-    Ok(Action::Submit { request: Request::Barrier, timeout_ms, render: Render::Tokens })
+    let timeout_ms = Query::parse(query, &["timeout"])?.timeout_ms()?;
+    let submission = Submission::once(Request::Barrier, timeout_ms, ListResponder);
+    Ok(Action::Submit(Submission { subject: Subject::Tokens, ..submission }))
 }
 
-/// Parses the head of a request that changes the token `name`. Its hash and rights are in the body: see [`set_body`].
-pub(crate) fn route_change(
-    head: &RequestHead<'_, '_>,
-    name: &str,
-    query: &str,
-    length: BodyLength,
-) -> Result<Action, Problem> {
+#[derive(Debug)]
+struct ListResponder;
+
+impl Responder for ListResponder {
+    fn respond(&self, _reply: Reply, node: &dyn NodeState) -> Answer {
+        Ok(render_tokens(node.access(), node.store().tokens()))
+    }
+}
+
+/// Parses a request that changes the token `name`.
+pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -> Result<Routed, Problem> {
+    let HttpRequest { head, length, grant, .. } = *request;
     check_method(head, "PUT, DELETE")?;
     let is_put = head.method == "PUT";
-    let query = Query::parse(query, if is_put { "replace, timeout" } else { "timeout" })?;
+    let known: &[&str] = if is_put { &["replace", "timeout"] } else { &["timeout"] };
+    let query = Query::parse(query, known)?;
     refuse_conditions(head, "a token has no revision")?;
     check_identity(name)
         .map_err(|problem| bad_token(format!("the name of the token is invalid: {problem}")))?;
+    if is_put {
+        let advice = "the hash and the rights of a token are sent as JSON in the request's body";
+        check_body(head, length, advice)?;
+    }
+    let replace = query.flag("replace")?;
+    let idempotency_key = idempotency_key(head)?;
+    let timeout_ms = query.timeout_ms()?;
+    grant.check_administrator()?;
+
     let name = name.to_owned();
-    let change = if is_put {
-        check_body(
-            head,
-            length,
-            "the hash and the rights of a token are sent as JSON in the request's body",
-        )?;
-        let token = StoredToken { name, sha256: [0; 32], read: Vec::new(), write: Vec::new() };
-        TokenChange::Put { token, replace: query.flag("replace")? }
-    } else {
-        TokenChange::Remove { name }
-    };
-    let write = Write { command: Command::Token(Box::new(change)), idempotency_key: idempotency_key(head)? };
-    let render = Render::Write { is_put: false, wanted: None };
-    Ok(Action::Submit { request: Request::Write(write), timeout_ms: query.timeout_ms()?, render })
+    Ok(Routed::needs_body(TOKEN_BODY_BYTES_MAX, move |body| {
+        let change = if is_put { parse_put(name, replace, &body)? } else { removal(name)? };
+        let command = Command::Token(Box::new(change));
+        command.check().map_err(|error| bad_token(error.to_string()))?;
+        Ok(Action::once(Request::Write(Write { command, idempotency_key }), timeout_ms, ChangeResponder))
+    }))
 }
 
-/// Completes a change with the request's body, and checks it.
-pub(crate) fn set_body(change: &mut TokenChange, body: &[u8]) -> Result<(), Problem> {
-    match change {
-        TokenChange::Put { token, replace } => {
-            let BodyJson { sha256, read, write } = serde_json::from_slice(body).map_err(|error| {
-                bad_token(format!(
-                    r#"the body must be like {{"sha256":"...","read":["app/"],"write":[]}}: {error}"#
-                ))
-            })?;
-            let hash =
-                TokenHash::parse(&sha256).ok_or_else(|| bad_token("sha256 must be 64 hexadecimal digits"))?;
-            (token.sha256, token.read, token.write) = (hash.0, read, write);
-            if token.name == ROOT && !*replace {
-                return Err(exists(
-                    "the token root always exists; to replace it, add --replace (?replace)".into(),
-                ));
-            }
-        }
-        TokenChange::Remove { name } if name == ROOT => {
-            return Err(not_removable("the token root cannot be removed; replace it instead".into()));
-        }
-        TokenChange::Remove { .. } => {}
+fn parse_put(name: String, replace: bool, body: &[u8]) -> Result<TokenChange, Problem> {
+    let BodyJson { sha256, read, write } = serde_json::from_slice(body).map_err(|error| {
+        bad_token(format!(r#"the body must be like {{"sha256":"...","read":["app/"],"write":[]}}: {error}"#))
+    })?;
+    let hash = TokenHash::parse(&sha256).ok_or_else(|| bad_token("sha256 must be 64 hexadecimal digits"))?;
+    if name == ROOT && !replace {
+        return Err(exists("the token root always exists; to replace it, add --replace (?replace)".into()));
     }
-    Command::Token(Box::new(change.clone())).check().map_err(|error| bad_token(error.to_string()))
+    Ok(TokenChange::Put { token: StoredToken { name, sha256: hash.0, read, write }, replace })
+}
+
+fn removal(name: String) -> Result<TokenChange, Problem> {
+    if name == ROOT {
+        return Err(not_removable("the token root cannot be removed; replace it instead".into()));
+    }
+    Ok(TokenChange::Remove { name })
+}
+
+#[derive(Debug)]
+struct ChangeResponder;
+
+impl Responder for ChangeResponder {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        WriteResponder::default().respond(reply, node)
+    }
+
+    /// The replica, too, may refuse the change by what this node knows of the members' format levels.
+    fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
+        true
+    }
+
+    fn resolve(&mut self, request: &mut Request, node: &dyn NodeState) -> Result<(), Problem> {
+        let Request::Write(Write { command: Command::Token(change), .. }) = request else {
+            unreachable!("{request:?} changes no token");
+        };
+        check_token_change(node.access(), node.store().tokens(), change)
+    }
 }
 
 /// Checks a change against the tokens that this node has from keva.toml and the secret.
@@ -111,7 +140,8 @@ pub fn check_token_change(access: &Access, stored: &Tokens, change: &TokenChange
         match change {
             TokenChange::Put { token, .. } if has_name(&token.name) => {
                 return Err(exists(format!(
-                    "keva.toml has a token {own_name}; choose another name, or delete its [[token]] table and restart the nodes"
+                    "keva.toml has a token {own_name}; choose another name, or delete its [[token]] table \
+                     and restart the nodes"
                 )));
             }
             TokenChange::Put { token, .. } if token.sha256 == hash.0 => {
@@ -119,7 +149,8 @@ pub fn check_token_change(access: &Access, stored: &Tokens, change: &TokenChange
             }
             TokenChange::Remove { name } if has_name(name) && stored.get(name).is_none() => {
                 return Err(not_removable(format!(
-                    "the token {name} is in keva.toml; delete its [[token]] table on every node, and restart the nodes"
+                    "the token {name} is in keva.toml; delete its [[token]] table on every node, and restart \
+                     the nodes"
                 )));
             }
             _ => {}
@@ -143,13 +174,21 @@ pub fn render_tokens(access: &Access, stored: &Tokens) -> Response {
             source: "cluster",
         });
     }
-    let of = |source| access.local().into_iter().flatten().filter(move |(_, token)| token.source == source);
+
+    let local_from =
+        |source| access.local().into_iter().flatten().filter(move |(_, token)| token.source == source);
+    let mut local: Vec<_> = local_from(Source::File).collect();
     // While the secret is being rotated, clients use the last one.
-    let root = of(Source::DerivedRoot).last().filter(|_| stored.get(ROOT).is_none());
-    for (name, KnownToken { hash, rights: Rights { read, write }, .. }) in of(Source::File).chain(root) {
+    if stored.get(ROOT).is_none()
+        && let Some(root) = local_from(Source::DerivedRoot).last()
+    {
+        local.push(root);
+    }
+    for (name, KnownToken { hash, rights: Rights { read, write }, .. }) in local {
         let source = if name == ROOT { "secret" } else { "keva.toml" };
         tokens.push(TokenJson { name, read, write, sha256: hash.to_string(), source });
     }
+
     tokens.sort_by_key(|token| token.name);
     let tokens = serde_json::to_string(&tokens).expect("the list is valid JSON");
     Response::new(Status::OK, JSON, format!("{{\"tokens\":{tokens}}}\n"))

@@ -7,43 +7,45 @@
 //! {"crc32c":"1c291ca3"}
 //! ```
 //!
-//! Each key's line is the transaction operation that restores it (`POST /v1/storage/txn`). `ttl` is the remaining time
-//! to live. The last line holds the checksum of all bytes before it; a file without that line is incomplete.
+//! Each key's line is the transaction operation that restores it (`POST /v1/storage/txn`). `ttl` is the
+//! remaining time to live. The last line holds the checksum of all bytes before it; a file without that line
+//! is incomplete.
 //!
-//! `cluster` is the ID that `GET /v1/cluster` shows. If the cluster stores tokens, the first line also has `tokens`:
-//! their names, hashes and rights. Readers ignore fields that they do not know.
+//! `cluster` is the ID that `GET /v1/cluster` shows. If the cluster stores tokens, the first line also has
+//! `tokens`: their names, hashes and rights. Readers ignore fields that they do not know.
 //!
-//! Not included: the revisions of single keys, and idempotency keys. A restored key gets a new revision, higher than
-//! the one in the first line.
+//! Not included: the revisions of single keys, and idempotency keys. A restored key gets a new revision,
+//! higher than the one in the first line.
 
 use std::io::Write as _;
 
-use crate::api::action::{Action, Render, Stream};
+use crate::api::action::{Action, Stream, StreamHead, StreamSource};
 use crate::api::request::headers::{ALLOW_READ, check_method};
 use crate::api::request::query::Query;
 use crate::http::head::RequestHead;
 use crate::http::json::{write_string, write_value};
 use crate::http::problem::Problem;
+use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
 use crate::raft::types::{ClusterId, Index};
 use crate::replica::io::{Consistency, Item, Request, StoredToken, Tokens};
 use crate::secrets::TokenHash;
 use crate::util::time::LogicalTime;
 
-const FORMAT_VERSION: u32 = 1;
 const WRITE_TO_MEMORY: &str = "writing to a Vec cannot fail";
 
 /// Parses a request for a backup. `query` is still percent-encoded.
 pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     check_method(head, ALLOW_READ)?;
-    let query = Query::parse(query, "consistency, timeout")?;
+    let query = Query::parse(query, &["consistency", "timeout"])?;
     let request = match query.consistency()? {
         Consistency::Linearizable => Request::Barrier,
         // A dummy read: the replica answers it as soon as no entry is partly applied.
         Consistency::Stale => Request::Read { key: String::new(), consistency: Consistency::Stale },
     };
-    let stream = Stream::new(head, "application/x-ndjson; charset=utf-8", false);
-    let render = Render::Backup(Box::new(stream));
-    Ok(Action::Submit { request, timeout_ms: query.timeout_ms()?, render })
+
+    let head = StreamHead::new(head, "application/x-ndjson; charset=utf-8", false);
+    let stream = Stream { head, source: StreamSource::Backup, error_form: None };
+    Ok(Action::stream(request, query.timeout_ms()?, stream))
 }
 
 /// Writes a backup in chunks.
@@ -55,7 +57,8 @@ pub struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// Writes the first line: the last applied revision, the number of keys, the cluster, and the stored tokens.
+    /// Writes the first line: the last applied revision, the number of keys, the cluster, and the stored
+    /// tokens.
     #[must_use]
     pub fn begin(
         revision: Index,
@@ -65,14 +68,13 @@ impl BackupWriter {
         time: LogicalTime,
         out: &mut Vec<u8>,
     ) -> BackupWriter {
-        write!(out, "{{\"keva_snapshot\":{FORMAT_VERSION},\"revision\":{revision},\"keys\":{keys}")
+        write!(out, "{BACKUP_BEGINNING}{BACKUP_FORMAT_VERSION},\"revision\":{revision},\"keys\":{keys}")
             .expect(WRITE_TO_MEMORY);
         if let Some(cluster) = cluster {
             write!(out, ",\"cluster\":\"{cluster}\"").expect(WRITE_TO_MEMORY);
         }
 
-        let json = |(_, StoredToken { name, sha256, read, write }): &(Index, StoredToken)| serde_json::json!({"name": name, "sha256": TokenHash(*sha256).to_string(), "read": read, "write": write});
-        let tokens: Vec<serde_json::Value> = tokens.iter().map(json).collect();
+        let tokens: Vec<serde_json::Value> = tokens.iter().map(|(_, token)| token_json(token)).collect();
         if !tokens.is_empty() {
             write!(out, ",\"tokens\":{}", serde_json::Value::Array(tokens)).expect(WRITE_TO_MEMORY);
         }
@@ -99,13 +101,20 @@ impl BackupWriter {
         out.len() - start
     }
 
-    /// Adds `piece`, everything written since the last call, to the checksum. If `is_last`, appends the checksum line.
+    /// Adds `piece`, everything written since the last call, to the checksum. If `is_last`, appends the
+    /// checksum line.
     pub fn end_piece(&mut self, piece: &mut Vec<u8>, is_last: bool) {
         self.checksum = crc32c::crc32c_append(self.checksum, piece);
         if is_last {
             writeln!(piece, "{{\"crc32c\":\"{:08x}\"}}", self.checksum).expect(WRITE_TO_MEMORY);
         }
     }
+}
+
+fn token_json(token: &StoredToken) -> serde_json::Value {
+    let StoredToken { name, sha256, read, write } = token;
+    let sha256 = TokenHash(*sha256).to_string();
+    serde_json::json!({"name": name, "sha256": sha256, "read": read, "write": write})
 }
 
 #[cfg(test)]
@@ -132,12 +141,15 @@ mod tests {
         writer.item("app/x", &item(b"a \"b\"\n", None, None), &mut out);
         writer.item("logo", &item(&[0xff, 0xd8], Some("image/jpeg"), Some(30_500)), &mut out);
         writer.item("over", &item(b"", None, Some(900)), &mut out);
+
         let checksum = crc32c::crc32c(&out);
         writer.end_piece(&mut out, true);
+
         let expected = format!(
             "{{\"keva_snapshot\":1,\"revision\":8421,\"keys\":3,\"cluster\":\"0000000000000abc\"}}\n\
              {{\"put\":\"app/x\",\"value\":\"a \\\"b\\\"\\n\"}}\n\
-             {{\"put\":\"logo\",\"value_base64\":\"/9g=\",\"content_type\":\"image/jpeg\",\"ttl\":\"29500ms\"}}\n\
+             {{\"put\":\"logo\",\"value_base64\":\"/9g=\",\"content_type\":\"image/jpeg\",\
+             \"ttl\":\"29500ms\"}}\n\
              {{\"put\":\"over\",\"value\":\"\",\"ttl\":\"1ms\"}}\n\
              {{\"crc32c\":\"{checksum:08x}\"}}\n"
         );

@@ -1,74 +1,95 @@
-//! `/v1/storage/key/KEY`: parses requests for one key, and builds the response to a read.
+//! `/v1/storage/key/KEY`: reads and writes of one key.
 
 use std::borrow::Cow;
 
-use crate::api::action::{Action, Precondition, Render};
-use crate::api::keys::follow::follow_key;
-use crate::api::request::condition::{check_read_conditions, condition};
+use crate::api::action::{Action, Routed, Wait, WaitTarget};
+use crate::api::keys::follow::{refuse_with_watch, watch};
+use crate::api::keys::write::{Precondition, WriteResponder};
+use crate::api::request::HttpRequest;
+use crate::api::request::condition::{check_read_conditions, condition, read_condition};
 use crate::api::request::headers::{
-    check_body, check_method, guessed_content_type, idempotency_key, stored_content_type,
+    check_body, check_method, guessed_content_type, idempotency_key, refuse_form, stored_content_type,
 };
 use crate::api::request::query::{Query, bad_parameter, shortened};
 use crate::api::request::target::parse_key;
-use crate::http::framing::BodyLength;
+use crate::api::responder::{Answer, KeyWaiter, NodeState, Responder};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::{Body, Response, SANDBOX};
 use crate::http::status::Status;
-use crate::kv::command::{Command, Condition, Write};
-use crate::replica::io::{Item, Request};
+use crate::kv::command::{Command, Condition, Matcher, Write};
+use crate::replica::io::{Item, KeyRange, Outcome, Reply, Request};
 use crate::util::time::LogicalTime;
+use crate::watch::{Subscription, WaitFor, WatchKind};
 
 /// All methods that the API uses.
 pub(crate) const ALLOW: &str = "GET, HEAD, POST, PUT, DELETE";
 
 /// Parses a request for a key. `key` and `query` are still percent-encoded.
-pub(crate) fn route(
-    head: &RequestHead<'_, '_>,
-    key: &str,
-    query: &str,
-    length: BodyLength,
-) -> Result<Action, Problem> {
+pub(crate) fn route(request: &HttpRequest<'_>, key: &str, query: &str) -> Result<Routed, Problem> {
+    let head = request.head;
     check_method(head, ALLOW)?;
-    let known = match head.method {
-        "PUT" => "if_absent, if_rev, timeout, ttl",
-        "DELETE" => "if_absent, if_rev, timeout",
-        "POST" => "add, append, delete, if_absent, if_rev, timeout, ttl",
-        _ => return read(head, parse_key(key)?, query),
+    let known: &[&str] = match head.method {
+        "PUT" => &["if_absent", "if_rev", "timeout", "ttl"],
+        "DELETE" => &["if_absent", "if_rev", "timeout"],
+        "POST" => &["add", "append", "delete", "if_absent", "if_rev", "timeout", "ttl"],
+        _ => return read(head, parse_key(key)?, query).map(Routed::Ready),
     };
-    write(head, key, &Query::parse(query, known)?, length)
+    write(request, key, &Query::parse(query, known)?)
 }
 
 fn read(head: &RequestHead<'_, '_>, key: String, query: &str) -> Result<Action, Problem> {
-    let query = Query::parse(query, "consistency, if_absent, missing, since, timeout, wait, watch")?;
-    let missing = query.get("missing");
-    if let Some(other) = missing.filter(|status| *status != "404") {
-        return Err(bad_parameter(format!("missing must be 404, not \"{}\"", shortened(other))));
+    let known = ["consistency", "if_absent", "missing", "since", "timeout", "wait", "watch"];
+    let query = Query::parse(query, &known)?;
+    let missing_is_error = match query.get("missing") {
+        None => None,
+        Some("404") => Some(key.clone()),
+        Some(other) => {
+            return Err(bad_parameter(format!("missing must be 404, not \"{}\"", shortened(other))));
+        }
+    };
+    let consistency = query.consistency()?;
+    let timeout_ms = query.timeout_ms()?;
+    let responder = ValueResponder { missing_is_error, condition: read_condition(head, &query)? };
+
+    if query.flag("watch")? {
+        refuse_with_watch(&query, &["if_absent", "missing", "wait"])?;
+        return watch(head, &query, KeyRange::key(&key));
     }
-    follow_key(head, &query, key, missing.is_some())
+    let Some(wait_ms) = query.wait_ms()? else {
+        return Ok(Action::once(Request::Read { key, consistency }, timeout_ms, responder));
+    };
+
+    let wait_for = match &responder.condition.if_none_match {
+        None => WaitFor::Presence,
+        Some(Matcher::Any) => WaitFor::Absence,
+        Some(Matcher::Revisions(_)) => WaitFor::Change,
+    };
+    let wait = Wait {
+        subscription: Subscription::new(KeyRange::key(&key), WatchKind::Wait(wait_for), None, consistency),
+        wait_ms,
+        target: WaitTarget::Key { key: key.clone(), waiter: Box::new(responder) },
+        head: None,
+    };
+    Ok(Action::wait(Request::Read { key, consistency }, timeout_ms, wait))
 }
 
-fn parse_increment(text: &str) -> Result<i64, Problem> {
-    // In `add=+5`, the plus was decoded as a space.
-    let text = text.trim_start();
-    text.parse().map_err(|_| {
-        let (min, max, text) = (i64::MIN, i64::MAX, shortened(text));
-        bad_parameter(format!(
-            "add must be a whole number from {min} to {max}, like add=1 or add=-5, not \"{text}\""
-        ))
-    })
+/// What a write does to its key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WriteKind {
+    Put,
+    Append,
+    Add(i64),
+    Delete,
 }
 
-fn write(
-    head: &RequestHead<'_, '_>,
-    key: &str,
-    query: &Query<'_>,
-    length: BodyLength,
-) -> Result<Action, Problem> {
-    // Only `POST` can have the parameters that select an operation.
+/// Only `POST` can have the parameters that select a kind.
+fn write_kind(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<WriteKind, Problem> {
     let deletes = head.method == "DELETE" || query.flag("delete")?;
-    let (appends, add) = (query.flag("append")?, query.get("add"));
-    if u8::from(deletes) + u8::from(appends) + u8::from(add.is_some()) > 1 {
+    let appends = query.flag("append")?;
+    let increment = query.get("add");
+    let chosen = [deletes, appends, increment.is_some()].into_iter().filter(|is_given| *is_given).count();
+    if chosen > 1 {
         let detail =
             "append, add and delete cannot be combined; for several operations use POST /v1/storage/txn";
         return Err(bad_parameter(detail));
@@ -76,48 +97,112 @@ fn write(
     if deletes && query.get("ttl").is_some() {
         return Err(bad_parameter("a key that is deleted has no time to live; leave ttl out"));
     }
-    let (add, key) = (add.map(parse_increment).transpose()?, parse_key(key)?);
-    let (timeout_ms, ttl_ms) = (query.timeout_ms()?, query.ttl_ms()?);
+
+    if let Some(increment) = increment {
+        Ok(WriteKind::Add(parse_increment(increment)?))
+    } else if deletes {
+        Ok(WriteKind::Delete)
+    } else if appends {
+        Ok(WriteKind::Append)
+    } else {
+        Ok(WriteKind::Put)
+    }
+}
+
+fn parse_increment(text: &str) -> Result<i64, Problem> {
+    // In `add=+5`, the plus was decoded as a space.
+    let text = text.trim_start();
+    text.parse().map_err(|_| {
+        bad_parameter(format!(
+            "add must be a whole number from {} to {}, like add=1 or add=-5, not \"{}\"",
+            i64::MIN,
+            i64::MAX,
+            shortened(text)
+        ))
+    })
+}
+
+fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Routed, Problem> {
+    let HttpRequest { head, length, grant, value_bytes_max, .. } = *request;
+    let kind = write_kind(head, query)?;
+    let key = parse_key(key)?;
+    let timeout_ms = query.timeout_ms()?;
+    let ttl_ms = query.ttl_ms()?;
     let idempotency_key = idempotency_key(head)?;
-    let takes_body = !deletes && add.is_none();
-    if takes_body {
+    if matches!(kind, WriteKind::Put | WriteKind::Append) {
         check_body(head, length, "to store an empty value send Content-Length: 0 (with curl: -d '')")?;
     }
     let condition = condition(head, query)?;
-    let content_type = if takes_body { stored_content_type(head)? } else { None };
-    let wanted = (condition != Condition::default())
-        .then(|| Box::new(Precondition::Condition(key.clone(), condition.clone())));
-    let render = Render::Write { is_put: !deletes, wanted };
-    // The body has not been read yet. `Action::set_body` fills in `value` and `bytes_max` later.
-    let value = Vec::new();
-    let command = match add {
-        Some(by) => Command::Add { key, by, condition, ttl_ms },
-        None if deletes => Command::Delete { key, condition },
-        None if appends => Command::Append { key, value, content_type, condition, ttl_ms, bytes_max: 0 },
-        None => Command::Put { key, value, content_type, condition, ttl_ms },
+
+    let mut responder = WriteResponder { is_put: kind != WriteKind::Delete, precondition: None };
+    if condition != Condition::default() {
+        responder.precondition = Some(Box::new(Precondition::Condition(key.clone(), condition.clone())));
+    }
+    let submit = move |command| {
+        Action::once(Request::Write(Write { command, idempotency_key }), timeout_ms, responder)
     };
-    Ok(Action::Submit { request: Request::Write(Write { command, idempotency_key }), timeout_ms, render })
+    match kind {
+        WriteKind::Add(by) => return Ok(submit(Command::Add { key, by, condition, ttl_ms }).into()),
+        WriteKind::Delete => return Ok(submit(Command::Delete { key, condition }).into()),
+        WriteKind::Put | WriteKind::Append => {}
+    }
+
+    let content_type = stored_content_type(head)?;
+    grant.may_write(&key)?;
+    Ok(Routed::needs_body(value_bytes_max, move |value| {
+        refuse_form(content_type.as_deref(), &value)?;
+        if kind == WriteKind::Append {
+            let bytes_max = value_bytes_max as u64;
+            return Ok(submit(Command::Append { key, value, content_type, condition, ttl_ms, bytes_max }));
+        }
+        Ok(submit(Command::Put { key, value, content_type, condition, ttl_ms }))
+    }))
 }
 
-/// The response to a read: the value, 204 or 404 for a missing key, or 304 or 412 from the conditions.
-pub(crate) fn value(
-    item: Option<Item>,
+/// Answers a read: with the value, 204 or 404 for a missing key, or 304 or 412 from the conditions.
+#[derive(Debug, Default)]
+pub(crate) struct ValueResponder {
+    /// The key, if a missing key is to be answered with 404 instead of 204.
     missing_is_error: Option<String>,
-    condition: &Condition,
-    time: LogicalTime,
-) -> Response {
-    let current = item.as_ref().map(|item| item.revision);
-    let ttl_s = item.as_ref().and_then(|item| ttl_s(item.expires_at, time));
-    let response = match (item, missing_is_error) {
+    /// `If-Match`: 412 when it does not match. `If-None-Match`: 304 when it matches.
+    condition: Condition,
+}
+
+impl Responder for ValueResponder {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        let Outcome::Value(item) = reply.outcome else { unreachable!("{reply:?} is not of a read") };
         // Conditions apply only to a request that would succeed without them (RFC 9110, section 13.2.1).
-        (None, Some(key)) => {
+        if item.is_none()
+            && let Some(key) = &self.missing_is_error
+        {
             let detail = format!("key \"{key}\" does not exist");
-            Problem::new(Status::NOT_FOUND, "key-not-found", detail).to_response()
+            return Err(Problem::new(Status::NOT_FOUND, "key-not-found", detail).at(reply.revision));
         }
-        (item, _) => check_read_conditions(condition, current, "key")
-            .unwrap_or_else(|| item.map_or_else(|| Response::empty(Status::NO_CONTENT), found)),
-    };
-    Response { etag: current, ttl_s, ..response }
+
+        let current = item.as_ref().map(|item| item.revision);
+        let ttl_s = item.as_ref().and_then(|item| ttl_s(item.expires_at, node.time()));
+        let response = match (check_read_conditions(&self.condition, current, "key"), item) {
+            (Some(response), _) => response,
+            (None, Some(item)) => found(item),
+            (None, None) => Response::empty(Status::NO_CONTENT),
+        };
+        Ok(Response { etag: current, ttl_s, ..response.at(reply.revision) })
+    }
+}
+
+impl KeyWaiter for ValueResponder {
+    fn is_answer(&self, item: Option<&Item>) -> bool {
+        let current = item.map(|item| item.revision);
+        if let Some(required) = &self.condition.if_match
+            && !required.matches(current)
+        {
+            return true;
+        }
+        match &self.condition.if_none_match {
+            Some(known) => !known.matches(current),
+            None => current.is_some(),
+        }
+    }
 }
 
 /// The remaining time to live in seconds. It is rounded up, so it is never 0 before the key expires.
@@ -130,6 +215,10 @@ fn found(item: Item) -> Response {
         Some(name) => Cow::Owned(name.to_string()),
         None => Cow::Borrowed(guessed_content_type(&item.value)),
     };
-    let (body, policy) = (Body::Value(item.value), Some(SANDBOX));
-    Response { content_type, body, policy, ..Response::empty(Status::OK) }
+    Response {
+        content_type,
+        body: Body::Value(item.value),
+        policy: Some(SANDBOX),
+        ..Response::empty(Status::OK)
+    }
 }

@@ -1,30 +1,54 @@
-//! `/v1/storage/keys`: parses requests for a range of keys, and writes listings as text or JSON.
+//! `/v1/storage/keys`: listings as text or JSON, and deletion by prefix.
 
 use std::io::Write as _;
 
-use crate::api::action::{Action, ListingForm, Render};
-use crate::api::keys::follow::follow_listing;
+use crate::api::action::{Action, Wait, WaitTarget};
+use crate::api::keys::follow::{refuse_with_watch, watch};
 use crate::api::keys::key::ttl_s;
-use crate::api::request::condition::refuse_conditions;
+use crate::api::keys::write::WriteResponder;
+use crate::api::request::condition::{check_read_conditions, read_condition, refuse_conditions};
 use crate::api::request::headers::{check_method, idempotency_key, preferred};
 use crate::api::request::query::{Query, bad_parameter, shortened};
+use crate::api::responder::{Answer, ListWaiter, NodeState, Responder};
 use crate::http::head::RequestHead;
 use crate::http::json::{write_string, write_value};
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
-use crate::kv::command::{Command, Write};
+use crate::kv::command::{Command, Condition, Matcher, Write};
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};
 use crate::raft::types::Index;
-use crate::replica::io::{KeyRange, Listing, Page, Request};
+use crate::replica::io::{KeyRange, Listing, Outcome, Page, Reply, Request};
 use crate::util::percent::{percent_encode, percent_encoded};
 use crate::util::time::LogicalTime;
+use crate::watch::{Subscription, WaitFor, WatchKind};
 
 const ALLOW: &str = "GET, HEAD, DELETE";
 /// The media types of a listing. The default comes first.
 const MEDIA_TYPES: [&str; 2] = ["text/plain", "application/json"];
-const PARAMETERS: &str =
-    "after, consistency, count, end, limit, prefix, since, start, timeout, values, wait, watch";
+const PARAMETERS: &[&str] = &[
+    "after",
+    "consistency",
+    "count",
+    "end",
+    "limit",
+    "prefix",
+    "since",
+    "start",
+    "timeout",
+    "values",
+    "wait",
+    "watch",
+];
+
+/// The format of a listing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ListingForm {
+    /// One percent-encoded key per line.
+    Text,
+    /// A JSON object.
+    Json,
+}
 
 /// Parses a request to list or delete keys. `query` is still percent-encoded.
 pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
@@ -40,29 +64,73 @@ fn list(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
         end: bound(&query, "end")?,
         after: bound(&query, "after")?,
     };
+    let listing = listing(&query)?;
+    let form = form(head, &query)?;
+    let consistency = query.consistency()?;
+    let timeout_ms = query.timeout_ms()?;
+    let responder = ListingResponder { form, condition: read_condition(head, &query)? };
+
+    if query.flag("watch")? {
+        refuse_with_watch(&query, &["count", "limit", "values", "wait"])?;
+        return watch(head, &query, range);
+    }
+    // A client without a revision to compare with gets the current listing at once.
+    if let Some(wait_ms) = query.wait_ms()?
+        && let Some(since) = known_revision(&responder.condition)?
+    {
+        let kind = WatchKind::Wait(WaitFor::Change);
+        let wait = Wait {
+            subscription: Subscription::new(range, kind, Some(since), consistency),
+            wait_ms,
+            target: WaitTarget::List { listing, waiter: Box::new(responder) },
+            head: None,
+        };
+        return Ok(Action::wait(Request::Barrier, timeout_ms, wait));
+    }
+    Ok(Action::once(Request::List { range, listing, consistency }, timeout_ms, responder))
+}
+
+fn listing(query: &Query<'_>) -> Result<Listing, Problem> {
     let with_values = query.flag("values")?;
-    let listing = if query.flag("count")? {
-        if with_values || query.get("limit").is_some() {
-            return Err(bad_parameter("count gives a number and no keys; leave limit and values out"));
+    if !query.flag("count")? {
+        return Ok(Listing::Page { limit: limit(query)?, with_values });
+    }
+    if with_values || query.get("limit").is_some() {
+        return Err(bad_parameter("count gives a number and no keys; leave limit and values out"));
+    }
+    Ok(Listing::Count)
+}
+
+fn form(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<ListingForm, Problem> {
+    if preferred(head, &MEDIA_TYPES) > 0 {
+        return Ok(ListingForm::Json);
+    }
+    // With `watch`, `values` is refused in every format, for another reason.
+    if query.flag("values")? && query.get("watch").is_none() {
+        return Err(bad_parameter("values are listed as JSON only; send Accept: application/json"));
+    }
+    Ok(ListingForm::Text)
+}
+
+/// The newest revision of the listing that a waiting client has.
+fn known_revision(condition: &Condition) -> Result<Option<Index>, Problem> {
+    match &condition.if_none_match {
+        None => Ok(None),
+        Some(Matcher::Revisions(revisions)) => Ok(revisions.iter().max().copied()),
+        Some(Matcher::Any) => {
+            let detail =
+                "with wait, If-None-Match must be the revision from the ETag of a listing; * is not allowed";
+            Err(Problem::bad_request("bad-condition", detail))
         }
-        Listing::Count
-    } else {
-        Listing::Page { limit: limit(&query)?, with_values }
-    };
-    let form = match preferred(head, &MEDIA_TYPES) {
-        // With `watch`, `follow_listing` refuses `values` in every format.
-        0 if with_values && query.get("watch").is_none() => {
-            return Err(bad_parameter("values are listed as JSON only; send Accept: application/json"));
-        }
-        0 => ListingForm::Text,
-        _ => ListingForm::Json,
-    };
-    follow_listing(head, &query, range, listing, form)
+    }
 }
 
 /// A bound of the key range. An empty one is ignored, so that `after=$next` also works for the first page.
 fn bound(query: &Query<'_>, name: &'static str) -> Result<Option<String>, Problem> {
-    let Some(text) = query.get(name).filter(|text| !text.is_empty()) else { return Ok(None) };
+    let text = query.get(name).unwrap_or_default();
+    if text.is_empty() {
+        return Ok(None);
+    }
     if text.len() > KEY_BYTES_MAX {
         let detail = format!("{name} has {} bytes; no key has more than {KEY_BYTES_MAX}", text.len());
         return Err(bad_parameter(detail));
@@ -72,57 +140,101 @@ fn bound(query: &Query<'_>, name: &'static str) -> Result<Option<String>, Proble
 
 fn limit(query: &Query<'_>) -> Result<usize, Problem> {
     let Some(text) = query.get("limit") else { return Ok(PAGE_KEYS_DEFAULT) };
-    let limit = text.parse().ok().filter(|limit| (1..=PAGE_KEYS_MAX).contains(limit));
-    limit.ok_or_else(|| {
-        let text = shortened(text);
-        bad_parameter(format!(
-            "limit must be a number from 1 to {PAGE_KEYS_MAX}, not \"{text}\"; get the next page with after"
-        ))
-    })
+    if let Ok(limit) = text.parse::<usize>()
+        && (1..=PAGE_KEYS_MAX).contains(&limit)
+    {
+        return Ok(limit);
+    }
+
+    let text = shortened(text);
+    Err(bad_parameter(format!(
+        "limit must be a number from 1 to {PAGE_KEYS_MAX}, not \"{text}\"; get the next page with after"
+    )))
 }
 
 fn delete(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
-    let query = Query::parse(query, "all, prefix, timeout")?;
+    let query = Query::parse(query, &["all", "prefix", "timeout"])?;
     refuse_conditions(head, "to delete several keys under conditions use POST /v1/storage/txn")?;
-    let prefix = match (query.flag("all")?, query.get("prefix")) {
-        (true, None) => String::new(),
-        (true, Some(_)) => return Err(bad_parameter("prefix and all cannot be combined; give one of them")),
-        (false, _) => bound(&query, "prefix")?.ok_or_else(|| {
-            bad_parameter(
-                "the prefix is missing or empty; to delete every key use DELETE /v1/storage/keys?all",
-            )
-        })?,
-    };
-    let write = Write { command: Command::DeletePrefix { prefix }, idempotency_key: idempotency_key(head)? };
-    let render = Render::Write { is_put: false, wanted: None };
-    Ok(Action::Submit { request: Request::Write(write), timeout_ms: query.timeout_ms()?, render })
+    let command = Command::DeletePrefix { prefix: deleted_prefix(&query)? };
+    let write = Write { command, idempotency_key: idempotency_key(head)? };
+    Ok(Action::once(Request::Write(write), query.timeout_ms()?, WriteResponder::default()))
 }
 
-/// A page of keys. `time` is the cluster time, from which the remaining TTLs are computed.
-pub(crate) fn page(page: &Page, form: ListingForm, revision: Index, time: LogicalTime) -> Response {
-    // The last key of this page, if another page follows.
-    let next = page.last_key().filter(|_| page.has_more);
-    match form {
-        ListingForm::Text => text(page, next),
-        ListingForm::Json => json(page, next, revision, time),
+fn deleted_prefix(query: &Query<'_>) -> Result<String, Problem> {
+    if query.flag("all")? {
+        if query.get("prefix").is_some() {
+            return Err(bad_parameter("prefix and all cannot be combined; give one of them"));
+        }
+        return Ok(String::new());
+    }
+    bound(query, "prefix")?.ok_or_else(|| {
+        bad_parameter("the prefix is missing or empty; to delete every key use DELETE /v1/storage/keys?all")
+    })
+}
+
+/// Answers with a page or a count of keys.
+#[derive(Debug)]
+struct ListingResponder {
+    form: ListingForm,
+    /// As for a key, but compared with the revision of the listing.
+    condition: Condition,
+}
+
+impl Responder for ListingResponder {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        let revision = reply.revision;
+        if let Some(response) = check_read_conditions(&self.condition, Some(revision), "listing") {
+            return Ok(tagged(response, revision));
+        }
+        let response = match (&reply.outcome, self.form) {
+            (Outcome::Page(page), ListingForm::Text) => text(page),
+            (Outcome::Page(page), ListingForm::Json) => json(page, revision, node.time()),
+            (Outcome::Count(keys), form) => count(*keys, form, revision),
+            _ => unreachable!("{reply:?} is not of a listing"),
+        };
+        Ok(tagged(response, revision))
     }
 }
 
-fn text(page: &Page, next: Option<&str>) -> Response {
+impl ListWaiter for ListingResponder {
+    /// The client's listing is still right, although writes to other keys may have raised the revision. Only
+    /// `If-Match` can make this anything but 304.
+    fn unchanged(&self, revision: Index) -> Response {
+        let refusal = check_read_conditions(&self.condition, Some(revision), "listing");
+        tagged(refusal.unwrap_or_else(|| Response::empty(Status::NOT_MODIFIED)), revision)
+    }
+}
+
+/// The `ETag` of a listing is the store's revision, so every write changes it. It is weak, because text and
+/// JSON share it and because remaining TTLs decrease without a write.
+fn tagged(response: Response, revision: Index) -> Response {
+    Response { etag: Some(revision), is_negotiated: true, ..response.at(revision) }
+}
+
+/// The last key of this page, if another page follows.
+fn next(page: &Page) -> Option<&str> {
+    if page.has_more { page.last_key() } else { None }
+}
+
+fn text(page: &Page) -> Response {
     let mut body = Vec::with_capacity(page.key_bytes() + page.len());
     for listed in page.iter() {
         percent_encode(listed.key, &mut body);
         body.push(b'\n');
     }
-    let next = next.map(percent_encoded);
+    let next = next(page).map(percent_encoded);
     Response { next, policy: Some(SANDBOX), ..Response::new(Status::OK, TEXT, body) }
 }
 
-fn json(page: &Page, next: Option<&str>, revision: Index, time: LogicalTime) -> Response {
+/// `time` is the logical time, from which the remaining TTLs are computed.
+fn json(page: &Page, revision: Index, time: LogicalTime) -> Response {
     const WRITE_TO_MEMORY: &str = "writing to a Vec cannot fail";
     let mut body = format!("{{\"revision\":{revision},\"keys\":[").into_bytes();
     for (position, listed) in page.iter().enumerate() {
-        body.extend_from_slice(if position == 0 { b"{\"key\":" } else { b",{\"key\":" });
+        if position > 0 {
+            body.push(b',');
+        }
+        body.extend_from_slice(b"{\"key\":");
         write_string(listed.key, &mut body);
         write!(body, ",\"revision\":{},\"size\":{}", listed.revision, listed.size).expect(WRITE_TO_MEMORY);
         if let Some(seconds) = ttl_s(listed.expires_at, time) {
@@ -133,8 +245,9 @@ fn json(page: &Page, next: Option<&str>, revision: Index, time: LogicalTime) -> 
         }
         body.push(b'}');
     }
+
     body.extend_from_slice(b"],\"next\":");
-    match next {
+    match next(page) {
         Some(key) => write_string(key, &mut body),
         None => body.extend_from_slice(b"null"),
     }
@@ -143,12 +256,12 @@ fn json(page: &Page, next: Option<&str>, revision: Index, time: LogicalTime) -> 
 }
 
 /// The response to `?count`.
-pub(crate) fn count(count: u64, form: ListingForm, revision: Index) -> Response {
-    let (content_type, policy, body) = match form {
-        ListingForm::Text => (TEXT, None, format!("{count}\n")),
+fn count(count: u64, form: ListingForm, revision: Index) -> Response {
+    match form {
+        ListingForm::Text => Response::new(Status::OK, TEXT, format!("{count}\n")),
         ListingForm::Json => {
-            (JSON, Some(SANDBOX), format!("{{\"revision\":{revision},\"count\":{count}}}\n"))
+            let body = format!("{{\"revision\":{revision},\"count\":{count}}}\n");
+            Response { policy: Some(SANDBOX), ..Response::new(Status::OK, JSON, body) }
         }
-    };
-    Response { policy, ..Response::new(Status::OK, content_type, body) }
+    }
 }

@@ -1,7 +1,7 @@
 //! Transactions as JSON: `{"if": [...], "then": [...], "else": [...]}`.
 //!
-//! Parsing is strict: an unknown, missing, duplicate or mistyped field is an error that names its position. For any
-//! input, memory use is a small multiple of the maximum size of a transaction.
+//! Parsing is strict: an unknown, missing, duplicate or mistyped field is an error that names its position.
+//! For any input, memory use is a small multiple of the maximum size of a transaction.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -79,8 +79,8 @@ struct ObjectVisitor<T>(PhantomData<T>);
 impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
     type Value = T;
 
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<T, A::Error> {
@@ -88,7 +88,8 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
     }
 }
 
-/// Reads an array of objects. The length is checked while reading, so that many short elements cannot use much memory.
+/// Reads an array of objects. The length is checked while reading, so that many short elements cannot use
+/// much memory.
 struct ListVisitor<T> {
     name: &'static str,
     element: PhantomData<T>,
@@ -97,8 +98,8 @@ struct ListVisitor<T> {
 impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
     type Value = Vec<T>;
 
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "an array for \"{}\"", self.name)
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "an array for \"{}\"", self.name)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Vec<T>, A::Error> {
@@ -160,19 +161,26 @@ const ERROR_CHARS_MAX: usize = 300;
 pub fn parse_transaction(body: &[u8], value_bytes_max: usize) -> Result<Transaction, Problem> {
     let text = decode(body);
     let body = text.as_ref().map_or(body, |text| text.as_bytes());
-    let Object(json) = serde_json::from_slice::<Object<TransactionJson>>(body).map_err(|error| {
-        let hint =
-            text.as_ref().map_or(Some("; save the text as UTF-8"), |text| foreign_syntax(text, &error));
-        let hint = hint.unwrap_or_default();
-        let detail =
-            format!("the body is not a valid transaction: {}{hint}", without_middle(&error.to_string()));
-        bad(Status::BAD_REQUEST, detail)
-    })?;
+    let Object(json) = serde_json::from_slice::<Object<TransactionJson>>(body)
+        .map_err(|error| not_a_transaction(text.as_deref().ok(), &error))?;
+
     let conditions = convert(json.conditions, "if", |json| condition(json, value_bytes_max))?;
-    let operations = |list, name| convert(list, name, |json| operation(json, value_bytes_max));
-    let then = operations(json.then, "then")?;
-    let otherwise = json.otherwise.map(|list| operations(list, "else")).transpose()?;
+    let then = convert(json.then, "then", |json| operation(json, value_bytes_max))?;
+    let otherwise = match json.otherwise {
+        Some(list) => Some(convert(list, "else", |json| operation(json, value_bytes_max))?),
+        None => None,
+    };
     Ok(Transaction { conditions, then, otherwise })
+}
+
+/// The error for a body that the parser has refused. `text`: the body, if it can be decoded.
+fn not_a_transaction(text: Option<&str>, error: &serde_json::Error) -> Problem {
+    let hint = match text {
+        Some(text) => foreign_syntax(text, error).unwrap_or_default(),
+        None => "; save the text as UTF-8",
+    };
+    let reason = without_middle(&error.to_string());
+    bad(Status::BAD_REQUEST, format!("the body is not a valid transaction: {reason}{hint}"))
 }
 
 /// A hint if the parser stopped at syntax from a similar language, such as a comment or single quotes.
@@ -255,45 +263,67 @@ fn condition(json: ConditionJson, value_bytes_max: usize) -> Result<(String, Req
 }
 
 fn operation(json: OperationJson, value_bytes_max: usize) -> Result<Operation, ElementError> {
-    let (name, target) = match (json.put.0, json.add.0, json.delete.0, json.get.0) {
-        (Some(key), None, None, None) => ("put", key),
-        (None, Some(key), None, None) => ("add", key),
-        (None, None, Some(key), None) => ("delete", key),
-        (None, None, None, Some(key)) => ("get", key),
-        _ => return refuse("an operation has exactly one of \"put\", \"add\", \"delete\" and \"get\""),
-    };
-    let (text, value_base64, content_type) = (json.value.0, json.value_base64.0, json.content_type.0);
-    let (ttl, by) = (json.ttl.0, json.by.0);
-    let has_value = text.is_some() || value_base64.is_some();
-    let surplus = [
-        ("value", has_value && name != "put"),
-        ("content_type", content_type.is_some() && name != "put"),
-        ("ttl", ttl.is_some() && !matches!(name, "put" | "add")),
-        ("by", by.is_some() && name != "add"),
-    ];
-    if let Some((member, _)) = surplus.into_iter().find(|(_, is_given)| *is_given) {
-        return refuse(format!("\"{name}\" takes no \"{member}\""));
+    let name = operation_name(&json)?;
+    if let Some(field) = surplus_field(&json, name) {
+        return refuse(format!("\"{name}\" takes no \"{field}\""));
     }
-    let key = key(target)?;
-    let ttl_ms = ttl.map(|text| parse_ttl_ms(&text).ok_or_else(|| bad_ttl("\"ttl\"", &text)));
-    let ttl_ms = ttl_ms.transpose().or_else(refuse)?;
+
+    let target = json.put.0.or(json.add.0).or(json.delete.0).or(json.get.0);
+    let key = key(target.expect("the operation has a name"))?;
+    let ttl_ms = ttl(json.ttl.0.as_deref())?;
     match name {
         "put" => {
-            let Some(value) = value(text, value_base64, value_bytes_max)? else {
+            let Some(value) = value(json.value.0, json.value_base64.0, value_bytes_max)? else {
                 return refuse("\"put\" needs a \"value\" or a \"value_base64\"");
             };
+            let content_type = json.content_type.0;
             if content_type.as_ref().is_some_and(|name| !is_storable(name.as_bytes())) {
                 let max = CONTENT_TYPE_BYTES_MAX;
                 return refuse(format!("\"content_type\" must be 1 to {max} visible ASCII characters"));
             }
             Ok(Operation::Put { key, value, content_type, ttl_ms })
         }
-        "add" => match by {
+        "add" => match json.by.0 {
             Some(by) => Ok(Operation::Add { key, by, ttl_ms }),
             None => refuse("\"add\" needs \"by\", a whole number"),
         },
         "delete" => Ok(Operation::Delete { key }),
         _ => Ok(Operation::Get { key }),
+    }
+}
+
+/// The name of the field that holds the key.
+fn operation_name(json: &OperationJson) -> Result<&'static str, ElementError> {
+    match (&json.put.0, &json.add.0, &json.delete.0, &json.get.0) {
+        (Some(_), None, None, None) => Ok("put"),
+        (None, Some(_), None, None) => Ok("add"),
+        (None, None, Some(_), None) => Ok("delete"),
+        (None, None, None, Some(_)) => Ok("get"),
+        _ => refuse("an operation has exactly one of \"put\", \"add\", \"delete\" and \"get\""),
+    }
+}
+
+/// The first field that the operation `name` does not take.
+fn surplus_field(json: &OperationJson, name: &str) -> Option<&'static str> {
+    let has_value = json.value.0.is_some() || json.value_base64.0.is_some();
+    if has_value && name != "put" {
+        Some("value")
+    } else if json.content_type.0.is_some() && name != "put" {
+        Some("content_type")
+    } else if json.ttl.0.is_some() && !matches!(name, "put" | "add") {
+        Some("ttl")
+    } else if json.by.0.is_some() && name != "add" {
+        Some("by")
+    } else {
+        None
+    }
+}
+
+fn ttl(text: Option<&str>) -> Result<Option<u64>, ElementError> {
+    let Some(text) = text else { return Ok(None) };
+    match parse_ttl_ms(text) {
+        Some(ttl_ms) => Ok(Some(ttl_ms)),
+        None => refuse(bad_ttl("\"ttl\"", text)),
     }
 }
 

@@ -1,4 +1,6 @@
-//! What a node waits for, and for how long: a new cluster, a majority, or a vote. The summary and `/readyz` say the same.
+//! What a node waits for, and for how long: a new cluster, a majority, or a vote.
+//!
+//! The summary and `/readyz` say the same.
 
 use crate::api::status::view::{Member, MemberState, NodeView};
 use crate::limits::REPLACEMENT_SILENCE_MS;
@@ -33,7 +35,8 @@ pub(crate) fn for_vote(view: &NodeView<'_>, name: &str) -> String {
         && let Some(left_ms) = REPLACEMENT_SILENCE_MS.checked_sub(lost.trouble.silent_ms.unwrap_or(0))
     {
         return format!(
-            "{name} does not vote yet: the {name} that it replaces must be down, or cut off, for {} s; {} s are left",
+            "{name} does not vote yet: the {name} that it replaces must be down, or cut off, for {} s; {} s \
+             are left",
             REPLACEMENT_SILENCE_MS / 1_000,
             left_ms.div_ceil(1_000)
         );
@@ -47,7 +50,8 @@ pub(crate) fn for_vote(view: &NodeView<'_>, name: &str) -> String {
         );
     }
     format!(
-        "{name} does not vote yet, so it cannot make up for a failed node; it gets a vote when it has caught up"
+        "{name} does not vote yet, so it cannot make up for a failed node; it gets a vote when it has caught \
+         up"
     )
 }
 

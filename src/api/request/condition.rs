@@ -10,8 +10,8 @@ use crate::limits::CONDITION_REVISIONS_MAX;
 use crate::raft::types::Index;
 
 /// Added to the error message when `If-Match` lists no tag that could match.
-pub(crate) const WEAK_TAG_HINT: &str = " (a weak tag, which a compressing proxy marks with W/, never matches; \
-                                        send the number in quotes without W/)";
+pub(crate) const WEAK_TAG_HINT: &str = " (a weak tag, which a compressing proxy marks with W/, never \
+                                        matches; send the number in quotes without W/)";
 
 /// Suffixes that Apache adds to the tag of a compressed response. They do not change the revision.
 const CODING_SUFFIXES: [&[u8]; 2] = [b"-gzip", b"-br"];
@@ -24,16 +24,12 @@ const IF_NONE_MATCH: &str = "if-none-match";
 /// # Errors
 /// A condition is malformed, or two contradict each other.
 pub(crate) fn condition(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<Condition, Problem> {
-    let parse = |text: &str| {
-        let detail = || {
-            format!(
-                "if_rev must be a revision, a number from 1, not \"{text}\"; for a key that must be absent use if_absent"
-            )
-        };
-        parse_revision(text.as_bytes()).ok_or_else(|| bad_parameter(detail()))
+    let if_rev = match query.get("if_rev") {
+        Some(text) => Some(Matcher::Revisions(vec![parse_if_rev(text)?])),
+        None => None,
     };
-    let if_rev = query.get("if_rev").map(parse).transpose()?.map(|it| Matcher::Revisions(vec![it]));
-    let if_absent = query.flag("if_absent")?.then_some(Matcher::Any);
+    let if_absent = if query.flag("if_absent")? { Some(Matcher::Any) } else { None };
+
     let if_match = merge(head, IF_MATCH, if_rev, "the header If-Match and the parameter if_rev disagree")?;
     let message = "the header If-None-Match and the parameter if_absent disagree";
     let if_none_match = merge(head, IF_NONE_MATCH, if_absent, message)?;
@@ -45,10 +41,20 @@ pub(crate) fn condition(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result
     Ok(Condition { if_match, if_none_match })
 }
 
+fn parse_if_rev(text: &str) -> Result<Index, Problem> {
+    parse_revision(text.as_bytes()).ok_or_else(|| {
+        bad_parameter(format!(
+            "if_rev must be a revision, a number from 1, not \"{text}\"; for a key that must be \
+             absent use if_absent"
+        ))
+    })
+}
+
 /// The conditions of a read: `If-Match`, and `If-None-Match` with the revisions that the client already has.
 ///
-/// Caches remove `If-None-Match` from requests whose response they want to store. A long poll can therefore use
-/// parameters instead: `since` with the known revision (0 for none), or `if_absent` to wait for a deletion.
+/// Caches remove `If-None-Match` from requests whose response they want to store. A long poll can therefore
+/// use parameters instead: `since` with the known revision (0 for none), or `if_absent` to wait for a
+/// deletion.
 ///
 /// # Errors
 /// A condition is malformed, or two contradict each other.
@@ -59,17 +65,24 @@ pub(crate) fn read_condition(head: &RequestHead<'_, '_>, query: &Query<'_>) -> R
     if !waits && (if_absent || query.get("since").is_some()) && query.get("watch").is_none() {
         return Err(bad_parameter("since and if_absent need wait or watch; add wait=60s, for example"));
     }
-    let since = if waits { since(query)?.filter(|since| *since > Index(0)) } else { None };
-    let parameter = match (since, if_absent && waits) {
-        (Some(_), true) => {
-            return Err(contradiction("since and if_absent cannot be combined; use one of them"));
-        }
-        (Some(since), false) => Some(Matcher::Revisions(vec![since])),
-        (None, is_any) => is_any.then_some(Matcher::Any),
-    };
+
+    let parameter = if waits { known_to_long_poll(query, if_absent)? } else { None };
     let message = "the header If-None-Match and the parameter since or if_absent disagree";
     let if_none_match = merge(head, IF_NONE_MATCH, parameter, message)?;
     Ok(Condition { if_match: matcher(head, IF_MATCH)?, if_none_match })
+}
+
+/// The equivalent of `If-None-Match` in the parameters of a long poll.
+fn known_to_long_poll(query: &Query<'_>, if_absent: bool) -> Result<Option<Matcher>, Problem> {
+    if let Some(since) = since(query)?
+        && since > Index(0)
+    {
+        if if_absent {
+            return Err(contradiction("since and if_absent cannot be combined; use one of them"));
+        }
+        return Ok(Some(Matcher::Revisions(vec![since])));
+    }
+    if if_absent { Ok(Some(Matcher::Any)) } else { Ok(None) }
 }
 
 /// The revision in the parameter `since`.
@@ -77,18 +90,20 @@ pub(crate) fn read_condition(head: &RequestHead<'_, '_>, query: &Query<'_>) -> R
 /// # Errors
 /// The value is not a number.
 pub(crate) fn since(query: &Query<'_>) -> Result<Option<Index>, Problem> {
-    let parse = |text: &str| {
-        parse_since(text.as_bytes()).ok_or_else(|| {
-            bad_parameter(format!("since must be a revision, or 0 for everything, not \"{text}\""))
-        })
+    let Some(text) = query.get("since") else { return Ok(None) };
+    let Some(since) = parse_since(text.as_bytes()) else {
+        return Err(bad_parameter(format!("since must be a revision, or 0 for everything, not \"{text}\"")));
     };
-    query.get("since").map(parse).transpose()
+    Ok(Some(since))
 }
 
 /// A revision, or 0.
 pub(crate) fn parse_since(text: &[u8]) -> Option<Index> {
-    let is_number = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
-    std::str::from_utf8(text).ok().filter(|_| is_number)?.parse().ok().map(Index)
+    if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    let digits = std::str::from_utf8(text).ok()?;
+    digits.parse().ok().map(Index)
 }
 
 /// Refuses conditional headers where they are not supported. Ignoring one would make the write unconditional.
@@ -103,8 +118,8 @@ pub(crate) fn refuse_conditions(head: &RequestHead<'_, '_>, advice: &str) -> Res
     Ok(())
 }
 
-/// Evaluates the conditions of a read: `If-Match` first, then `If-None-Match` (RFC 9110, section 13.2.2). Returns 412
-/// or 304, or `None` if the read proceeds.
+/// Evaluates the conditions of a read: `If-Match` first, then `If-None-Match` (RFC 9110, section 13.2.2).
+/// Returns 412 or 304, or `None` if the read proceeds.
 pub(crate) fn check_read_conditions(
     condition: &Condition,
     current: Option<Index>,
@@ -114,14 +129,19 @@ pub(crate) fn check_read_conditions(
     if if_match.as_ref().is_some_and(|matcher| !matcher.matches(current)) {
         let lists_none = matches!(if_match, Some(Matcher::Revisions(revisions)) if revisions.is_empty());
         let hint = if lists_none { WEAK_TAG_HINT } else { "" };
-        let detail = current.map_or_else(
-            || format!("the {what} does not exist, so If-Match cannot hold"),
-            |current| format!("the {what} is at revision {current}, which If-Match does not list{hint}"),
-        );
+        let detail = match current {
+            None => format!("the {what} does not exist, so If-Match cannot hold"),
+            Some(current) => {
+                format!("the {what} is at revision {current}, which If-Match does not list{hint}")
+            }
+        };
         return Some(Problem::new(Status::PRECONDITION_FAILED, "precondition-failed", detail).to_response());
     }
-    let is_known = if_none_match.as_ref().is_some_and(|matcher| matcher.matches(current));
-    is_known.then(|| Response::empty(Status::NOT_MODIFIED))
+
+    if if_none_match.as_ref().is_some_and(|matcher| matcher.matches(current)) {
+        return Some(Response::empty(Status::NOT_MODIFIED));
+    }
+    None
 }
 
 /// Returns the header `name` or the equivalent parameter. If both are given, they must agree.
@@ -156,39 +176,31 @@ fn matcher(head: &RequestHead<'_, '_>, name: &'static str) -> Result<Option<Matc
     Ok(result)
 }
 
-/// Adds the revisions in a list of entity tags. A tag that is not a revision does not come from Keva and matches
-/// nothing. An empty list is an error: it usually comes from an empty shell variable, and must not make a write
-/// unconditional.
+/// Adds the revisions in a list of entity tags. A tag that is not a revision does not come from Keva and
+/// matches nothing. An empty list is an error: it usually comes from an empty shell variable, and must not
+/// make a write unconditional.
 fn parse_tags(line: &[u8], name: &'static str, revisions: &mut Vec<Index>) -> Result<(), Problem> {
     let mut rest = line;
     let mut has_tag = false;
     loop {
         rest = rest.trim_ascii_start();
-        let (is_weak, tag) = match rest.strip_prefix(b"W/") {
-            Some(tag) => (true, tag),
-            None => (false, rest),
-        };
+        let is_weak = rest.starts_with(b"W/");
+        let tag = rest.strip_prefix(b"W/").unwrap_or(rest);
         if let Some(tag) = tag.strip_prefix(b"\"") {
             let end = tag.iter().position(|byte| *byte == b'"').ok_or_else(|| malformed_tags(name))?;
             if !tag[..end].iter().all(|byte| matches!(byte, b'!'..=b'~' | 0x80..)) {
                 return Err(malformed_tags(name));
             }
             // `If-Match` uses strong comparison, so a weak tag never matches (RFC 9110, section 8.8.3.2).
-            let usable = name == IF_NONE_MATCH || !is_weak;
-            let plain = CODING_SUFFIXES.iter().find_map(|suffix| tag[..end].strip_suffix(*suffix));
-            let revision = parse_revision(plain.unwrap_or(&tag[..end])).filter(|_| usable);
-            if let Some(revision) = revision.filter(|revision| !revisions.contains(revision)) {
-                if revisions.len() == CONDITION_REVISIONS_MAX {
-                    let detail = format!("{name} lists more than {CONDITION_REVISIONS_MAX} revisions");
-                    return Err(Problem::bad_request("bad-condition", detail));
-                }
-                revisions.push(revision);
+            if name == IF_NONE_MATCH || !is_weak {
+                add_revision(&tag[..end], name, revisions)?;
             }
             rest = tag[end + 1..].trim_ascii_start();
             has_tag = true;
         } else if is_weak {
             return Err(malformed_tags(name));
         }
+
         // Empty members of a list are allowed (RFC 9110, section 5.6.1.2).
         match rest.split_first() {
             None if has_tag => return Ok(()),
@@ -198,16 +210,35 @@ fn parse_tags(line: &[u8], name: &'static str, revisions: &mut Vec<Index>) -> Re
     }
 }
 
+/// Adds the revision in an entity tag without its quotes, unless it is listed already.
+fn add_revision(tag: &[u8], name: &str, revisions: &mut Vec<Index>) -> Result<(), Problem> {
+    let without_suffix = CODING_SUFFIXES.iter().find_map(|suffix| tag.strip_suffix(*suffix));
+    let Some(revision) = parse_revision(without_suffix.unwrap_or(tag)) else { return Ok(()) };
+    if revisions.contains(&revision) {
+        return Ok(());
+    }
+
+    if revisions.len() == CONDITION_REVISIONS_MAX {
+        let detail = format!("{name} lists more than {CONDITION_REVISIONS_MAX} revisions");
+        return Err(Problem::bad_request("bad-condition", detail));
+    }
+    revisions.push(revision);
+    Ok(())
+}
+
 fn malformed_tags(name: &str) -> Problem {
     let parameter = if name == IF_MATCH { "if_rev=5" } else { "if_absent" };
     let detail = format!(
-        "the header {name} must be * or revisions in double quotes, like {name}: \"5\"; a shell may have removed the \
-         quotes, or a variable may be empty (for a write, ?{parameter} needs no quotes)"
+        "the header {name} must be * or revisions in double quotes, like {name}: \"5\"; a shell may have \
+         removed the quotes, or a variable may be empty (for a write, ?{parameter} needs no quotes)"
     );
     Problem::bad_request("bad-condition", detail)
 }
 
 /// Parses a revision in canonical form: decimal, at least 1, no leading zero.
 fn parse_revision(text: &[u8]) -> Option<Index> {
-    parse_since(text).filter(|_| text.first() != Some(&b'0'))
+    if text.starts_with(b"0") {
+        return None;
+    }
+    parse_since(text)
 }

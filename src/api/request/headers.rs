@@ -1,5 +1,5 @@
-//! Parts of a request head that several routes use: the method, `Accept` (RFC 9110, section 12.5.1), and the headers
-//! that describe the body.
+//! Parts of a request head that several routes use: the method, `Accept` (RFC 9110, section 12.5.1), and the
+//! headers that describe the body.
 
 use serde::de::IgnoredAny;
 
@@ -11,8 +11,8 @@ use crate::http::response::{JSON, TEXT};
 use crate::http::status::Status;
 use crate::limits::{CONTENT_TYPE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX};
 
-/// Largest value without a content type that is parsed to detect JSON, in bytes. For a larger value, the first and last
-/// characters decide.
+/// Largest value without a content type that is parsed to detect JSON, in bytes. For a larger value, the
+/// first and last characters decide.
 pub const CONTENT_SNIFF_BYTES_MAX: usize = 64 << 10;
 
 /// The methods of a read-only resource.
@@ -45,13 +45,21 @@ enum Specificity {
     Exact,
 }
 
-/// The index in `offered` of the type that the client prefers. Types are `type/subtype` in lower case, with the default
-/// first. The default wins a tie, and is also used if `Accept` is missing, malformed or matches no type: a response in
-/// another format is more useful than 406.
+/// The index in `offered` of the type that the client prefers. Types are `type/subtype` in lower case, with
+/// the default first. The default wins a tie, and is also used if `Accept` is missing, malformed or matches
+/// no type: a response in another format is more useful than 406.
 pub(crate) fn preferred(head: &RequestHead<'_, '_>, offered: &[&str]) -> usize {
-    let quality = |offer| best_fit(head, offer).map_or(0, |(_, quality)| quality);
-    // `max_by_key` returns the last of equal elements, hence `rev`.
-    (0..offered.len()).rev().max_by_key(|position| quality(offered[*position])).unwrap_or(0)
+    let mut best_position = 0;
+    let mut best_quality = 0;
+    for (position, offer) in offered.iter().enumerate() {
+        if let Some((_, quality)) = best_fit(head, offer)
+            && quality > best_quality
+        {
+            best_position = position;
+            best_quality = quality;
+        }
+    }
+    best_position
 }
 
 /// Whether `Accept` names this exact type with a weight above 0.
@@ -60,31 +68,39 @@ pub(crate) fn is_named(head: &RequestHead<'_, '_>, offer: &str) -> bool {
 }
 
 fn best_fit(head: &RequestHead<'_, '_>, offer: &str) -> Option<(Specificity, Quality)> {
-    let ranges = head.members("accept").filter_map(|member| {
-        let member = std::str::from_utf8(member).ok()?;
+    let mut best: Option<(Specificity, Quality)> = None;
+    for member in head.members("accept") {
+        let Ok(member) = std::str::from_utf8(member) else { continue };
         let (range, parameters) = member.split_once(';').unwrap_or((member, ""));
-        Some((fit(range.trim(), offer)?, quality(parameters)))
-    });
-    // Of two equally specific ranges, the first wins.
-    ranges.reduce(|best, next| if next.0 > best.0 { next } else { best })
+        let Some(specificity) = fit(range.trim(), offer) else { continue };
+        // Of two equally specific ranges, the first wins.
+        if best.is_none_or(|(best_specificity, _)| specificity > best_specificity) {
+            best = Some((specificity, quality(parameters)));
+        }
+    }
+    best
 }
 
 fn fit(range: &str, offer: &str) -> Option<Specificity> {
     let main_type = offer.split('/').next()?;
     match range.strip_suffix("/*") {
         Some("*") => Some(Specificity::Anything),
-        Some(main) => main.eq_ignore_ascii_case(main_type).then_some(Specificity::MainType),
-        None => range.eq_ignore_ascii_case(offer).then_some(Specificity::Exact),
+        Some(main) if main.eq_ignore_ascii_case(main_type) => Some(Specificity::MainType),
+        None if range.eq_ignore_ascii_case(offer) => Some(Specificity::Exact),
+        _ => None,
     }
 }
 
 /// The parameter `q` of a media range. A malformed one is ignored.
 fn quality(parameters: &str) -> Quality {
-    let value = parameters.split(';').find_map(|parameter| {
-        let (name, value) = parameter.split_once('=')?;
-        name.trim().eq_ignore_ascii_case("q").then(|| value.trim())
-    });
-    value.and_then(parse_quality).unwrap_or(QUALITY_MAX)
+    for parameter in parameters.split(';') {
+        if let Some((name, value)) = parameter.split_once('=')
+            && name.trim().eq_ignore_ascii_case("q")
+        {
+            return parse_quality(value.trim()).unwrap_or(QUALITY_MAX);
+        }
+    }
+    QUALITY_MAX
 }
 
 /// `0`, `1`, or one of them with up to three decimals (RFC 9110, section 12.4.2).
@@ -124,7 +140,8 @@ pub(crate) fn stored_content_type(head: &RequestHead<'_, '_>) -> Result<Option<S
     Ok(Some(value.iter().copied().map(char::from).collect()))
 }
 
-/// Refuses a multipart form, as sent by `curl -F` and web pages (RFC 7578). The client meant to store only its content.
+/// Refuses a multipart form, as sent by `curl -F` and web pages (RFC 7578). The client meant to store only
+/// its content.
 ///
 /// # Errors
 /// The body is such a form.
@@ -135,7 +152,9 @@ pub(crate) fn refuse_form(content_type: Option<&str>, value: &[u8]) -> Result<()
     if !is_form || !lines.any(|line| line.starts_with(b"content-disposition: form-data")) {
         return Ok(());
     }
-    let detail = "the body is a multipart form, not a plain value; with curl, use -T FILE or --data-binary @FILE instead of -F";
+
+    let detail = "the body is a multipart form, not a plain value; with curl, use -T FILE or --data-binary \
+                  @FILE instead of -F";
     Err(Problem::new(Status::UNSUPPORTED_MEDIA_TYPE, "form-not-supported", detail))
 }
 
@@ -161,26 +180,28 @@ fn is_json_container(text: &str) -> bool {
     has_brackets && (text.len() > CONTENT_SNIFF_BYTES_MAX || serde_json::from_str::<IgnoredAny>(text).is_ok())
 }
 
-/// `Idempotency-Key`: the client's ID for a write. A retry with the same ID gets the first outcome and has no effect.
+/// `Idempotency-Key`: the client's ID for a write. A retry with the same ID gets the first outcome and has no
+/// effect.
 ///
 /// # Errors
-/// The header is given twice, empty, too long, or not visible ASCII. It is never ignored: the client relies on it.
+/// The header is given twice, empty, too long, or not visible ASCII. It is never ignored: the client relies
+/// on it.
 pub(crate) fn idempotency_key(head: &RequestHead<'_, '_>) -> Result<Option<String>, Problem> {
     let Some(value) = head.single("idempotency-key")? else { return Ok(None) };
-    let is_good =
+    let is_valid =
         (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&value.len()) && value.iter().all(u8::is_ascii_graphic);
-    if !is_good {
+    if !is_valid {
         let detail = format!(
-            "the header Idempotency-Key must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII characters without \
-             spaces; use a new UUID for every write, for example"
+            "the header Idempotency-Key must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII characters \
+             without spaces; use a new UUID for every write, for example"
         );
         return Err(Problem::bad_request("bad-idempotency-key", detail));
     }
     Ok(Some(value.iter().copied().map(char::from).collect()))
 }
 
-/// Checks that the request has a complete, uncompressed body. Readers would otherwise get a part of a value, or
-/// compressed bytes, as if it were the value (RFC 9110, sections 9.3.4 and 14.4).
+/// Checks that the request has a complete, uncompressed body. Readers would otherwise get a part of a value,
+/// or compressed bytes, as if it were the value (RFC 9110, sections 9.3.4 and 14.4).
 pub(crate) fn check_body(
     head: &RequestHead<'_, '_>,
     length: BodyLength,
@@ -278,10 +299,12 @@ mod tests {
         for bytes in [&b"\xff"[..], b"{\"a\":\"\xff\"}", b"[\xc3]"] {
             assert_eq!(guessed_content_type(bytes), "application/octet-stream", "{bytes:?}");
         }
+
         let mut long = vec![b' '; CONTENT_SNIFF_BYTES_MAX];
         long.splice(0..0, *b"{");
         long.push(b'}');
         assert_eq!(guessed_content_type(&long), JSON);
+
         let deep = "[".repeat(10_000) + &"]".repeat(10_000);
         assert_eq!(guessed_content_type(deep.as_bytes()), JSON, "deep nesting does not overflow the stack");
     }

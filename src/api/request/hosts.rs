@@ -1,10 +1,10 @@
 //! The host names that a node accepts, and its protection against requests from foreign web pages.
 //!
-//! The owner of a domain can point it at any address. Once `evil.example` resolves to this node, a browser treats that
-//! site's pages and the node as one origin, and the pages can read and write all keys (DNS rebinding). But the browser
-//! sends the name in `Host`, and a page cannot change that header, so the node refuses names that are not its own. IP
-//! addresses are safe because they cannot be rebound. Local host names are controlled by the local network, which the
-//! operator already trusts.
+//! The owner of a domain can point it at any address. Once `evil.example` resolves to this node, a browser
+//! treats that site's pages and the node as one origin, and the pages can read and write all keys (DNS
+//! rebinding). But the browser sends the name in `Host`, and a page cannot change that header, so the node
+//! refuses names that are not its own. IP addresses are safe because they cannot be rebound. Local host names
+//! are controlled by the local network, which the operator already trusts.
 
 use crate::api::request::query::shortened;
 use crate::api::request::target::{Target, authority};
@@ -27,12 +27,12 @@ impl HostNames {
     /// `nodes`: the names of the nodes and of this host. `configured`: `host_names` from keva.toml.
     #[must_use]
     pub fn new(nodes: &[&str], configured: &[String]) -> HostNames {
-        let names = nodes.iter().flat_map(|name| HostNames::forms_of(name));
-        HostNames { nodes: names.collect(), configured: configured.to_vec() }
+        let nodes = nodes.iter().flat_map(|name| HostNames::forms_of(name)).collect();
+        HostNames { nodes, configured: configured.to_vec() }
     }
 
-    /// The variants of a host name: with and without its domain, and with `.local` (multicast DNS). An IP address has
-    /// none.
+    /// The variants of a host name: with and without its domain, and with `.local` (multicast DNS). An IP
+    /// address has none.
     #[must_use]
     pub fn forms_of(name: &str) -> Vec<String> {
         if is_address(name.as_bytes()) {
@@ -42,7 +42,8 @@ impl HostNames {
         vec![name.to_owned(), format!("{name}.local"), short.to_owned(), format!("{short}.local")]
     }
 
-    /// Refuses a request for an unknown host name. A request without a name is accepted: it is not from a browser.
+    /// Refuses a request for an unknown host name. A request without a name is accepted: it is not from a
+    /// browser.
     ///
     /// # Errors
     /// 421 if the name is unknown.
@@ -57,33 +58,37 @@ impl HostNames {
         if is_known {
             return Ok(());
         }
+
         let detail = format!(
-            "{} is not one of this node's names; use its IP address, or add the name to host_names in keva.toml",
+            "{} is not one of this node's names; use its IP address, or add the name to host_names in \
+             keva.toml",
             shortened(&String::from_utf8_lossy(authority))
         );
         Err(Problem::new(Status::MISDIRECTED_REQUEST, "unknown-host", detail))
     }
 
-    /// The `https://` URL of the same resource on the same port. It has the host name that the client used, or `own` if
-    /// the client used none. `None`: the name is not this node's, so the client must not be redirected to it.
+    /// The `https://` URL of the same resource on the same port. It has the host name that the client used,
+    /// or `own` if the client used none. `None`: the name is not this node's, so the client must not be
+    /// redirected to it.
     pub(crate) fn https_location(&self, head: &RequestHead<'_, '_>, own: &str) -> Option<String> {
         self.check(head).ok()?;
         let authority = std::str::from_utf8(authority(head)).ok()?;
-        let port = authority.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(HTTP_PORT);
-        let address = match std::str::from_utf8(host_of(authority.as_bytes())).ok()? {
-            "" => own.to_owned(),
-            host => host_and_port(host, port),
-        };
+        let last_part = authority.rsplit(':').next().unwrap_or_default();
+        let port = last_part.parse().unwrap_or(HTTP_PORT);
+        let host = std::str::from_utf8(host_of(authority.as_bytes())).ok()?;
+        let address = if host.is_empty() { own.to_owned() } else { host_and_port(host, port) };
+
         let Target { path, query } = Target::parse(head.target).ok()?;
         let mark = if query.is_empty() { "" } else { "?" };
-        Some(format!("https://{address}{path}{mark}{query}")).filter(|location| location.is_ascii())
+        let location = format!("https://{address}{path}{mark}{query}");
+        if location.is_ascii() { Some(location) } else { None }
     }
 
     /// Refuses a write that was sent by a page of another origin.
     ///
-    /// A page of any site can make a visitor's browser send a `POST`, although it cannot read the response. A browser
-    /// inside a trusted network would then write for an outsider. Such requests are recognized by headers that only
-    /// browsers add.
+    /// A page of any site can make a visitor's browser send a `POST`, although it cannot read the response. A
+    /// browser inside a trusted network would then write for an outsider. Such requests are recognized by
+    /// headers that only browsers add.
     ///
     /// # Errors
     /// 403 for such a write.
@@ -92,27 +97,31 @@ impl HostNames {
         if !writes || !self.is_cross_site(head) {
             return Ok(());
         }
-        let detail = "a browser sent this request for a web page of another origin, so nothing was changed; if a proxy \
-                      serves the page and the node as one origin, add the page's host name to host_names in keva.toml; \
-                      otherwise send the request from your own server";
+
+        let detail = "a browser sent this request for a web page of another origin, so nothing was changed; \
+                      if a proxy serves the page and the node as one origin, add the page's host name to \
+                      host_names in keva.toml; otherwise send the request from your own server";
         Err(Problem::new(Status::FORBIDDEN, "cross-site", detail))
     }
 
-    /// `Sec-Fetch-Site` (W3C Fetch Metadata) decides if it is present, but without TLS browsers send it only to
-    /// localhost. `Origin` (RFC 6454) comes with every write and is compared with `Host`. A proxy may have rewritten
-    /// `Host`, so origins that the operator lists in `host_names` are accepted too.
+    /// `Sec-Fetch-Site` (W3C Fetch Metadata) decides if it is present, but without TLS browsers send it only
+    /// to localhost. `Origin` (RFC 6454) comes with every write and is compared with `Host`. A proxy may have
+    /// rewritten `Host`, so origins that the operator lists in `host_names` are accepted too.
     fn is_cross_site(&self, head: &RequestHead<'_, '_>) -> bool {
         let mut sites = head.values("sec-fetch-site").peekable();
         if sites.peek().is_some() {
             return !sites.all(|site| matches!(site, b"same-origin" | b"none"));
         }
+
         let node = authority(head);
-        head.values("origin").any(|origin| {
-            let page = origin.strip_prefix(b"http://").or_else(|| origin.strip_prefix(b"https://"));
-            !page.is_some_and(|page| {
-                page.eq_ignore_ascii_case(node) || is_listed(&self.configured, host_of(page))
-            })
-        })
+        head.values("origin").any(|origin| !self.is_own_origin(origin, node))
+    }
+
+    /// `node` is the host and port that the request names.
+    fn is_own_origin(&self, origin: &[u8], node: &[u8]) -> bool {
+        let page = origin.strip_prefix(b"http://").or_else(|| origin.strip_prefix(b"https://"));
+        let Some(page) = page else { return false };
+        page.eq_ignore_ascii_case(node) || is_listed(&self.configured, host_of(page))
     }
 }
 
@@ -122,13 +131,17 @@ fn is_listed(names: &[String], host: &[u8]) -> bool {
 
 /// Strips the port, the brackets of an IPv6 address and a trailing dot.
 fn host_of(authority: &[u8]) -> &[u8] {
-    let (rest, end) = authority.strip_prefix(b"[").map_or((authority, b':'), |rest| (rest, b']'));
-    let host = rest.split(|byte| *byte == end).next().unwrap_or_default();
+    let host = match authority.strip_prefix(b"[") {
+        Some(rest) => rest.split(|byte| *byte == b']').next().unwrap_or_default(),
+        None => authority.split(|byte| *byte == b':').next().unwrap_or_default(),
+    };
     host.strip_suffix(b".").unwrap_or(host)
 }
 
-/// A name never ends with a numeric label: no such top-level domain exists, and browsers read `127.1` as an address.
+/// A name never ends with a numeric label: no such top-level domain exists, and browsers read `127.1` as an
+/// address.
 fn is_address(host: &[u8]) -> bool {
     let last = host.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-    host.contains(&b':') || !last.is_empty() && last.iter().all(u8::is_ascii_digit)
+    let is_numeric = !last.is_empty() && last.iter().all(u8::is_ascii_digit);
+    host.contains(&b':') || is_numeric
 }

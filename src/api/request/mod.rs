@@ -5,3 +5,25 @@ pub(crate) mod headers;
 pub(crate) mod hosts;
 pub mod query;
 pub mod target;
+
+use crate::api::auth::access::Access;
+use crate::api::auth::grant::Grant;
+use crate::http::framing::BodyLength;
+use crate::http::head::RequestHead;
+
+/// All that a route knows before the body is read.
+#[derive(Clone, Copy, Debug)]
+pub struct HttpRequest<'a> {
+    /// The method, the target and the headers.
+    pub head: &'a RequestHead<'a, 'a>,
+    /// Whether a body follows.
+    pub length: BodyLength,
+    /// The client's rights.
+    pub grant: &'a Grant,
+    /// The tokens that the node accepts.
+    pub access: &'a Access,
+    /// The client uses `https://`.
+    pub is_tls: bool,
+    /// The node's `max_value_size`.
+    pub value_bytes_max: usize,
+}

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use crate::api::request::target::percent_decode;
+pub use crate::api::request::target::shortened;
 use crate::config::units;
 use crate::http::problem::Problem;
 use crate::limits::{REQUEST_TIMEOUT_MS_MAX, TTL_MS_MAX, WAIT_MS_MAX};
@@ -13,20 +14,22 @@ use crate::replica::io::Consistency;
 pub struct Query<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
 impl<'a> Query<'a> {
-    /// Parses the text after the question mark. `known` lists the allowed names, separated by ", ".
+    /// Parses the text after the question mark. `known` lists the allowed names.
     ///
     /// # Errors
     /// A parameter is not in `known`, is given twice or is wrongly encoded.
-    pub fn parse(text: &'a str, known: &str) -> Result<Query<'a>, Problem> {
+    pub fn parse(text: &'a str, known: &[&str]) -> Result<Query<'a>, Problem> {
         let mut query = Query(Vec::new());
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let name = decode(name, "the name of a query parameter")?;
-            if !known.split(", ").any(|known| known == name) {
+            if !known.contains(&name.as_ref()) {
+                let known = known.join(", ");
                 let name = shortened(&name);
                 let detail = format!("unknown query parameter \"{name}\"; known for this request: {known}");
                 return Err(Problem::bad_request("unknown-parameter", detail));
             }
+
             let value = decode(value, "the value of a query parameter")?;
             if query.get(&name).is_some() {
                 return Err(bad_parameter(format!("the query parameter {name} is given more than once")));
@@ -74,13 +77,16 @@ impl<'a> Query<'a> {
 
     fn duration_ms(&self, name: &str, example: &str, ms_max: u64) -> Result<Option<u64>, Problem> {
         let Some(text) = self.get(name) else { return Ok(None) };
-        let millis = parse_duration_ms(text).filter(|ms| (1..=ms_max).contains(ms));
-        millis.map(Some).ok_or_else(|| {
-            let max = ms_max / 60_000;
-            bad_parameter(format!(
-                "{name} must be like 500ms, {example} or 2m, from 1ms to {max}m, not \"{text}\""
-            ))
-        })
+        if let Some(duration_ms) = parse_duration_ms(text)
+            && (1..=ms_max).contains(&duration_ms)
+        {
+            return Ok(Some(duration_ms));
+        }
+
+        let max = ms_max / 60_000;
+        Err(bad_parameter(format!(
+            "{name} must be like 500ms, {example} or 2m, from 1ms to {max}m, not \"{text}\""
+        )))
     }
 
     /// `consistency`.
@@ -104,7 +110,10 @@ impl<'a> Query<'a> {
     /// It is not a duration or out of bounds.
     pub fn ttl_ms(&self) -> Result<Option<u64>, Problem> {
         let Some(text) = self.get("ttl") else { return Ok(None) };
-        parse_ttl_ms(text).map(Some).ok_or_else(|| bad_parameter(bad_ttl("ttl", text)))
+        match parse_ttl_ms(text) {
+            Some(ttl_ms) => Ok(Some(ttl_ms)),
+            None => Err(bad_parameter(bad_ttl("ttl", text))),
+        }
     }
 }
 
@@ -117,9 +126,11 @@ pub fn parse_ttl_ms(text: &str) -> Option<u64> {
 /// The error message for an invalid time to live. `name` is the parameter or field that held it.
 #[must_use]
 pub fn bad_ttl(name: &str, text: &str) -> String {
-    let (max, text) = (TTL_MS_MAX / (24 * 3600 * 1000), shortened(text));
+    let max = TTL_MS_MAX / (24 * 3600 * 1000);
+    let text = shortened(text);
     format!(
-        "{name} must be like 500ms, 30s, 5m, 12h or 7d, from 1ms to {max}d, not \"{text}\"; omit it for a permanent key"
+        "{name} must be like 500ms, 30s, 5m, 12h or 7d, from 1ms to {max}d, not \"{text}\"; omit it for a \
+         permanent key"
     )
 }
 
@@ -134,21 +145,19 @@ fn decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Problem> {
     if !text.contains('+') {
         return percent_decode(text, what);
     }
-    percent_decode(&text.replace('+', " "), what).map(|text| Cow::Owned(text.into_owned()))
-}
-
-/// Truncates text from a client for use in a message.
-#[must_use]
-pub fn shortened(text: &str) -> String {
-    const CHARS_MAX: usize = 80;
-    text.char_indices().nth(CHARS_MAX).map_or(text.to_owned(), |(end, _)| format!("{}...", &text[..end]))
+    let with_spaces = text.replace('+', " ");
+    let decoded = percent_decode(&with_spaces, what)?;
+    Ok(Cow::Owned(decoded.into_owned()))
 }
 
 /// Parses an integer with a unit: `ms`, `s`, `m`, `h` or `d`. This is stricter than keva.toml.
 fn parse_duration_ms(text: &str) -> Option<u64> {
     let is_strict = text.bytes().all(|byte| byte.is_ascii_alphanumeric())
         && !text.ends_with(|last: char| last.is_ascii_digit());
-    units::parse_duration_ms(text).ok().filter(|_| is_strict)
+    if !is_strict {
+        return None;
+    }
+    units::parse_duration_ms(text).ok()
 }
 
 #[cfg(test)]
@@ -193,11 +202,12 @@ mod tests {
 
     #[test]
     fn parameters_are_known_given_once_and_decoded() {
-        const KNOWN: &str = "timeout, delete";
+        const KNOWN: &[&str] = &["timeout", "delete"];
         let query = Query::parse("&&timeout=5%73&delete&", KNOWN).unwrap();
         assert_eq!(query.timeout_ms(), Ok(Some(5_000)));
         assert_eq!(query.flag("delete"), Ok(true));
         assert_eq!(Query::parse("", KNOWN).unwrap().timeout_ms(), Ok(None));
+
         let error = Query::parse("ttl=30s", KNOWN).unwrap_err();
         assert_eq!(error.detail, "unknown query parameter \"ttl\"; known for this request: timeout, delete");
         for bad in ["timeout=1s&timeout=1s", "t%", "timeout=%zz", "Timeout=1s", "timeout+=1s", "=", "=1"] {

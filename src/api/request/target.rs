@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use crate::http::framing::is_host_byte;
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
+use crate::http::status::Status;
 use crate::limits::KEY_BYTES_MAX;
 
 /// A request target without its authority.
@@ -27,12 +28,13 @@ impl<'a> Target<'a> {
         }
         let rest = if target.starts_with('/') { target } else { split_absolute(target)?.1 };
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-        Ok(Target { path: if path.is_empty() { "/" } else { path }, query })
+        let path = if path.is_empty() { "/" } else { path };
+        Ok(Target { path, query })
     }
 }
 
-/// The host and port of a request, or nothing if it names none. An absolute target takes precedence over `Host` (RFC
-/// 9112, section 3.2.2).
+/// The host and port of a request, or nothing if it names none. An absolute target takes precedence over
+/// `Host` (RFC 9112, section 3.2.2).
 #[must_use]
 pub fn authority<'b>(head: &RequestHead<'_, 'b>) -> &'b [u8] {
     match split_absolute(head.target) {
@@ -41,21 +43,46 @@ pub fn authority<'b>(head: &RequestHead<'_, 'b>) -> &'b [u8] {
     }
 }
 
-/// Splits an absolute target into its authority and the rest. Servers must accept this form (RFC 9112, section 3.2.2).
+/// Splits an absolute target into its authority and the rest. Servers must accept this form (RFC 9112,
+/// section 3.2.2).
 fn split_absolute(target: &str) -> Result<(&str, &str), Problem> {
-    let rest = ["http://", "https://"].iter().find_map(|scheme| {
-        let (head, rest) = target.split_at_checked(scheme.len())?;
-        head.eq_ignore_ascii_case(scheme).then_some(rest)
-    });
-    let Some(rest) = rest else {
+    let Some(rest) = strip_scheme(target) else {
         return Err(bad_target("the request target must begin with / or be an http:// URL"));
     };
+
     let end = rest.find(['/', '?']).unwrap_or(rest.len());
     let (authority, rest) = rest.split_at(end);
     if authority.is_empty() || !authority.bytes().all(is_host_byte) {
         return Err(bad_target("the host in the request target is malformed"));
     }
     Ok((authority, rest))
+}
+
+fn strip_scheme(target: &str) -> Option<&str> {
+    for scheme in ["http://", "https://"] {
+        if let Some((start, rest)) = target.split_at_checked(scheme.len())
+            && start.eq_ignore_ascii_case(scheme)
+        {
+            return Some(rest);
+        }
+    }
+    None
+}
+
+/// The 404 for a path that no route serves.
+pub(crate) fn no_such_path(path: &str) -> Problem {
+    let detail = format!("there is nothing at {}; GET / lists all paths", shortened(path));
+    Problem::new(Status::NOT_FOUND, "no-such-path", detail)
+}
+
+/// Truncates text from a client for use in a message.
+#[must_use]
+pub fn shortened(text: &str) -> String {
+    const CHARS_MAX: usize = 80;
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
 }
 
 fn bad_target(detail: &'static str) -> Problem {
@@ -65,26 +92,38 @@ fn bad_target(detail: &'static str) -> Problem {
 /// Decodes `%XX`. A plus stays a plus.
 ///
 /// # Errors
-/// A percent sign is not followed by two hexadecimal digits, or the result is not UTF-8; the detail names `what`.
+/// A percent sign is not followed by two hexadecimal digits, or the result is not UTF-8; the detail names
+/// `what`.
 pub fn percent_decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Problem> {
     if !text.contains('%') {
         return Ok(Cow::Borrowed(text));
     }
+
     let mut bytes = Vec::with_capacity(text.len());
     let mut parts = text.split('%');
     bytes.extend_from_slice(parts.next().unwrap_or_default().as_bytes());
     for part in parts {
-        let byte = part.get(..2).filter(|digits| !digits.starts_with('+'));
-        let Some(byte) = byte.and_then(|digits| u8::from_str_radix(digits, 16).ok()) else {
+        let Some(byte) = leading_hex_byte(part) else {
             let detail = format!("{what} contains a % without two hexadecimal digits; write a % as %25");
             return Err(Problem::bad_request("bad-percent-encoding", detail));
         };
         bytes.push(byte);
         bytes.extend_from_slice(&part.as_bytes()[2..]);
     }
+
     String::from_utf8(bytes)
         .map(Cow::Owned)
         .map_err(|_| Problem::bad_request("not-utf8", format!("{what} is not UTF-8 after percent-decoding")))
+}
+
+/// The value of the two hexadecimal digits at the start of `text`.
+fn leading_hex_byte(text: &str) -> Option<u8> {
+    let digits = text.get(..2)?;
+    // `from_str_radix` would accept a sign.
+    if digits.starts_with('+') {
+        return None;
+    }
+    u8::from_str_radix(digits, 16).ok()
 }
 
 /// Decodes the key at the end of a path.

@@ -7,7 +7,6 @@ use crate::api::keys::waiting;
 use crate::api::status::view::{Member, MemberState, NodeView};
 use crate::config::host_and_port;
 use crate::http::problem::Problem;
-use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::peer::two_clusters;
 use crate::replica::bootstrap::describe;
@@ -154,7 +153,7 @@ fn removal(view: &NodeView<'_>, separated: &[&str]) -> String {
 
 /// The response to a request that needs consensus, after `keva recover` may have replaced this cluster.
 #[must_use]
-pub fn given_up(view: &NodeView<'_>) -> Response {
+pub fn given_up(view: &NodeView<'_>) -> Problem {
     let separated = separated(view);
     let there = separated.join(", ");
     let detail = format!(
@@ -162,7 +161,7 @@ pub fn given_up(view: &NodeView<'_>) -> Response {
          this node's cluster instead, run: {}",
         removal(view, &separated)
     );
-    Problem::new(Status::SERVICE_UNAVAILABLE, "given-up", detail).to_response()
+    Problem::new(Status::SERVICE_UNAVAILABLE, "given-up", detail)
 }
 
 /// Problems and notes about nodes that this node is configured to contact but that are not members. Membership is

@@ -1,4 +1,44 @@
-//! Tools that speak their own protocols.
+//! Tools that speak their own protocols. The rest of the node knows none of them.
+//!
+//! To add one, add its name to the last line of this file. Its file, `NAME.rs`, defines the three functions
+//! of `Tool`. A route builds ordinary requests, so rights, tokens, timeouts and limits apply to it like to
+//! any other. `cargo fmt` does not find these files: run `rustfmt src/api/tools/*.rs`.
 
-pub(crate) mod patroni;
-pub(crate) mod terraform;
+use crate::api::action::Routed;
+use crate::api::request::HttpRequest;
+use crate::api::request::target::Target;
+use crate::api::responder::ErrorForm;
+use crate::http::head::RequestHead;
+use crate::http::problem::Problem;
+
+/// Parses the head of a request. Path and query are still percent-encoded.
+type Route = fn(&HttpRequest<'_>, Target<'_>) -> Result<Routed, Problem>;
+
+struct Tool {
+    /// Whether the path is one of the tool's.
+    serves: fn(&str) -> bool,
+    route: Route,
+    /// How errors are written, if the request is the tool's and it does not understand problem details.
+    error_form: fn(&RequestHead<'_, '_>) -> Option<ErrorForm>,
+}
+
+/// The route of the tool that serves this path.
+pub(crate) fn route_for(path: &str) -> Option<Route> {
+    TOOLS.iter().find(|tool| (tool.serves)(path)).map(|tool| tool.route)
+}
+
+/// The form of errors that the tool which sent this request needs.
+pub(crate) fn error_form(head: &RequestHead<'_, '_>) -> Option<ErrorForm> {
+    TOOLS.iter().find_map(|tool| (tool.error_form)(head))
+}
+
+macro_rules! tools {
+    ($($name:ident),*) => {
+        $(pub(crate) mod $name;)*
+
+        const TOOLS: &[Tool] =
+            &[$(Tool { serves: $name::serves, route: $name::route, error_form: $name::error_form }),*];
+    };
+}
+
+tools!(patroni, terraform);

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use crate::api::{Action, Grant, Render};
+use crate::api::action::Effect;
+use crate::api::{Action, Answer, Delivery, Grant};
 use crate::http::response::Response;
 use crate::limits::{
     CLIENT_WRITE_BYTES_PER_TURN_MAX, CLIENTS_READ_BYTES_PER_TURN_MAX, CLIENTS_REFUSED_MAX,
@@ -32,12 +33,12 @@ pub const CLIENT_IDLE_MS_MIN: u64 = 1_000;
 
 /// All client connections.
 ///
-/// Calling order in a turn: [`Clients::handle_event`] and [`Clients::accept`], [`Clients::read`], [`Clients::take_call`]
-/// until it returns `None`, [`Clients::handle_deadline`], [`Clients::respond`] for each response, [`Clients::write`].
-/// Then the caller empties `cancelled` and `drained`.
+/// Calling order in a turn: [`Clients::handle_event`] and [`Clients::accept`], [`Clients::read`],
+/// [`Clients::take_call`] until it returns `None`, [`Clients::handle_deadline`], [`Clients::respond`] for
+/// each response, [`Clients::write`]. Then the caller empties `cancelled` and `drained`.
 ///
-/// A [`Key`] in this file is a connection's position in the table, not a key of the store. The work lists may contain
-/// duplicates and closed connections. These have no effect.
+/// A [`Key`] in this file is a connection's position in the table, not a key of the store. The work lists may
+/// contain duplicates and closed connections. These have no effect.
 #[derive(Debug)]
 pub struct Clients {
     context: Rc<ClientContext>,
@@ -45,10 +46,11 @@ pub struct Clients {
     table: Slab<ClientSocket>,
     /// Connections that want input and whose sockets may have some.
     readable: Vec<Key>,
-    /// Connections that were active in this turn. [`Clients::write`] sends their output and updates their state.
+    /// Connections that were active in this turn. [`Clients::write`] sends their output and updates their
+    /// state.
     touched: Vec<Key>,
-    /// Streams with new events, each listed once. One change may go to thousands of streams, so this can take several
-    /// turns.
+    /// Streams with new events, each listed once. One change may go to thousands of streams, so this can take
+    /// several turns.
     streams: VecDeque<Key>,
     /// Connections with a request that is ready to start.
     with_calls: VecDeque<Key>,
@@ -58,9 +60,9 @@ pub struct Clients {
     pub(crate) cancelled: Vec<Ticket>,
     /// Streams that have buffer space again.
     pub(crate) drained: Vec<Ticket>,
-    /// The next deadline of each connection. Each request moves a deadline, usually to a later time. To save work, a
-    /// stored deadline is only moved to an earlier time, and one that fires too early is inserted again. Idle
-    /// connections cost nothing in a turn.
+    /// The next deadline of each connection. Each request moves a deadline, usually to a later time. To save
+    /// work, a stored deadline is only moved to an earlier time, and one that fires too early is inserted
+    /// again. Idle connections cost nothing in a turn.
     deadlines: BTreeSet<(Millis, Key)>,
     memory_bytes: usize,
     warnings: Throttle,
@@ -70,15 +72,25 @@ pub struct Clients {
 
 /// A request that has no response yet, or whose response is an open stream.
 #[derive(Debug)]
-pub(crate) struct PendingRequest {
+pub struct PendingRequest {
     client: Key,
     call: CallId,
     /// How long the request may have waited unread during a standstill.
     pub(crate) standstill_ms: u64,
-    /// How to render the replica's reply. `None`: the replica was not asked, or the stream has started.
-    pub(crate) render: Option<Render>,
+    /// What the request changes.
+    pub effect: Effect,
+    /// What becomes of the replica's reply. `None`: the replica was not asked, or the stream has started.
+    pub delivery: Option<Delivery>,
     /// See [`Call::revocable`].
     pub(crate) revocable: Option<Rc<Grant>>,
+}
+
+/// The order in which connections are closed for new ones: see [`Clients::close_least_valuable`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ClosingRank {
+    Unauthenticated,
+    Idle,
+    NewUnauthenticated,
 }
 
 impl Clients {
@@ -105,66 +117,83 @@ impl Clients {
         }
     }
 
-    /// Whether another connection can be accepted, even if only to refuse it with 503. May close connections to make that
-    /// possible.
+    /// Whether another connection can be accepted, even if only to refuse it with 503. May close connections
+    /// to make that possible.
     pub fn can_accept(&mut self, now: Millis) -> bool {
         let most = self.connections_max + CLIENTS_REFUSED_MAX;
         if self.table.count() >= most {
             self.close_least_valuable(now);
         }
         if self.table.count() >= most {
-            // Close the surplus connections (accepted only to be refused with 503) that are done. If they stayed open,
-            // thousands of clients that never disconnect would keep a health check waiting in the listen backlog.
-            let spent = self.table.iter().filter(|(_, it)| it.connection.is_closable_surplus(now));
+            // Close the surplus connections (accepted only to be refused with 503) that are done. If they
+            // stayed open, thousands of clients that never disconnect would keep a health check waiting in
+            // the listen backlog.
+            let spent = self.table.iter().filter(|(_, client)| client.connection.is_closable_surplus(now));
             let surplus: Vec<Key> = spent.map(|(key, _)| key).collect();
-            surplus.into_iter().for_each(|key| self.close(key));
+            for key in surplus {
+                self.close(key);
+            }
         }
         self.table.count() < most
     }
 
-    /// Closes the least valuable connection. A large table closes several at once, because the scan is expensive. The
-    /// order is:
+    /// Closes the least valuable connection. A large table closes several at once, because the scan is
+    /// expensive. The order is:
     ///
-    /// 1. connections that have not sent a required token within [`CLIENT_IDLE_MS_MIN`], idle or not, oldest first;
+    /// 1. connections that have not sent a required token within [`CLIENT_IDLE_MS_MIN`], idle or not, oldest
+    ///    first;
     /// 2. connections that have been idle for at least that time, longest idle first;
-    /// 3. younger connections that have not sent their token yet. These join the first group if more than half of the
-    ///    allowed connections have no token.
+    /// 3. younger connections that have not sent their token yet. These join the first group if more than
+    ///    half of the allowed connections have no token.
     fn close_least_valuable(&mut self, now: Millis) {
         let without_token =
-            self.table.iter().filter(|(_, it)| it.connection.unauthenticated_since().is_some()).count();
-        let new_rank = if 2 * without_token > self.connections_max { 0 } else { 2 };
-        let order = |(key, socket): (Key, &ClientSocket)| {
-            let is_old = |since: &Millis| now - *since >= CLIENT_IDLE_MS_MIN;
-            let idle = socket.connection.idle_since().filter(|since| !socket.wants_read() && is_old(since));
-            let unauthenticated = socket.connection.unauthenticated_since();
-            let unauthenticated =
-                unauthenticated.map(|since| (if is_old(&since) { 0 } else { new_rank }, since, key));
-            unauthenticated.or_else(|| Some((1, idle?, key)))
-        };
-        let mut closable: Vec<(u8, Millis, Key)> = self.table.iter().filter_map(order).collect();
+            self.table.iter().filter(|(_, client)| client.connection.unauthenticated_since().is_some());
+        let is_flooded = 2 * without_token.count() > self.connections_max;
+
+        let mut closable = Vec::new();
+        for (key, client) in self.table.iter() {
+            if let Some(since) = client.connection.unauthenticated_since() {
+                if is_flooded || now - since >= CLIENT_IDLE_MS_MIN {
+                    closable.push((ClosingRank::Unauthenticated, since, key));
+                } else {
+                    closable.push((ClosingRank::NewUnauthenticated, since, key));
+                }
+            } else if let Some(since) = client.connection.idle_since()
+                && !client.wants_read()
+                && now - since >= CLIENT_IDLE_MS_MIN
+            {
+                closable.push((ClosingRank::Idle, since, key));
+            }
+        }
+
         closable.sort_unstable();
         for (.., key) in closable.into_iter().take(1 + self.connections_max / 1024) {
             self.close(key);
         }
     }
 
-    /// Adds a connection that was accepted on `user_port`. At the limit, a connection that is idle or lacks a required
-    /// token is closed for it. If there is none, the new connection is refused with 503.
+    /// Adds a connection that was accepted on `user_port`. At the limit, a connection that is idle or lacks a
+    /// required token is closed for it. If there is none, the new connection is refused with 503.
     pub fn accept(&mut self, now: Millis, socket: Box<dyn Socket>) {
-        let context = Rc::clone(&self.context);
         if self.table.count() >= self.connections_max {
             self.close_least_valuable(now);
         }
         let is_too_many = self.table.count() >= self.connections_max;
         if is_too_many && self.warnings.permits(now) {
             log::warn!(
-                "refusing clients: there are {} connections already, and none is idle; raise client_connections in \
-                 keva.toml to allow more",
+                "refusing clients: there are {} connections already, and none is idle; raise \
+                 client_connections in keva.toml to allow more",
                 self.connections_max
             );
         }
-        let new = if is_too_many { ClientConnection::surplus } else { ClientConnection::new };
-        let key = self.table.insert(ClientSocket::new(socket, new(now, context)));
+
+        let context = Rc::clone(&self.context);
+        let connection = if is_too_many {
+            ClientConnection::surplus(now, context)
+        } else {
+            ClientConnection::new(now, context)
+        };
+        let key = self.table.insert(ClientSocket::new(socket, connection));
         let client = self.table.get_mut(key).expect("just inserted");
         match client.socket.register(Source::Client(key), self.context.limits.stall_timeout_ms) {
             Ok(()) => self.touch(key),
@@ -189,12 +218,16 @@ impl Clients {
 
     /// Reads from the readable connections, up to a limit for each and a limit for all.
     ///
-    /// After a standstill of more than half the time for which idempotency keys are kept, all existing connections are
-    /// closed. An unread request may be a retry whose key is about to be forgotten, and could then run twice.
+    /// After a standstill of more than half the time for which idempotency keys are kept, all existing
+    /// connections are closed. An unread request may be a retry whose key is about to be forgotten, and could
+    /// then run twice.
     pub fn read(&mut self, now: Millis) {
         if self.standstill.update(now) > IDEMPOTENCY_MS_MIN / 2 {
-            self.table.keys().into_iter().for_each(|key| self.close(key));
+            for key in self.table.keys() {
+                self.close(key);
+            }
         }
+
         let mut budget = CLIENTS_READ_BYTES_PER_TURN_MAX;
         let listed = take_list(&mut self.readable);
         for (position, key) in listed.iter().copied().enumerate() {
@@ -203,6 +236,7 @@ impl Clients {
                 self.readable.splice(0..0, listed[position..].iter().copied());
                 break;
             }
+
             let Some(client) = self.table.get_mut(key) else { continue };
             client.is_listed = false;
             let most = CLIENT_READ_BYTES_PER_TURN_MAX.min(budget);
@@ -223,15 +257,23 @@ impl Clients {
         while let Some(key) = self.with_calls.pop_front() {
             let Some(client) = self.table.get_mut(key) else { continue };
             let Some((read_at, Call { id: call, action, revocable })) = client.take_call() else { continue };
+
             let ticket = Ticket(self.next_ticket);
             self.next_ticket += 1;
             client.tickets.push(ticket);
-            if matches!(&action, Action::Submit { render: Render::Watch(_) | Render::Wait(_), .. }) {
+            if action.follows_changes() {
                 client.set_send_timeout(self.context.limits.stall_timeout_ms);
             }
-            let standstill_ms = self.standstill.standstill_ms(read_at);
-            self.waiting
-                .insert(ticket, PendingRequest { client: key, call, standstill_ms, render: None, revocable });
+
+            let pending = PendingRequest {
+                client: key,
+                call,
+                standstill_ms: self.standstill.standstill_ms(read_at),
+                effect: action.effect(),
+                delivery: None,
+                revocable,
+            };
+            self.waiting.insert(ticket, pending);
             return Some((ticket, action));
         }
         None
@@ -244,26 +286,27 @@ impl Clients {
         }
     }
 
-    /// Records how to render the replica's reply to a request.
+    /// Records what becomes of the replica's reply to a request.
     ///
     /// # Panics
     /// If the ticket is unknown. Call this right after taking the request or its reply.
-    pub fn expect_reply(&mut self, ticket: Ticket, render: Render) {
+    pub fn expect_reply(&mut self, ticket: Ticket, delivery: Delivery) {
         let waiting = self.waiting.get_mut(&ticket).expect("the request is pending");
-        waiting.render = Some(render);
+        waiting.delivery = Some(delivery);
         let key = waiting.client;
         self.list_if_has_call(key);
     }
 
-    /// Takes the [`Render`] that was recorded for a request. `None` if the client has disconnected or is receiving a
-    /// stream.
-    pub fn take_render(&mut self, ticket: Ticket) -> Option<Render> {
-        self.waiting.get_mut(&ticket)?.render.take()
+    /// Takes the [`Delivery`] that was recorded for a request. `None` if the client has disconnected or is
+    /// receiving a stream.
+    pub fn take_delivery(&mut self, ticket: Ticket) -> Option<Delivery> {
+        self.waiting.get_mut(&ticket)?.delivery.take()
     }
 
     /// All requests that wait for a reply, in no particular order.
-    pub fn waiting(&self) -> impl Iterator<Item = (Ticket, &Render)> {
-        self.waiting.iter().filter_map(|(ticket, waiting)| Some((*ticket, waiting.render.as_ref()?)))
+    pub fn waiting(&self) -> impl Iterator<Item = (Ticket, &PendingRequest)> {
+        let submitted = self.waiting.iter().filter(|(_, pending)| pending.delivery.is_some());
+        submitted.map(|(ticket, pending)| (*ticket, pending))
     }
 
     /// The number of requests without a complete response.
@@ -273,11 +316,11 @@ impl Clients {
     }
 
     /// Queues the response to a request. [`Clients::write`] sends it.
-    pub fn respond(&mut self, now: Millis, ticket: Ticket, response: Response) {
+    pub fn respond(&mut self, now: Millis, ticket: Ticket, answer: Answer) {
         let Some(PendingRequest { client: key, call, .. }) = self.waiting.remove(&ticket) else { return };
         let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
         client.tickets.retain(|open| *open != ticket);
-        client.respond(now, ticket, call, response);
+        client.respond(now, ticket, call, answer);
         self.collect_calls(now, key);
     }
 
@@ -286,7 +329,7 @@ impl Clients {
         let Some(&PendingRequest { client: key, call, .. }) = self.waiting.get(&ticket) else { return };
         let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
         client.begin_stream(ticket);
-        client.connection.respond(now, call, response);
+        client.connection.respond(now, call, Ok(response));
         self.collect_calls(now, key);
     }
 
@@ -315,7 +358,9 @@ impl Clients {
         }
         for _ in 0..WATCHERS_PER_TURN_MAX {
             let Some(key) = self.streams.pop_front() else { break };
-            self.table.get_mut(key).into_iter().for_each(|client| client.is_queued = false);
+            if let Some(client) = self.table.get_mut(key) {
+                client.is_queued = false;
+            }
             self.service(now, key);
         }
         if self.memory_bytes > CLIENTS_MEMORY_BYTES_MAX {
@@ -329,15 +374,21 @@ impl Clients {
         if client.connection.is_finished() {
             return self.close(key);
         }
+
         let held = client.connection.memory_bytes();
-        self.memory_bytes = self.memory_bytes + held - std::mem::replace(&mut client.memory_bytes, held);
+        self.memory_bytes = self.memory_bytes + held - client.memory_bytes;
+        client.memory_bytes = held;
+
         let deadline = client.connection.next_deadline();
         if deadline < client.deadline {
             self.deadlines.remove(&(client.deadline, key));
             self.deadlines.insert((deadline, key));
             client.deadline = deadline;
         }
-        self.drained.extend(client.drained_stream());
+
+        if let Some(ticket) = client.drained_stream() {
+            self.drained.push(ticket);
+        }
         if has_more {
             self.touch(key);
         }
@@ -345,12 +396,13 @@ impl Clients {
         self.list_if_has_call(key);
     }
 
-    /// Closes the largest connections until the total memory is within its limit. They usually belong to clients that do
-    /// not read their responses.
+    /// Closes the largest connections until the total memory is within its limit. They usually belong to
+    /// clients that do not read their responses.
     fn close_largest(&mut self, now: Millis) {
         let mut largest: Vec<(usize, Key)> =
             self.table.iter().map(|(key, client)| (client.memory_bytes, key)).collect();
-        largest.sort_unstable_by(|one, other| other.cmp(one));
+        largest.sort_unstable_by(|left, right| right.cmp(left));
+
         let held = self.memory_bytes;
         for (bytes, key) in largest {
             if self.memory_bytes <= CLIENTS_MEMORY_BYTES_MAX {
@@ -358,8 +410,9 @@ impl Clients {
             }
             if self.warnings.permits(now) {
                 log::warn!(
-                    "closed a client's connection that held {bytes} bytes, because all connections held {held}, more than \
-                     {CLIENTS_MEMORY_BYTES_MAX}; look for a client that does not read its responses"
+                    "closed a client's connection that held {bytes} bytes, because all connections held \
+                     {held}, more than {CLIENTS_MEMORY_BYTES_MAX}; look for a client that does not read its \
+                     responses"
                 );
             }
             self.close(key);
@@ -380,10 +433,10 @@ impl Clients {
     /// Whether work is left that no poll event will announce.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        !(self.readable.is_empty()
-            && self.touched.is_empty()
-            && self.streams.is_empty()
-            && self.with_calls.is_empty())
+        !self.readable.is_empty()
+            || !self.touched.is_empty()
+            || !self.streams.is_empty()
+            || !self.with_calls.is_empty()
     }
 
     /// Makes each connection answer the requests that it has received, and then close.
@@ -421,7 +474,10 @@ impl Clients {
     }
 
     fn list_if_readable(&mut self, key: Key) {
-        if let Some(client) = self.table.get_mut(key).filter(|it| it.wants_read() && !it.is_listed) {
+        if let Some(client) = self.table.get_mut(key)
+            && client.wants_read()
+            && !client.is_listed
+        {
             client.is_listed = true;
             self.readable.push(key);
         }
@@ -433,7 +489,8 @@ impl Clients {
     }
 }
 
-/// Takes this turn's list. The replacement is preallocated, because the next turn's list is probably about as long.
+/// Takes this turn's list. The replacement is preallocated, because the next turn's list is probably about as
+/// long.
 fn take_list(list: &mut Vec<Key>) -> Vec<Key> {
     std::mem::replace(list, Vec::with_capacity(2 * list.len()))
 }
@@ -441,13 +498,15 @@ fn take_list(list: &mut Vec<Key>) -> Vec<Key> {
 /// Delivers watch events and backups to clients.
 impl Outlets for Clients {
     fn unsent_bytes(&self, id: Ticket) -> Option<usize> {
-        self.table.get(self.waiting.get(&id)?.client)?.connection.stream_unsent_bytes()
+        let key = self.waiting.get(&id)?.client;
+        self.table.get(key)?.connection.stream_unsent_bytes()
     }
 
     fn send(&mut self, now: Millis, id: Ticket, event: &Arc<[u8]>) {
         let Some((key, client)) = self.streaming(id) else { return };
         client.send_piece(now, event);
-        if !std::mem::replace(&mut client.is_queued, true) {
+        if !client.is_queued {
+            client.is_queued = true;
             self.streams.push_back(key);
         }
     }
@@ -475,6 +534,7 @@ mod tests {
     use mio::{Events, Poll};
 
     use super::*;
+    use crate::api::Submission;
     use crate::http::response::TEXT;
     use crate::http::status::Status;
     use crate::net::socket::Tcp;
@@ -522,7 +582,24 @@ mod tests {
         }
 
         fn call(&mut self) -> (Ticket, Action) {
-            std::iter::repeat_with(|| self.turn().0).take(100_000).flatten().next().expect("a request")
+            for _ in 0..100_000 {
+                let (calls, _) = self.turn();
+                if let Some(call) = calls.into_iter().next() {
+                    return call;
+                }
+            }
+            panic!("no request arrived")
+        }
+
+        /// Runs turns until a request is cancelled.
+        fn cancelled_ticket(&mut self) -> Option<Ticket> {
+            for _ in 0..100_000 {
+                let (_, cancelled) = self.turn();
+                if let Some(ticket) = cancelled.first() {
+                    return Some(*ticket);
+                }
+            }
+            None
         }
     }
 
@@ -555,21 +632,24 @@ mod tests {
         for _ in 0..=WATCHERS_PER_TURN_MAX {
             let mut socket = world.connect();
             socket.write_all(b"GET /v1/storage/keys?watch HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-            let (ticket, Action::Submit { render: Render::Watch(watch), .. }) = world.call() else {
-                panic!("a watch")
+            let (ticket, action) = world.call();
+            let Action::Submit(Submission { delivery: Delivery::Stream(stream), .. }) = action else {
+                panic!("{action:?}")
             };
-            world.clients.begin_stream(NOW, ticket, watch.stream.response(Default::default()));
+            world.clients.begin_stream(NOW, ticket, stream.head.response(Default::default()));
             streams.push((ticket, socket));
         }
         world.turn();
-        streams.iter().for_each(|(ticket, _)| world.clients.send(NOW, *ticket, &Arc::from(&b"event"[..])));
+
+        for (ticket, _) in &streams {
+            world.clients.send(NOW, *ticket, &Arc::from(&b"event"[..]));
+        }
         for left in [1, 0] {
             assert!(world.clients.has_work());
             world.clients.write(NOW);
-            assert_eq!(
-                streams.iter().filter(|(id, _)| world.clients.unsent_bytes(*id) > Some(0)).count(),
-                left
-            );
+            let unwritten =
+                streams.iter().filter(|(ticket, _)| world.clients.unsent_bytes(*ticket) > Some(0));
+            assert_eq!(unwritten.count(), left);
         }
     }
 
@@ -601,12 +681,14 @@ mod tests {
             socket.write_all(b"GET /v1/storage/key/k HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
             asked.push(world.call());
         }
+
         let count = asked.len();
         for (position, (ticket, _)) in asked.into_iter().enumerate() {
             let bytes = if position + 1 == count { 100_000 } else { LARGE };
-            world.clients.respond(NOW, ticket, Response::new(Status::OK, TEXT, vec![0; bytes]));
+            world.clients.respond(NOW, ticket, Ok(Response::new(Status::OK, TEXT, vec![0; bytes])));
         }
         world.turn();
+
         assert!(world.clients.memory_bytes <= CLIENTS_MEMORY_BYTES_MAX, "{}", world.clients.memory_bytes);
         let left = world.clients.count();
         assert!((count / 2 - 1..count / 2 + 2).contains(&left), "{left} of {count}");
@@ -615,8 +697,8 @@ mod tests {
         assert!(sockets.pop().unwrap().read(&mut [0; 100]).unwrap() > 0, "a small connection stays open");
     }
 
-    /// A client that closes its side while it waits for a change is dropped at once. That holds even if it asked to close
-    /// the connection, or has pipelined so many requests that reading is paused.
+    /// A client that closes its side while it waits for a change is dropped at once. That holds even if it
+    /// asked to close the connection, or has pipelined so many requests that reading is paused.
     #[test]
     fn a_waiting_client_that_half_closes_is_dropped() {
         let wait = "GET /v1/storage/key/k?wait=5m HTTP/1.1\r\nHost: localhost\r\n";
@@ -631,21 +713,24 @@ mod tests {
             let mut socket = world.connect();
             socket.write_all(request.as_bytes()).unwrap();
             let (ticket, action) = world.call();
-            let Action::Submit { render, .. } = action else { panic!("{action:?}") };
-            world.clients.expect_reply(ticket, render);
-            assert_eq!((world.turn().1, world.clients.count()), (vec![], 1));
+            let Action::Submit(submission) = action else { panic!("{action:?}") };
+            world.clients.expect_reply(ticket, submission.delivery);
+            let (_, cancelled) = world.turn();
+            assert!(cancelled.is_empty(), "{cancelled:?}");
+            assert_eq!(world.clients.count(), 1);
+
             socket.shutdown(Shutdown::Write).unwrap();
-            let cancelled = std::iter::repeat_with(|| world.turn().1).take(100_000).flatten().next();
-            assert_eq!(cancelled, Some(ticket), "{request}");
+            assert_eq!(world.cancelled_ticket(), Some(ticket), "{request}");
             assert!(world.clients.count() == 0 && world.clients.waiting.is_empty());
         }
     }
 
-    /// A connection that only watches should take at most 2 KiB. This checks its socket and its pending request, which
-    /// must leave the rest for its share of the hub.
+    /// A connection that only watches should take at most 2 KiB. This checks its socket and its pending
+    /// request, which must leave the rest for its share of the hub.
     #[test]
     fn an_idle_connection_is_small() {
-        let (socket, waiting) = (size_of::<ClientSocket>(), size_of::<PendingRequest>());
+        let socket = size_of::<ClientSocket>();
+        let waiting = size_of::<PendingRequest>();
         assert!(socket + 2 * (waiting + size_of::<Ticket>()) <= 1400, "{socket} and {waiting} bytes");
     }
 }

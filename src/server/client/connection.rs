@@ -4,23 +4,23 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::api::failure::not_applied;
-use crate::api::{Action, Grant};
+use crate::api::{Action, Answer, Grant};
 use crate::http::problem::Problem;
-use crate::http::response::{Persistence, Response};
+use crate::http::response::Persistence;
 use crate::http::status::Status;
 use crate::limits::{LINGER_MS, SHUTDOWN_GRACE_MS, SURPLUS_TIMEOUT_MS};
 use crate::replica::io::NotApplied;
 use crate::server::client::context::ClientContext;
-use crate::server::client::inbox::{Inbox, Incoming};
+use crate::server::client::inbox::{Inbox, Incoming, ResponseForm};
 use crate::server::client::outbox::{CallId, Outbox};
 use crate::server::client::pace::Pace;
 use crate::util::time::Millis;
 
-/// Longest total time for discarding that input, in milliseconds.
+/// Longest total time for discarding input after the last response, in milliseconds.
 pub const LINGER_MS_MAX: u64 = 300_000;
 
 /// A complete request that the node must execute.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Debug)]
 pub struct Call {
     /// Pass this back with the response.
     pub id: CallId,
@@ -33,15 +33,16 @@ pub struct Call {
 /// One client's connection without its socket: it takes bytes and returns bytes.
 ///
 /// Calling order:
-/// 1. `receive`, `receive_end`, `respond`, `sent`, `handle_deadline`, `start_shutdown`, whenever the event occurs;
+/// 1. `receive`, `receive_end`, `respond`, `sent`, `handle_deadline`, `start_shutdown`, whenever the event
+///    occurs;
 /// 2. after any of them, `next_call` until it returns `None`;
 /// 3. write `output` to the socket and report with `sent`, until it is empty or the socket is full;
 /// 4. look at `is_finished`, `wants_shutdown_write`, `wants_input` and `next_deadline`.
 ///
-/// The connection closes in stages (RFC 9112, section 9.6). The last response says `Connection: close`. After it is sent,
-/// the writing half of the socket is shut down. Input is then discarded until the client closes its side or stays silent
-/// for a while. Closing with unread input would reset the connection and could destroy the response in transit, and many
-/// clients send everything before they read.
+/// The connection closes in stages (RFC 9112, section 9.6). The last response says `Connection: close`. After
+/// it is sent, the writing half of the socket is shut down. Input is then discarded until the client closes
+/// its side or stays silent for a while. Closing with unread input would reset the connection and could
+/// destroy the response in transit, and many clients send everything before they read.
 #[derive(Debug)]
 pub struct ClientConnection {
     context: Rc<ClientContext>,
@@ -63,8 +64,8 @@ pub struct ClientConnection {
 #[derive(Debug)]
 enum ConnectionStage {
     Open,
-    /// The node is shutting down, and answers the requests that it has received. If there are none, one may still arrive
-    /// until `grace_until`.
+    /// The node is shutting down, and answers the requests that it has received. If there are none, one may
+    /// still arrive until `grace_until`.
     Stopping {
         grace_until: Option<Millis>,
     },
@@ -94,9 +95,9 @@ impl ClientConnection {
         }
     }
 
-    /// A connection over the limit for the number of connections. It gets one response: 503, unless the request is a
-    /// health check. The response waits for the request, because many clients treat an earlier response as a broken
-    /// connection.
+    /// A connection over the limit for the number of connections. It gets one response: 503, unless the
+    /// request is a health check. The response waits for the request, because many clients treat an earlier
+    /// response as a broken connection.
     #[must_use]
     pub fn surplus(now: Millis, context: Rc<ClientContext>) -> ClientConnection {
         ClientConnection { is_surplus: true, ..ClientConnection::new(now, context) }
@@ -128,7 +129,8 @@ impl ClientConnection {
         self.announce_end(now);
     }
 
-    /// The client has closed its side (FIN), but some of its data may still be unread. The client may still read.
+    /// The client has closed its side (FIN), but some of its data may still be unread. The client may still
+    /// read.
     pub fn announce_end(&mut self, now: Millis) {
         self.end_announced = true;
         // End the watch: a half-closed connection looks the same as a client that has gone.
@@ -147,6 +149,7 @@ impl ClientConnection {
 
     fn find_call(&mut self, now: Millis) -> Option<Call> {
         loop {
+            self.inbox.discard_body(now, &self.context);
             // Always finish reading a body: its request has already been admitted.
             if self.outbox.is_full() && !self.inbox.has_body() {
                 self.inbox.pause();
@@ -161,45 +164,50 @@ impl ClientConnection {
 
     /// Returns the request if the node must execute it. Otherwise answers it here.
     fn take_request(&mut self, request: Incoming) -> Option<Call> {
-        let Incoming { action: Some(action), mut persistence, is_head, revocable } = request else {
-            return None;
-        };
+        let Incoming { action, revocable, form } = request;
+        let ResponseForm { mut persistence, is_head, error_form } = form;
         if let ConnectionStage::Stopping { grace_until } = &mut self.stage {
             *grace_until = None;
         }
+
         let mut options = action.options();
-        options.reword = self.inbox.reword;
+        options.error_form = options.error_form.or(error_form);
         if options.is_streamed || self.is_surplus {
             // No response can follow this one, so no further request is read.
             persistence = Persistence::Close;
             self.inbox.end();
         }
+
         let id = self.outbox.open(self.context.responses.time.get(), persistence, is_head, options);
-        let response = match action {
-            Action::Answer(response) => response,
-            action if !self.is_surplus || options.is_probe => return Some(Call { id, action, revocable }),
-            _ => too_many_connections().to_response(),
+        let answer = match action {
+            Action::Answer(answer) => answer,
+            _ if self.is_surplus && !options.is_probe => Err(too_many_connections()),
+            action => return Some(Call { id, action, revocable }),
         };
-        self.outbox.answer(id, response, &self.context.responses);
+        self.outbox.answer(id, answer, &self.context.responses);
         None
     }
 
-    /// Takes the response to a call. Calls may be answered in any order; responses leave in the order of requests.
+    /// Takes the response to a call. Calls may be answered in any order; responses leave in the order of
+    /// requests.
     ///
     /// # Panics
     /// If the call is already answered, or does not belong to this connection.
-    pub fn respond(&mut self, now: Millis, id: CallId, response: Response) {
+    pub fn respond(&mut self, now: Millis, id: CallId, answer: Answer) {
         if !self.is_finished() {
-            self.outbox.answer(id, response, &self.context.responses);
+            self.outbox.answer(id, answer, &self.context.responses);
             self.advance_output(now);
         }
     }
 
-    /// Unsent bytes before the stream's next piece. `None`: the stream cannot take a piece right now, or no response with
-    /// [`Body::Stream`](crate::http::response::Body::Stream) has started.
+    /// Unsent bytes before the stream's next piece. `None`: the stream cannot take a piece right now, or no
+    /// response with [`Body::Stream`](crate::http::response::Body::Stream) has started.
     #[must_use]
     pub fn stream_unsent_bytes(&self) -> Option<usize> {
-        self.outbox.stream_unsent_bytes().filter(|_| !self.is_finished())
+        if self.is_finished() {
+            return None;
+        }
+        self.outbox.stream_unsent_bytes()
     }
 
     /// Sends a piece of the stream.
@@ -242,10 +250,14 @@ impl ClientConnection {
     #[must_use]
     pub fn idle_since(&self) -> Option<Millis> {
         let is_busy = self.inbox.has_body() || self.inbox.has_partial_head() || !self.outbox.is_empty();
-        (!is_busy && !self.wants_shutdown_write()).then_some(self.last_activity)
+        if is_busy || self.wants_shutdown_write() {
+            return None;
+        }
+        Some(self.last_activity)
     }
 
-    /// Whether a connection over the limit can be closed: its response was sent, or no request arrived in time.
+    /// Whether a connection over the limit can be closed: its response was sent, or no request arrived in
+    /// time.
     #[must_use]
     pub fn is_closable_surplus(&self, now: Millis) -> bool {
         let is_late = now - self.began >= SURPLUS_TIMEOUT_MS && !self.outbox.had_request();
@@ -256,10 +268,11 @@ impl ClientConnection {
     #[must_use]
     pub fn unauthenticated_since(&self) -> Option<Millis> {
         let is_unauthenticated = self.context.access.asks_for_tokens() && !self.inbox.has_sent_token;
-        is_unauthenticated.then_some(self.began)
+        if is_unauthenticated { Some(self.began) } else { None }
     }
 
-    /// Whether to read from the socket. If too much is pending, this is false; check again after `respond` or `sent`.
+    /// Whether to read from the socket. If too much is pending, this is false; check again after `respond` or
+    /// `sent`.
     #[must_use]
     pub fn wants_input(&self) -> bool {
         match self.stage {
@@ -275,14 +288,15 @@ impl ClientConnection {
         }
     }
 
-    /// Whether the connection is closing and its last response is sent. The caller then shuts down the writing half
-    /// once, and keeps reading while `wants_input`.
+    /// Whether the connection is closing and its last response is sent. The caller then shuts down the
+    /// writing half once, and keeps reading while `wants_input`.
     #[must_use]
     pub fn wants_shutdown_write(&self) -> bool {
         matches!(self.stage, ConnectionStage::Lingering { .. })
     }
 
-    /// Whether the caller must close the socket and drop the connection. Pending calls no longer need a response.
+    /// Whether the caller must close the socket and drop the connection. Pending calls no longer need a
+    /// response.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         matches!(self.stage, ConnectionStage::Finished)
@@ -294,14 +308,15 @@ impl ClientConnection {
         let grace_end = match &self.stage {
             ConnectionStage::Finished => return Millis::NEVER,
             ConnectionStage::Lingering { until, pace } => return pace.deadline(LINGER_MS).min(*until),
-            ConnectionStage::Stopping { grace_until: Some(by) } if !self.inbox.has_body() => *by,
+            ConnectionStage::Stopping { grace_until: Some(until) } if !self.inbox.has_body() => *until,
             ConnectionStage::Open | ConnectionStage::Stopping { .. } => Millis::NEVER,
         };
-        self.outbox.deadline(self.context.limits.stall_timeout_ms).min(self.input_deadline()).min(grace_end)
+        let output_deadline = self.outbox.deadline(self.context.limits.stall_timeout_ms);
+        output_deadline.min(self.input_deadline()).min(grace_end)
     }
 
-    /// The deadline for the client's input. There is none while the client waits for a response or for `100 Continue`, or
-    /// while reading is paused.
+    /// The deadline for the client's input. There is none while the client waits for a response or for
+    /// `100 Continue`, or while reading is paused.
     fn input_deadline(&self) -> Millis {
         let limits = &self.context.limits;
         if !self.wants_input() || self.inbox.expects_continue() {
@@ -313,6 +328,7 @@ impl ClientConnection {
         if !self.outbox.is_empty() {
             return Millis::NEVER;
         }
+
         let timeout_ms = if self.outbox.had_request() {
             limits.idle_timeout_ms
         } else {
@@ -326,15 +342,17 @@ impl ClientConnection {
         if now < self.next_deadline() {
             return;
         }
+
         let is_too_late =
-            matches!(self.stage, ConnectionStage::Stopping { grace_until: Some(by) } if by <= now);
-        let is_reading = self.inbox.has_body() || self.inbox.has_partial_head() && !is_too_late;
+            matches!(self.stage, ConnectionStage::Stopping { grace_until: Some(until) } if until <= now);
+        let is_reading = self.inbox.has_body() || (self.inbox.has_partial_head() && !is_too_late);
         if self.outbox.deadline(self.context.limits.stall_timeout_ms) <= now || !is_reading {
             // The client does not read, or is idle. Close without a response.
             self.stage = ConnectionStage::Finished;
             return;
         }
-        self.fail(&Problem::new(
+
+        self.fail(Problem::new(
             Status::REQUEST_TIMEOUT,
             "request-timeout",
             "the request arrived too slowly and was dropped; send it again",
@@ -344,8 +362,8 @@ impl ClientConnection {
 
     /// Answers the complete requests, refuses a partly received one, and then closes.
     ///
-    /// An idle connection waits briefly for a request that may be in transit. Closing with unread input would reset the
-    /// connection, and the client could not tell whether its request had an effect.
+    /// An idle connection waits briefly for a request that may be in transit. Closing with unread input would
+    /// reset the connection, and the client could not tell whether its request had an effect.
     pub fn start_shutdown(&mut self, now: Millis) {
         match &mut self.stage {
             // An aborted stream must not get a normal end.
@@ -353,24 +371,25 @@ impl ClientConnection {
             ConnectionStage::Lingering { until, .. } => *until = now.after(LINGER_MS).min(*until),
             ConnectionStage::Open | ConnectionStage::Stopping { .. } => {
                 let is_idle = self.outbox.is_empty() && !self.inbox.has_body();
-                let grace_until = is_idle.then(|| now.after(SHUTDOWN_GRACE_MS));
+                let grace_until = if is_idle { Some(now.after(SHUTDOWN_GRACE_MS)) } else { None };
                 self.stage = ConnectionStage::Stopping { grace_until };
             }
         }
+
         if self.inbox.has_body() {
-            self.fail(&not_applied(NotApplied::Stopping));
+            self.fail(not_applied(NotApplied::Stopping));
         }
         self.advance_output(now);
     }
 
-    /// The memory of this connection's buffers, requests and unsent responses, in bytes. A value that is shared with the
-    /// store or with other connections counts proportionally.
+    /// The memory of this connection's buffers, requests and unsent responses, in bytes. A value that is
+    /// shared with the store or with other connections counts proportionally.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.inbox.memory_bytes() + self.outbox.memory_bytes()
     }
 
-    fn fail(&mut self, problem: &Problem) {
+    fn fail(&mut self, problem: Problem) {
         if let Some(request) = self.inbox.fail(problem) {
             self.take_request(request);
         }
@@ -386,21 +405,24 @@ impl ClientConnection {
         if self.inbox.expects_continue() && self.outbox.send_continue(now) {
             self.inbox.start_body(now);
         }
+
         if self.outbox.is_endless() && (is_stopping || self.end_announced) {
             self.outbox.end_stream(now);
         }
         if is_last && self.outbox.has_no_requests() {
             self.inbox.end();
         }
+
         let is_done = self.inbox.is_ended() && self.outbox.is_empty();
         if is_done && matches!(self.stage, ConnectionStage::Open | ConnectionStage::Stopping { .. }) {
             let timeout_ms = if is_stopping { LINGER_MS } else { LINGER_MS_MAX };
             self.stage = ConnectionStage::Lingering { until: now.after(timeout_ms), pace: Pace::new(now) };
         }
-        // As with a watch, a half-close ends a long poll. After other requests, a client may half-close and still get
-        // its responses.
+
+        // As with a watch, a half-close ends a long poll. After other requests, a client may half-close and
+        // still get its responses.
         let is_abandoned = self.end_announced && self.outbox.is_in_long_poll();
-        if is_abandoned || self.input_ended && self.wants_shutdown_write() {
+        if is_abandoned || (self.input_ended && self.wants_shutdown_write()) {
             self.stage = ConnectionStage::Finished;
         }
     }

@@ -19,8 +19,9 @@ pub struct ClientContext {
     pub hosts: HostNames,
     /// Tokens and their rights.
     pub access: Access,
-    /// The wall-clock second and its `Date` header line (RFC 9110, section 6.6.1), formatted once a second for all
-    /// connections. Until the time is set, no `Date` is sent, as the RFC requires of servers without a clock.
+    /// The wall-clock second and its `Date` header line (RFC 9110, section 6.6.1), formatted once a second
+    /// for all connections. Until the time is set, no `Date` is sent, as the RFC requires of servers without
+    /// a clock.
     pub date: RefCell<(u64, String)>,
     /// The validity period of the operator's certificate, if there is one.
     pub certificate: Cell<Option<Validity>>,
@@ -46,17 +47,21 @@ impl ClientContext {
     pub fn set_date(&self, second: u64) {
         // The end of the year 9999: the format has only four digits for the year.
         let second = second.min(253_402_300_799);
-        let mut date = self.date.borrow_mut();
-        if date.0 != second {
+        let (known_second, line) = &mut *self.date.borrow_mut();
+        if *known_second != second {
             let text = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(second));
-            *date = (second, format!("Date: {text}\r\n"));
+            *known_second = second;
+            *line = format!("Date: {text}\r\n");
         }
     }
 
     /// Sets the names in the headers of all later responses.
     pub fn set_names(&self, node: &str, leader: Option<&str>) {
-        let leader = leader.map_or_else(String::new, |leader| format!("Keva-Leader: {leader}\r\n"));
-        self.names.replace(format!("Keva-Node: {node}\r\n{leader}").into_bytes());
+        let lines = match leader {
+            Some(leader) => format!("Keva-Node: {node}\r\nKeva-Leader: {leader}\r\n"),
+            None => format!("Keva-Node: {node}\r\n"),
+        };
+        self.names.replace(lines.into_bytes());
     }
 }
 

@@ -3,9 +3,9 @@
 use std::mem::MaybeUninit;
 use std::rc::Rc;
 
-use crate::api::action::Reword;
-use crate::api::route::{rewording, route};
-use crate::api::{Action, Grant, token_of};
+use crate::api::responder::ErrorForm;
+use crate::api::route::{complete, error_form, route};
+use crate::api::{Action, Grant, HttpRequest, Routed, token_of};
 use crate::http::body::BodyDecoder;
 use crate::http::framing::{BodyLength, Framing, is_continue};
 use crate::http::head::{HeadScanner, RequestHead, malformed};
@@ -18,19 +18,33 @@ use crate::server::client::context::ClientContext;
 use crate::server::client::pace::Pace;
 use crate::util::time::Millis;
 
-/// Most bytes of an unwanted body that are read to keep the connection open. For a longer body, the connection is closed.
+/// Most bytes of an unwanted body that are read to keep the connection open. For a longer body, the
+/// connection is closed.
 pub const DRAIN_BYTES_MAX: usize = 64 << 10;
 
-/// A parsed request. With [`Persistence::Close`], nothing after it is read.
+/// A complete request, or one that is refused.
 #[derive(Debug)]
 pub(crate) struct Incoming {
-    /// What to do. `None`: the request is already answered, and its body was only being discarded.
-    pub(crate) action: Option<Action>,
+    pub(crate) action: Action,
+    /// The client's rights, if a change to the stored tokens can end them.
+    pub(crate) revocable: Option<Rc<Grant>>,
+    pub(crate) form: ResponseForm,
+}
+
+/// What the head of a request says about the form of its response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ResponseForm {
+    /// With [`Persistence::Close`], nothing after the request is read.
     pub(crate) persistence: Persistence,
     /// The method is `HEAD`.
     pub(crate) is_head: bool,
-    /// The client's rights, if a change to the stored tokens can end them.
-    pub(crate) revocable: Option<Rc<Grant>>,
+    pub(crate) error_form: Option<ErrorForm>,
+}
+
+impl ResponseForm {
+    /// For a request whose head could not be parsed.
+    const UNKNOWN: ResponseForm =
+        ResponseForm { persistence: Persistence::Close, is_head: false, error_form: None };
 }
 
 /// The state of the request parser.
@@ -50,8 +64,6 @@ pub(crate) struct Inbox {
     pub(crate) is_plaintext: bool,
     /// The client uses TLS.
     pub(crate) is_tls: bool,
-    /// For error responses to the request that is being read, or was just returned.
-    pub(crate) reword: Option<Reword>,
     /// At least one request had a valid token.
     pub(crate) has_sent_token: bool,
 }
@@ -59,14 +71,22 @@ pub(crate) struct Inbox {
 /// A request whose body is being read.
 #[derive(Debug)]
 struct PartialRequest {
-    request: Incoming,
-    /// The client's rights. They are checked again, because the body can require more rights than the head.
-    grant: Rc<Grant>,
+    /// `None`: the request is already refused, and its body is only being discarded.
+    accepted: Option<Accepted>,
+    form: ResponseForm,
     decoder: BodyDecoder,
     /// Detects a client that sends the body too slowly.
     pace: Pace,
     /// The client waits for `100 Continue`.
     expects_continue: bool,
+}
+
+/// A request whose head was accepted.
+#[derive(Debug)]
+struct Accepted {
+    routed: Routed,
+    /// The client's rights. They are checked again, because the body can require more rights than the head.
+    grant: Rc<Grant>,
 }
 
 impl PartialRequest {
@@ -85,13 +105,26 @@ impl Inbox {
             return;
         }
         let mut rest = bytes;
-        if let Some(partial) = self.partial.as_mut().filter(|_| self.input.is_empty()) {
+        if self.input.is_empty()
+            && let Some(partial) = &mut self.partial
+        {
             match partial.decode(now, bytes) {
                 Ok(used) => rest = &bytes[used..],
-                Err(problem) => return self.failure = Some(problem),
+                Err(problem) => {
+                    self.failure = Some(problem);
+                    return;
+                }
             }
         }
         self.input.extend(rest);
+    }
+
+    /// Drops what has arrived of the body of a refused request. Call it before [`Inbox::next`].
+    pub(crate) fn discard_body(&mut self, now: Millis, context: &ClientContext) {
+        let is_refused = self.partial.as_ref().is_some_and(|partial| partial.accepted.is_none());
+        if is_refused && self.read_body(now, context).is_err() {
+            self.end();
+        }
     }
 
     /// The next request, or `None` when it is incomplete. `input_ended`: no more bytes will come.
@@ -106,14 +139,14 @@ impl Inbox {
         }
         match self.find(now, context) {
             Ok(None) if input_ended && (self.has_body() || self.has_partial_head()) => {
-                self.fail(&malformed("the connection ended in the middle of the request"))
+                self.fail(malformed("the connection ended in the middle of the request"))
             }
             Ok(None) if input_ended => {
                 self.end();
                 None
             }
             Ok(found) => found,
-            Err(problem) => self.fail(&problem),
+            Err(problem) => self.fail(problem),
         }
     }
 
@@ -129,25 +162,30 @@ impl Inbox {
         self.read_body(now, context)
     }
 
-    /// Stops reading, and returns the error response. Returns `None` if the current request is already answered.
-    pub(crate) fn fail(&mut self, problem: &Problem) -> Option<Incoming> {
-        let request = self.partial.take().map(|partial| partial.request);
-        let is_answered = request.as_ref().is_some_and(|request| request.action.is_none());
-        let answer = self
-            .end_with(Action::Answer(problem.to_response()), request.is_some_and(|request| request.is_head));
-        (!is_answered).then_some(answer)
+    /// Stops reading, and returns the error response. Returns `None` if the current request is already
+    /// answered.
+    pub(crate) fn fail(&mut self, problem: Problem) -> Option<Incoming> {
+        let form = match &self.partial {
+            Some(PartialRequest { accepted: None, .. }) => {
+                self.end();
+                return None;
+            }
+            Some(partial) => partial.form,
+            None => ResponseForm::UNKNOWN,
+        };
+        Some(self.end_with(Action::Answer(Err(problem)), form))
     }
 
-    fn end_with(&mut self, refusal: Action, is_head: bool) -> Incoming {
+    fn end_with(&mut self, refusal: Action, form: ResponseForm) -> Incoming {
         self.end();
-        Incoming { action: Some(refusal), persistence: Persistence::Close, is_head, revocable: None }
+        let form = ResponseForm { persistence: Persistence::Close, ..form };
+        Incoming { action: refusal, revocable: None, form }
     }
 
     /// Stops reading requests, and discards an incomplete one.
     pub(crate) fn end(&mut self) {
         // Free the buffers: a stream may follow that is idle for hours.
-        let Inbox { has_sent_token, reword, .. } = *self;
-        *self = Inbox { is_ended: true, has_sent_token, reword, ..Inbox::default() };
+        *self = Inbox { is_ended: true, has_sent_token: self.has_sent_token, ..Inbox::default() };
     }
 
     /// Whether no more requests are read.
@@ -178,7 +216,8 @@ impl Inbox {
     /// `100 Continue` has been queued, so the timeout for the body starts.
     pub(crate) fn start_body(&mut self, now: Millis) {
         if let Some(partial) = &mut self.partial {
-            (partial.expects_continue, partial.pace) = (false, Pace::new(now));
+            partial.expects_continue = false;
+            partial.pace = Pace::new(now);
         }
     }
 
@@ -197,7 +236,6 @@ impl Inbox {
 
     /// Parses a head. Returns the request only if it is refused.
     fn read_head(&mut self, now: Millis, context: &ClientContext) -> Result<Option<Incoming>, Problem> {
-        self.reword = None;
         let Some(end) = self.scanner.scan(&mut self.input)? else {
             if self.has_partial_head() {
                 self.head_began.get_or_insert(now);
@@ -206,62 +244,88 @@ impl Inbox {
         };
         self.scanner = HeadScanner::default();
         self.head_began = None;
+
         let mut headers = [const { MaybeUninit::uninit() }; REQUEST_HEADERS_MAX];
         let head = RequestHead::parse(&self.input.as_slice()[..end], &mut headers)?;
         let is_head = head.method == "HEAD";
-        self.reword = rewording(&head);
+        let mut form = ResponseForm { is_head, error_form: error_form(&head), ..ResponseForm::UNKNOWN };
         let framing = match Framing::of(&head) {
             Ok(framing) => framing,
-            Err(problem) => return Ok(Some(self.end_with(Action::Answer(problem.to_response()), is_head))),
+            Err(problem) => return Ok(Some(self.end_with(Action::Answer(Err(problem)), form))),
         };
-        let grant = context.access.admit(&head, !self.is_plaintext);
-        let is_admitted = grant.is_ok();
-        self.has_sent_token |= grant.as_ref().is_ok_and(|grant| grant.has_token());
-        let prepared = grant.and_then(|grant| Ok((prepare_request(&head, framing, context, &grant)?, grant)));
-        let prepared = prepared.map_err(|problem| {
-            let refusal = context.access.refusal(token_of(&head), problem.clone());
-            // The node logs a denial when it has proved true.
-            if !is_admitted && !matches!(refusal, Action::Deny(_)) {
-                context.warn_of_token(now, &problem.detail);
+        form.persistence = framing.persistence;
+
+        let routed = match context.access.admit(&head, !self.is_plaintext) {
+            Ok(grant) => {
+                if grant.has_token() {
+                    self.has_sent_token = true;
+                }
+                self.route(&head, framing, context, grant)
+                    .map_err(|problem| context.access.refusal(token_of(&head), problem))
             }
-            Box::new(refusal)
-        });
+            Err(problem) => Err(refuse_token(now, &head, context, problem)),
+        };
         self.input.consume(end);
-        match prepared {
-            Ok(((mut action, decoder), grant)) => {
-                action.set_transport(self.is_tls, grant.has_token() && context.access.tokens_need_tls());
-                let request = Incoming {
-                    action: Some(action),
-                    persistence: framing.persistence,
-                    is_head,
-                    revocable: None,
-                };
-                let (pace, expects_continue) = (Pace::new(now), framing.expects_continue);
-                self.partial = Some(PartialRequest { request, grant, decoder, pace, expects_continue });
+
+        match routed {
+            Ok((accepted, decoder)) => {
+                let expects_continue = framing.expects_continue;
+                let pace = Pace::new(now);
+                self.partial =
+                    Some(PartialRequest { accepted: Some(accepted), form, decoder, pace, expects_continue });
                 Ok(None)
             }
-            Err(refusal) => Ok(Some(self.refuse(now, *refusal, framing, is_head))),
+            Err(refusal) => Ok(Some(self.refuse(now, refusal, framing, form))),
         }
     }
 
-    /// Refuses a request before its body is read. A short body is read and discarded, to keep the connection open; a long
-    /// or chunked one closes it. The connection also closes if the client waits for `100 Continue`, because the body may
-    /// or may not follow (RFC 9110, section 10.1.1).
-    fn refuse(&mut self, now: Millis, refusal: Action, framing: Framing, is_head: bool) -> Incoming {
-        let is_end_known =
-            framing.length.is_empty() || !framing.expects_continue && framing.length != BodyLength::Chunked;
-        match BodyDecoder::new(framing.length, DRAIN_BYTES_MAX, false) {
-            Ok(decoder) if is_end_known && framing.persistence != Persistence::Close => {
-                let persistence = framing.persistence;
-                let request = Incoming { action: None, persistence, is_head, revocable: None };
-                let pace = Pace::new(now);
-                let grant = Rc::default();
-                self.partial =
-                    Some(PartialRequest { request, grant, decoder, pace, expects_continue: false });
-                Incoming { action: Some(refusal), persistence, is_head, revocable: None }
-            }
-            _ => self.end_with(refusal, is_head),
+    /// Routes a request whose token is known, and prepares to read its body.
+    fn route(
+        &self,
+        head: &RequestHead<'_, '_>,
+        framing: Framing,
+        context: &ClientContext,
+        grant: Rc<Grant>,
+    ) -> Result<(Accepted, BodyDecoder), Problem> {
+        if !head.members("expect").all(is_continue) {
+            let detail = "this server supports only Expect: 100-continue";
+            return Err(Problem::new(Status::EXPECTATION_FAILED, "unknown-expectation", detail));
         }
+
+        let length = framing.length;
+        let value_bytes_max = context.limits.value_bytes_max;
+        let request = HttpRequest {
+            head,
+            length,
+            grant: &grant,
+            access: &context.access,
+            is_tls: self.is_tls,
+            value_bytes_max,
+        };
+        let routed = route(&request, &context.hosts)?;
+        let decoder = match &routed {
+            Routed::Ready(_) => BodyDecoder::new(length, value_bytes_max, false)?,
+            Routed::NeedsBody(reader) => BodyDecoder::new(length, reader.bytes_max, true)?,
+        };
+        Ok((Accepted { routed, grant }, decoder))
+    }
+
+    /// Refuses a request before its body is read. A short body is read and discarded, to keep the connection
+    /// open; a long or chunked one closes it. The connection also closes if the client waits for
+    /// `100 Continue`, because the body may or may not follow (RFC 9110, section 10.1.1).
+    fn refuse(&mut self, now: Millis, refusal: Action, framing: Framing, form: ResponseForm) -> Incoming {
+        let is_end_known =
+            framing.length.is_empty() || (!framing.expects_continue && framing.length != BodyLength::Chunked);
+        if is_end_known
+            && form.persistence != Persistence::Close
+            && let Ok(decoder) = BodyDecoder::new(framing.length, DRAIN_BYTES_MAX, false)
+        {
+            let pace = Pace::new(now);
+            self.partial =
+                Some(PartialRequest { accepted: None, form, decoder, pace, expects_continue: false });
+            return Incoming { action: refusal, revocable: None, form };
+        }
+        self.end_with(refusal, form)
     }
 
     /// Continues reading a body. Returns the request when the body is complete.
@@ -269,40 +333,33 @@ impl Inbox {
         let Some(partial) = &mut self.partial else { return Ok(None) };
         let used = partial.decode(now, self.input.as_slice())?;
         self.input.consume(used);
-        let Some(PartialRequest { mut request, grant, decoder, .. }) =
-            self.partial.take_if(|partial| partial.decoder.is_complete())
-        else {
+        let Some(partial) = self.partial.take_if(|partial| partial.decoder.is_complete()) else {
             return Ok(None);
         };
-        if request.persistence == Persistence::Close {
+        let PartialRequest { accepted, form, decoder, .. } = partial;
+        let Some(Accepted { routed, grant }) = accepted else { return Ok(None) };
+        if form.persistence == Persistence::Close {
             self.end();
         }
-        if let Some(action) = &mut request.action {
-            let completed = action.set_body(decoder.into_bytes(), context.limits.value_bytes_max);
-            if let Err(problem) = completed.and_then(|()| context.access.check(&grant, action)) {
-                *action = context.access.refusal(grant.token(), problem);
-            }
-        }
-        request.revocable = Some(grant).filter(|grant| grant.is_revocable());
-        Ok(Some(request))
+
+        let action = complete(routed, decoder.into_bytes(), &context.access, &grant)
+            .unwrap_or_else(|problem| context.access.refusal(grant.token(), problem));
+        let revocable = if grant.is_revocable() { Some(grant) } else { None };
+        Ok(Some(Incoming { action, revocable, form }))
     }
 }
 
-/// Decides what to do with a request whose head was read.
-fn prepare_request(
+/// Refuses a request whose token is not accepted.
+fn refuse_token(
+    now: Millis,
     head: &RequestHead<'_, '_>,
-    framing: Framing,
     context: &ClientContext,
-    grant: &Grant,
-) -> Result<(Action, BodyDecoder), Problem> {
-    if !head.members("expect").all(is_continue) {
-        let detail = "this server supports only Expect: 100-continue";
-        return Err(Problem::new(Status::EXPECTATION_FAILED, "unknown-expectation", detail));
+    problem: Problem,
+) -> Action {
+    let refusal = context.access.refusal(token_of(head), problem);
+    // The node logs a denial only when it has proved true.
+    if let Action::Answer(Err(problem)) = &refusal {
+        context.warn_of_token(now, &problem.detail);
     }
-    let value_bytes_max = context.limits.value_bytes_max;
-    let action = route(head, framing.length, &context.hosts, grant)?;
-    let bytes_max = action.body_bytes_max(value_bytes_max);
-    let decoder =
-        BodyDecoder::new(framing.length, bytes_max.unwrap_or(value_bytes_max), bytes_max.is_some())?;
-    Ok((action, decoder))
+    refusal
 }

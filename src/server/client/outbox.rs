@@ -5,10 +5,10 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::Answer;
 use crate::api::action::RequestOptions;
-use crate::api::keys::follow::reconnect_later;
+use crate::http::problem::Problem;
 use crate::http::response::{Body, Persistence, Response, StreamOptions};
-use crate::http::status::Status;
 use crate::limits::PIPELINED_REQUESTS_MAX;
 use crate::metrics::Responses;
 use crate::net::buffer::Buffer;
@@ -16,10 +16,12 @@ use crate::server::client::context::ClientContext;
 use crate::server::client::pace::Pace;
 use crate::util::time::Millis;
 
-/// Most bytes of unsent responses and pending values on one connection. Above this, the node stops reading from it.
+/// Most bytes of unsent responses and pending values on one connection. Above this, the node stops reading
+/// from it.
 pub const UNSENT_BYTES_MAX: usize = 256 << 10;
 
-/// A body up to this length is copied after its head, so that one write sends both. A longer body is sent without a copy.
+/// A body up to this length is copied after its head, so that one write sends both. A longer body is sent
+/// without a copy.
 const COPY_BYTES_MAX: usize = 16 << 10;
 /// No further response is encoded while this many bytes are unsent.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
@@ -45,6 +47,23 @@ struct Slot {
     response: Option<Response>,
 }
 
+impl Slot {
+    /// The length of the response's body. Until the request is answered, the node may still hold its value.
+    fn pending_bytes(&self) -> usize {
+        match &self.response {
+            Some(response) => response.body.as_slice().len(),
+            None => self.options.value_bytes,
+        }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        match &self.response {
+            Some(response) => response.body.memory_bytes(),
+            None => self.options.value_bytes,
+        }
+    }
+}
+
 /// The requests that wait for a response, and the bytes of the responses that are being sent.
 ///
 /// ```text
@@ -52,7 +71,8 @@ struct Slot {
 ///     output   head of r4, then its `large` body          <- being sent
 /// ```
 ///
-/// A stream is the last response on its connection. Short pieces are added to `output`; a long piece becomes `large`.
+/// A stream is the last response on its connection. Short pieces are added to `output`; a long piece becomes
+/// `large`.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     slots: VecDeque<Slot>,
@@ -91,25 +111,31 @@ impl Outbox {
     }
 
     /// Stores the response to a request, and counts it in the metrics.
-    pub(crate) fn answer(&mut self, id: CallId, mut response: Response, counts: &Responses) {
+    pub(crate) fn answer(&mut self, id: CallId, answer: Answer, counts: &Responses) {
         let slot = id.0.checked_sub(self.first_id).and_then(|offset| self.slots.get_mut(offset as usize));
         let slot = slot.expect("the call is pending on this connection");
         assert!(slot.response.is_none(), "a request is answered once");
-        counts.count(response.status);
+
         if let Some(work) = slot.options.work {
             counts.add_work(work, slot.since);
         }
-        if slot.options.is_event_source && response.status == Status::SERVICE_UNAVAILABLE {
-            response = reconnect_later();
-        }
-        if let Some(reword) = slot.options.reword {
-            response = reword(response);
-        }
+        let response = match answer {
+            Ok(response) => {
+                counts.count(response.status);
+                response
+            }
+            Err(problem) => {
+                // The metrics count what has happened, whatever status the client's form gives it.
+                counts.count(problem.status);
+                let error_form = slot.options.error_form.unwrap_or(Problem::to_response);
+                error_form(&problem)
+            }
+        };
         slot.response = Some(response);
     }
 
-    /// Encodes the responses that are next in order. `closes_when_empty`: the connection closes after the last request
-    /// that was read.
+    /// Encodes the responses that are next in order. `closes_when_empty`: the connection closes after the
+    /// last request that was read.
     pub(crate) fn encode_responses(&mut self, now: Millis, context: &ClientContext, closes_when_empty: bool) {
         while self.large.is_none()
             && self.output.len() < OUTPUT_BYTES_MAX
@@ -121,8 +147,10 @@ impl Outbox {
             if closes_when_empty && self.slots.is_empty() {
                 persistence = Persistence::Close;
             }
-            let (date, names) = (context.date.borrow(), context.names.borrow());
-            response.write_head(persistence, &date.1, &names, self.output.tail());
+
+            let (_, date) = &*context.date.borrow();
+            let names = context.names.borrow();
+            response.write_head(persistence, date, &names, self.output.tail());
             if !is_head && !response.status.is_bodiless() {
                 self.write_body(response.body);
             }
@@ -131,8 +159,8 @@ impl Outbox {
     }
 
     fn write_body(&mut self, body: Body) {
-        if let Body::Stream(pieces) = body {
-            self.stream = Some(pieces);
+        if let Body::Stream(stream) = body {
+            self.stream = Some(stream);
             // No request can follow. Free the queue, because a stream may be idle for a long time.
             self.slots = VecDeque::new();
         } else if body.as_slice().len() <= COPY_BYTES_MAX {
@@ -171,6 +199,7 @@ impl Outbox {
         if let Some(pace) = &mut self.pace {
             pace.advance(now, count);
         }
+
         assert!(count <= self.output().len(), "sent {count} bytes, more than the output had");
         if !self.output.is_empty() {
             self.output.consume(count);
@@ -181,6 +210,7 @@ impl Outbox {
                 self.large = None;
             }
         }
+
         if self.output().is_empty() {
             self.pace = None;
             if self.stream.is_some() {
@@ -201,21 +231,29 @@ impl Outbox {
 
     /// Unsent bytes before the stream's next piece. `None`: no stream is open, or a long piece is being sent.
     pub(crate) fn stream_unsent_bytes(&self) -> Option<usize> {
-        (self.stream.is_some() && self.large.is_none()).then(|| self.output.len())
+        if self.stream.is_none() || self.large.is_some() {
+            return None;
+        }
+        Some(self.output.len())
     }
 
     /// Adds a piece to the stream.
     ///
     /// # Panics
-    /// If the piece is empty (an empty chunk ends the stream), or if [`Outbox::stream_unsent_bytes`] is `None`.
+    /// If the piece is empty (an empty chunk ends the stream), or if [`Outbox::stream_unsent_bytes`] is
+    /// `None`.
     pub(crate) fn send_piece(&mut self, now: Millis, piece: &Arc<[u8]>) {
         /// The length of a chunk, and its two line ends.
         const FRAMING_BYTES_MAX: usize = "ffffffff\r\n\r\n".len();
         assert!(!piece.is_empty(), "an empty chunk is the last one");
-        let stream = self.stream.filter(|_| self.large.is_none()).expect("the stream can take a piece");
+        assert!(self.large.is_none(), "the stream can take a piece");
+        let stream = self.stream.expect("the stream can take a piece");
+
         // An idle stream has no buffer.
         let is_copied = piece.len() <= COPY_BYTES_MAX;
-        self.output.tail().reserve(FRAMING_BYTES_MAX + if is_copied { piece.len() } else { 0 });
+        let copied_bytes = if is_copied { piece.len() } else { 0 };
+        self.output.tail().reserve(FRAMING_BYTES_MAX + copied_bytes);
+
         if stream.is_chunked {
             write!(self.output.tail(), "{:x}\r\n", piece.len()).expect("writing to a Vec cannot fail");
         }
@@ -231,7 +269,9 @@ impl Outbox {
 
     /// Ends the stream normally, if there is one.
     pub(crate) fn end_stream(&mut self, now: Millis) {
-        if self.stream.take().is_some_and(|stream| stream.is_chunked) {
+        if let Some(stream) = self.stream.take()
+            && stream.is_chunked
+        {
             // RFC 9112, section 7.1.
             match &mut self.large {
                 Some(large) => large.end = b"\r\n0\r\n\r\n",
@@ -262,27 +302,28 @@ impl Outbox {
         is_next && self.output().is_empty()
     }
 
-    /// Whether reading should pause: too many requests or bytes are pending, or the last request may get a very long
-    /// response. So a connection waits for at most one such response, in its last slot.
+    /// Whether reading should pause: too many requests or bytes are pending, or the last request may get a
+    /// very long response. So a connection waits for at most one such response, in its last slot.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
         // This runs about a dozen times for each request, usually with an empty queue.
-        (!self.slots.is_empty() || self.large.is_some() || self.output.len() >= UNSENT_BYTES_MAX)
-            && self.holds_too_much()
+        let may_be_full =
+            !self.slots.is_empty() || self.large.is_some() || self.output.len() >= UNSENT_BYTES_MAX;
+        may_be_full && self.holds_too_much()
     }
 
     // Out of line, so that `is_full` stays small enough to be inlined.
     #[inline(never)]
     fn holds_too_much(&self) -> bool {
-        let is_long = |slot: &Slot| slot.options.reads_many && slot.response.is_none();
+        let awaits_long_response =
+            self.slots.back().is_some_and(|slot| slot.options.reads_many && slot.response.is_none());
+        if self.slots.len() >= PIPELINED_REQUESTS_MAX || awaits_long_response {
+            return true;
+        }
+
         let large = self.large.as_ref().map_or(0, |large| large.body.as_slice().len() - large.sent);
-        // Until the request is answered, the node may still hold its value.
-        let held = |slot: &Slot| {
-            slot.response.as_ref().map_or(slot.options.value_bytes, |it| it.body.as_slice().len())
-        };
-        self.slots.len() >= PIPELINED_REQUESTS_MAX
-            || self.slots.back().is_some_and(is_long)
-            || self.output.len() + large + self.slots.iter().map(held).sum::<usize>() >= UNSENT_BYTES_MAX
+        let queued: usize = self.slots.iter().map(Slot::pending_bytes).sum();
+        self.output.len() + large + queued >= UNSENT_BYTES_MAX
     }
 
     /// When the client times out because it does not read its responses.
@@ -292,10 +333,8 @@ impl Outbox {
 
     /// Memory held, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let held = |slot: &Slot| {
-            slot.response.as_ref().map_or(slot.options.value_bytes, |it| it.body.memory_bytes())
-        };
         let large = self.large.as_ref().map_or(0, |large| large.body.memory_bytes());
-        self.output.capacity() + large + self.slots.iter().map(held).sum::<usize>()
+        let queued: usize = self.slots.iter().map(Slot::memory_bytes).sum();
+        self.output.capacity() + large + queued
     }
 }

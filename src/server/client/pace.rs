@@ -2,8 +2,8 @@
 
 use crate::util::time::Millis;
 
-/// A client that sends or reads a body at fewer bytes per second is disconnected, so that slow clients cannot hold all
-/// connections.
+/// A client that sends or reads a body at fewer bytes per second is disconnected, so that slow clients cannot
+/// hold all connections.
 pub const CLIENT_BYTES_PER_SECOND_MIN: u64 = 1 << 10;
 
 /// The progress of one transfer.
@@ -28,8 +28,8 @@ impl Pace {
         }
     }
 
-    /// When the transfer times out: after `stall_ms` without a byte, or when it is `stall_ms` behind a transfer at the
-    /// minimum speed.
+    /// When the transfer times out: after `stall_ms` without a byte, or when it is `stall_ms` behind a
+    /// transfer at the minimum speed.
     pub(crate) fn deadline(&self, stall_ms: u64) -> Millis {
         let earned_ms = self.bytes.saturating_mul(1000) / CLIENT_BYTES_PER_SECOND_MIN;
         self.last.after(stall_ms).min(self.began.after(stall_ms).after(earned_ms))

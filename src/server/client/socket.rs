@@ -4,18 +4,19 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use crate::api::Action;
-use crate::http::response::Response;
+use crate::api::Answer;
+use crate::api::action::Effect;
 use crate::http::status::Status;
 use crate::limits::{CLIENT_WRITE_BYTES_PER_TURN_MAX, WATCH_BUFFER_BYTES_MAX};
 use crate::net::socket::{Readiness, Socket};
-use crate::replica::io::{Request, Ticket};
+use crate::replica::io::Ticket;
 use crate::server::client::{Call, CallId, ClientConnection};
 use crate::util::time::Millis;
 
 /// Moves bytes between a socket and its [`ClientConnection`], and orders the connection's requests.
 ///
-/// "The table" below is [`Clients`](crate::server::client::clients::Clients), which holds all of these sockets.
+/// "The table" below is [`Clients`](crate::server::client::clients::Clients), which holds all of these
+/// sockets.
 #[derive(Debug)]
 pub(crate) struct ClientSocket {
     pub(crate) socket: Box<dyn Socket>,
@@ -50,8 +51,8 @@ pub(crate) struct ClientSocket {
 #[derive(Clone, Copy, Debug)]
 struct Stream {
     ticket: Ticket,
-    /// The watch or backup that fills this stream must be told when the buffer has space. Set when the stream starts and
-    /// whenever data is queued, even if the buffer is not really full.
+    /// The watch or backup that fills this stream must be told when the buffer has space. Set when the stream
+    /// starts and whenever data is queued, even if the buffer is not really full.
     is_full: bool,
 }
 
@@ -76,9 +77,9 @@ impl ClientSocket {
         }
     }
 
-    /// Sets a send timeout for a client that watches or waits. If its host vanishes, TCP would otherwise retransmit the
-    /// next event or response for 15 minutes. Other clients get no such timeout, so they can pause while they read a
-    /// value.
+    /// Sets a send timeout for a client that watches or waits. If its host vanishes, TCP would otherwise
+    /// retransmit the next event or response for 15 minutes. Other clients get no such timeout, so they can
+    /// pause while they read a value.
     pub(crate) fn set_send_timeout(&self, stall_ms: u64) {
         if let Err(error) = self.socket.expect_reader(stall_ms) {
             log::debug!("cannot set the send timeout of a client's connection: {error}");
@@ -87,8 +88,13 @@ impl ClientSocket {
 
     /// Handles a poll event.
     pub(crate) fn handle_event(&mut self, now: Millis, readiness: Readiness) {
-        self.is_readable |= readiness.is_readable || readiness.is_read_closed;
-        self.is_writable |= readiness.is_writable;
+        if readiness.is_readable || readiness.is_read_closed {
+            self.is_readable = true;
+        }
+        if readiness.is_writable {
+            self.is_writable = true;
+        }
+
         self.socket.handle_event(readiness);
         if readiness.is_read_closed {
             // Data that the client sent before it closed its side may still be unread.
@@ -101,10 +107,11 @@ impl ClientSocket {
         self.is_readable && self.connection.wants_input()
     }
 
-    /// Reads up to about `budget` bytes, and collects the complete requests. Returns the cost in bytes (including
-    /// [`Socket::take_effort`]), and whether the socket has failed.
+    /// Reads up to about `budget` bytes, and collects the complete requests. Returns the cost in bytes
+    /// (including [`Socket::take_effort`]), and whether the socket has failed.
     pub(crate) fn read(&mut self, now: Millis, scratch: &mut [u8], budget: usize) -> (usize, bool) {
-        let (mut total, mut is_over) = (0, false);
+        let mut total = 0;
+        let mut is_over = false;
         while total < budget && self.wants_read() && !is_over {
             match self.socket.read(scratch) {
                 Ok(0) => {
@@ -129,16 +136,20 @@ impl ClientSocket {
 
     /// Collects the requests that are complete.
     pub(crate) fn collect_calls(&mut self, now: Millis) {
-        let calls = std::iter::from_fn(|| self.connection.next_call(now));
-        self.calls.extend(calls.map(|call| (self.read_at, call)));
+        while let Some(call) = self.connection.next_call(now) {
+            self.calls.push_back((self.read_at, call));
+        }
     }
 
-    /// Whether the next request may start. A read waits for earlier writes, and a write waits for earlier reads, so that
-    /// pipelined requests have the same effect as sequential ones (RFC 9112, section 9.3.2). The log keeps writes in
-    /// order, and the order among reads does not matter.
+    /// Whether the next request may start. A read waits for earlier writes, and a write waits for earlier
+    /// reads, so that pipelined requests have the same effect as sequential ones (RFC 9112, section 9.3.2).
+    /// The log keeps writes in order, and the order among reads does not matter.
     pub(crate) fn has_call(&self) -> bool {
-        let is_next = |call: &Call| self.tickets.is_empty() || self.is_writing == is_write(call);
-        !self.is_held && self.calls.front().is_some_and(|(_, call)| is_next(call))
+        if self.is_held {
+            return false;
+        }
+        let Some((_, call)) = self.calls.front() else { return false };
+        self.tickets.is_empty() || self.is_writing == is_write(call)
     }
 
     /// Takes the next request that may start, with the time at which it was read.
@@ -151,8 +162,8 @@ impl ClientSocket {
         Some((read_at, call))
     }
 
-    /// Writes up to about `budget` bytes, and collects the requests that were held back by unsent output. Returns whether
-    /// the budget ran out before the output did.
+    /// Writes up to about `budget` bytes, and collects the requests that were held back by unsent output.
+    /// Returns whether the budget ran out before the output did.
     pub(crate) fn write(&mut self, now: Millis, budget: usize) -> io::Result<bool> {
         let mut total = 0;
         while self.is_writable && !self.connection.output().is_empty() {
@@ -171,6 +182,7 @@ impl ClientSocket {
                 Err(error) => return Err(error),
             }
         }
+
         if self.connection.wants_shutdown_write() && !self.is_write_shut {
             self.is_write_shut = true;
             self.socket.shut_down_write()?;
@@ -178,30 +190,38 @@ impl ClientSocket {
         Ok(false)
     }
 
-    /// Handles the connection's deadline. Tries to write first: the kernel reports a socket as writable only when a third
-    /// of its buffer (possibly megabytes) is free, so a slow reader may have made progress without an event.
+    /// Handles the connection's deadline. Tries to write first: the kernel reports a socket as writable only
+    /// when a third of its buffer (possibly megabytes) is free, so a slow reader may have made progress
+    /// without an event.
     pub(crate) fn handle_deadline(&mut self, now: Millis) {
         self.is_writable = true;
-        // An error can be ignored here: the write at the end of the turn fails again, and closes the connection.
+        // An error can be ignored here: the write at the end of the turn fails again, and closes the
+        // connection.
         let _ = self.write(now, CLIENT_WRITE_BYTES_PER_TURN_MAX);
         self.connection.handle_deadline(now);
     }
 
-    /// The last request is answered with a stream. A stream may be idle for hours, so the memory for requests is freed.
+    /// The last request is answered with a stream. A stream may be idle for hours, so the memory for requests
+    /// is freed.
     pub(crate) fn begin_stream(&mut self, ticket: Ticket) {
         self.stream = Some(Stream { ticket, is_full: true });
         self.calls = VecDeque::new();
         self.tickets.shrink_to_fit();
     }
 
-    /// Queues a response. If a successful head was sent early, only the body can follow, and an error aborts the stream.
-    pub(crate) fn respond(&mut self, now: Millis, ticket: Ticket, call: CallId, response: Response) {
-        if self.stream.take_if(|stream| stream.ticket == ticket).is_none() {
-            return self.connection.respond(now, call, response);
+    /// Queues a response. If a successful head was sent early, only the body can follow, and an error aborts
+    /// the stream.
+    pub(crate) fn respond(&mut self, now: Millis, ticket: Ticket, call: CallId, answer: Answer) {
+        let has_sent_head = self.stream.take_if(|stream| stream.ticket == ticket).is_some();
+        if !has_sent_head {
+            return self.connection.respond(now, call, answer);
         }
-        let body = response.body.as_slice();
-        if response.status != Status::OK || body.is_empty() || self.connection.stream_unsent_bytes().is_none()
-        {
+
+        let body = match &answer {
+            Ok(response) if response.status == Status::OK => response.body.as_slice(),
+            _ => &[],
+        };
+        if body.is_empty() || self.connection.stream_unsent_bytes().is_none() {
             return self.connection.abort_stream();
         }
         self.connection.send_piece(now, &body.into());
@@ -214,8 +234,8 @@ impl ClientSocket {
         self.stream.as_mut().expect("only a stream takes pieces").is_full = true;
     }
 
-    /// The stream's ticket, if its buffer has drained to half of the limit. It is reported again until the buffer is
-    /// empty, because the next event may be too long for the free space.
+    /// The stream's ticket, if its buffer has drained to half of the limit. It is reported again until the
+    /// buffer is empty, because the next event may be too long for the free space.
     pub(crate) fn drained_stream(&mut self) -> Option<Ticket> {
         let unsent = self.connection.stream_unsent_bytes()?;
         let stream = self.stream.as_mut()?;
@@ -228,7 +248,7 @@ impl ClientSocket {
 }
 
 fn is_write(call: &Call) -> bool {
-    matches!(&call.action, Action::Submit { request: Request::Write(_), .. })
+    call.action.effect() == Effect::Write
 }
 
 #[cfg(test)]
@@ -239,8 +259,8 @@ mod tests {
     use mio::net::TcpStream;
 
     use super::*;
-    use crate::api::Render;
-    use crate::http::response::TEXT;
+    use crate::api::{Action, Delivery, Submission};
+    use crate::http::response::{Response, TEXT};
     use crate::net::socket::Tcp;
     use crate::raft::types::Index;
     use crate::replica::io::{Change, ChangeKind, Consistency, History, Item, KeyRange, Store};
@@ -276,9 +296,9 @@ mod tests {
         let connection = ClientConnection::new(NOW, Rc::default());
         let tcp = Tcp(Rc::new(mio::Poll::new().unwrap().registry().try_clone().unwrap()));
         let mut socket = ClientSocket::new(tcp.socket(TcpStream::from_std(stream)), connection);
-        socket
-            .connection
-            .receive(NOW, format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes());
+
+        let request = format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        socket.connection.receive(NOW, request.as_bytes());
         let call = socket.connection.next_call(NOW).unwrap();
         (socket, call, client)
     }
@@ -286,9 +306,11 @@ mod tests {
     /// A connection that watches all keys.
     fn watching() -> ClientSocket {
         let (mut socket, Call { id, action, .. }, _) = asked("/v1/storage/keys?watch");
-        let Action::Submit { render: Render::Watch(watch), .. } = action else { panic!("{action:?}") };
+        let Action::Submit(Submission { delivery: Delivery::Stream(stream), .. }) = action else {
+            panic!("{action:?}")
+        };
         socket.begin_stream(TICKET);
-        socket.connection.respond(NOW, id, watch.stream.response(Index(0)));
+        socket.connection.respond(NOW, id, Ok(stream.head.response(Index(0))));
         socket
     }
 
@@ -296,7 +318,7 @@ mod tests {
     #[test]
     fn a_slow_reader_is_not_dropped() {
         let (mut socket, call, mut client) = asked("/v1/storage/key/k");
-        socket.connection.respond(NOW, call.id, Response::new(Status::OK, TEXT, vec![0; 64 << 20]));
+        socket.connection.respond(NOW, call.id, Ok(Response::new(Status::OK, TEXT, vec![0; 64 << 20])));
         while socket.write(NOW, usize::MAX).unwrap() {}
         for (bytes, is_finished) in [(1 << 20, false), (0, true)] {
             client.read_exact(&mut vec![0; bytes]).unwrap();
@@ -337,22 +359,27 @@ mod tests {
         }
     }
 
-    /// An event that did not fit in the buffer is sent as soon as there is space, not with the next keepalive comment.
+    /// An event that did not fit in the buffer is sent as soon as there is space, not with the next keepalive
+    /// comment.
     #[test]
     fn a_long_event_follows_at_once() {
-        let (store, history) = (Store::default(), History::new(Index(0), 1 << 20));
+        let store = Store::default();
+        let history = History::new(Index(0), 1 << 20);
         let hub = Hub::new(&history, &store);
         let mut world = World { store, history, hub };
         let mut socket = watching();
-        let (range, kind) = (KeyRange::prefix(""), WatchKind::Stream(Format::ServerSentEvents));
+        let range = KeyRange::prefix("");
+        let kind = WatchKind::Stream(Format::ServerSentEvents);
         let subscription = Subscription::new(range, kind, None, Consistency::Linearizable);
         world.hub.follow(NOW, TICKET, subscription, &world.history, &world.store);
         world.turn(&mut socket, true);
+
         for _ in 0..2 {
             world.put(10_000);
             world.turn(&mut socket, false);
         }
         assert!(socket.connection.stream_unsent_bytes().is_some_and(|unsent| unsent > 20_000));
+
         world.put(60_000);
         world.turn(&mut socket, false);
         assert!(world.turn(&mut socket, true) < 30_000, "both do not fit");

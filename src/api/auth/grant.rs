@@ -1,0 +1,167 @@
+//! The rights of one client, and the errors for those that it lacks.
+
+use std::cell::Cell;
+
+use crate::config::Rights;
+use crate::http::problem::Problem;
+use crate::http::status::Status;
+use crate::raft::types::Index;
+use crate::secrets::TokenHash;
+
+/// The code of the error for a token that lacks a right.
+pub(super) const NOT_ALLOWED: &str = "not-allowed";
+
+/// The rights of one client. The default grants nothing.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Grant {
+    /// The name of the token, empty for a request without one. `None`: authentication is off.
+    pub(super) name: Option<String>,
+    /// `None`: no rights, not even to read the cluster's status.
+    pub(super) rights: Option<Rights>,
+    /// Set for plaintext requests from other hosts, which must not carry a token: the node's `https://`
+    /// address.
+    pub(super) https_address: Option<String>,
+    /// The token, if there is one.
+    pub(super) token: Option<KnownToken>,
+    /// The client may list and change the stored tokens.
+    pub(super) is_administrator: bool,
+    /// The token was changed or removed since this grant was made: see `Access::current`.
+    pub(super) is_outdated: Cell<bool>,
+}
+
+/// A token as its source defines it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct KnownToken {
+    pub(crate) hash: TokenHash,
+    pub(crate) source: Source,
+    /// Its own rights, without those of anonymous clients.
+    pub(crate) rights: Rights,
+}
+
+/// Where a token comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Source {
+    /// A `[[token]]` table.
+    File,
+    /// The root token that is derived from the secret. It is valid until the cluster stores another.
+    DerivedRoot,
+    /// The token that proves possession of the secret.
+    Secret,
+    /// The cluster stores it, since the entry with this index.
+    Cluster(Index),
+}
+
+impl Grant {
+    /// Whether the request carried a valid token.
+    #[must_use]
+    pub fn has_token(&self) -> bool {
+        self.name.as_ref().is_some_and(|name| !name.is_empty())
+    }
+
+    /// The hash of the token, if there is one.
+    #[must_use]
+    pub fn token(&self) -> Option<TokenHash> {
+        self.token.as_ref().map(|token| token.hash)
+    }
+
+    pub(super) fn source(&self) -> Option<Source> {
+        self.token.as_ref().map(|token| token.source)
+    }
+
+    /// Whether a change to the stored tokens can end this grant.
+    #[must_use]
+    pub fn is_revocable(&self) -> bool {
+        matches!(self.source(), Some(Source::DerivedRoot | Source::Cluster(_)))
+    }
+
+    /// The address at which the node accepts tokens, if this request came in plaintext from another host.
+    pub(crate) fn https_address(&self) -> Option<&str> {
+        self.https_address.as_deref()
+    }
+
+    /// What the client may do with keys. `None`: nothing, not even to read the cluster's status.
+    pub(crate) fn rights(&self) -> Option<&Rights> {
+        self.rights.as_ref()
+    }
+
+    /// Whether the client sent no token to a node that checks tokens.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.name.as_ref().is_some_and(String::is_empty)
+    }
+
+    /// The right to write all keys is not enough: a client could give itself a token that outlives its own
+    /// removal.
+    pub(crate) fn check_administrator(&self) -> Result<(), Problem> {
+        if self.is_administrator {
+            return Ok(());
+        }
+        match self.name.as_deref() {
+            None => {
+                let detail = "this node checks no tokens, because other hosts cannot reach it or \
+                              trusted_network is set; to turn the checks on, add secret_file and an empty \
+                              [anonymous] table to keva.toml, and restart the nodes";
+                Err(Problem::new(Status::CONFLICT, "authentication-off", detail))
+            }
+            Some("") => Err(self.token_needed()),
+            Some(name) => {
+                let detail = format!(
+                    "the token {name} may not list or change tokens; use the root token, or keva access \
+                     --secret-file FILE"
+                );
+                Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail))
+            }
+        }
+    }
+
+    /// Refuses clients without any rights.
+    pub(crate) fn check_known(&self) -> Result<(), Problem> {
+        if self.rights.is_some() { Ok(()) } else { Err(self.token_needed()) }
+    }
+
+    /// Checks the right to read all keys with this prefix.
+    pub(crate) fn may_read(&self, prefix: &str) -> Result<(), Problem> {
+        self.may("read", prefix, Rights::may_read)
+    }
+
+    /// Checks the right to write all keys with this prefix.
+    pub(crate) fn may_write(&self, prefix: &str) -> Result<(), Problem> {
+        self.may("write", prefix, Rights::may_write)
+    }
+
+    fn may(&self, verb: &str, prefix: &str, is_allowed: fn(&Rights, &str) -> bool) -> Result<(), Problem> {
+        let Some(rights) = &self.rights else { return Err(self.token_needed()) };
+        if is_allowed(rights, prefix) {
+            return Ok(());
+        }
+        let token = self.name.as_deref().unwrap_or_default();
+        if token.is_empty() {
+            return Err(self.token_needed());
+        }
+
+        let what = if prefix.is_empty() { "all keys" } else { prefix };
+        let is_stored = matches!(self.source(), Some(Source::Cluster(_)));
+        let source = if is_stored { "keva access list" } else { "[[token]] in keva.toml" };
+        let detail = format!(
+            "the token {token} may not {verb} {what}; it may write {} and also read {} (see {source})",
+            list_prefixes(&rights.write),
+            list_prefixes(&rights.read)
+        );
+        Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail))
+    }
+
+    /// 401 makes browsers prompt for a password and scripts send one. Plaintext would expose it, so that gets
+    /// 403.
+    fn token_needed(&self) -> Problem {
+        let detail = "this needs a token: create FILE with keva access add, then use curl -K FILE \
+                      https://... or keva --access-file FILE";
+        if self.https_address.is_some() {
+            Problem::new(Status::FORBIDDEN, "https-needed", detail)
+        } else {
+            Problem::new(Status::UNAUTHORIZED, "token-needed", detail)
+        }
+    }
+}
+
+fn list_prefixes(prefixes: &[String]) -> String {
+    if prefixes.is_empty() { "nothing".to_owned() } else { prefixes.join(", ") }
+}

@@ -1,0 +1,142 @@
+//! Authorization: the rights that a request needs.
+//!
+//! Rights are checked against what a request will do, not against its path or protocol. A [`Request`] names
+//! every key that it reads or changes, and the matches in this file are exhaustive, so a new kind of request
+//! must declare the rights it needs. A refusal never depends on the contents of the store.
+
+use crate::api::action::{Action, Delivery, StreamSource, Subject, Submission};
+use crate::api::auth::access::Access;
+use crate::api::auth::grant::{Grant, Source};
+use crate::config::ROOT;
+use crate::http::problem::Problem;
+use crate::kv::command::{Command, Operation, Transaction};
+use crate::replica::io::Request;
+use crate::secrets::TokenHash;
+
+impl Access {
+    /// Checks an action against the rights that the token of `grant` has now.
+    ///
+    /// # Errors
+    /// The token was removed or replaced, or lacks a right that the action needs.
+    pub fn check(&self, grant: &Grant, action: &Action) -> Result<(), Problem> {
+        match self.current(grant)? {
+            Some(current) => current.check(action),
+            None => grant.check(action),
+        }
+    }
+
+    /// How to refuse a request that has this token: at once, unless newer stored tokens could allow it.
+    #[must_use]
+    pub fn refusal(&self, token: Option<TokenHash>, problem: Problem) -> Action {
+        match token.and_then(|token| self.denial(token, &problem)) {
+            Some(denial) => Action::Deny(Box::new(denial)),
+            None => Action::Answer(Err(problem)),
+        }
+    }
+}
+
+impl Grant {
+    /// Checks that the client may perform the action.
+    ///
+    /// # Errors
+    /// 401 or 403 if a right is missing.
+    pub fn check(&self, action: &Action) -> Result<(), Problem> {
+        match action {
+            Action::Answer(_) | Action::Deny(_) => Ok(()),
+            Action::Describe(_) => self.check_known(),
+            Action::Submit(Submission { request, delivery, subject, .. }) => {
+                self.check_subject(*subject)?;
+                self.check_delivery(delivery)?;
+                self.check_request(request)
+            }
+        }
+    }
+
+    fn check_subject(&self, subject: Subject) -> Result<(), Problem> {
+        match subject {
+            Subject::Request | Subject::Readiness => Ok(()),
+            Subject::Status => self.check_known(),
+            Subject::Tokens => self.check_administrator(),
+        }
+    }
+
+    /// Checks the keys that are read after the reply.
+    fn check_delivery(&self, delivery: &Delivery) -> Result<(), Problem> {
+        match delivery {
+            Delivery::Once(_) => Ok(()),
+            Delivery::Wait(wait) => self.may_read(&wait.subscription.range.prefix),
+            Delivery::Stream(stream) => match &stream.source {
+                StreamSource::Changes(subscription) => self.may_read(&subscription.range.prefix),
+                StreamSource::Backup => self.may_read(""),
+            },
+        }
+    }
+
+    fn check_request(&self, request: &Request) -> Result<(), Problem> {
+        match request {
+            Request::Write(write) => self.check_command(&write.command),
+            Request::Read { key, .. } => self.may_read(key),
+            Request::List { range, .. } => self.may_read(&range.prefix),
+            Request::TransferLeader { .. } | Request::Remove { .. } => self.may_write(""),
+            // A barrier reveals nothing.
+            Request::Barrier | Request::OwnBarrier => Ok(()),
+        }
+    }
+
+    fn check_command(&self, command: &Command) -> Result<(), Problem> {
+        match command {
+            Command::Put { key, .. }
+            | Command::Append { key, .. }
+            | Command::Add { key, .. }
+            | Command::Delete { key, .. } => self.may_write(key),
+            Command::DeletePrefix { prefix } => self.may_write(prefix),
+            Command::Transaction(transaction) => self.check_transaction(transaction),
+            Command::Token(_) => self.check_administrator(),
+            // Only leaders propose these.
+            Command::Expire { .. } | Command::Tick => self.may_write(""),
+        }
+    }
+
+    /// Checks the conditions and both branches: the branch that is taken reveals something about the keys.
+    pub(crate) fn check_transaction(&self, transaction: &Transaction) -> Result<(), Problem> {
+        // Even an empty transaction takes an entry of the log.
+        self.check_known()?;
+        for (key, _) in &transaction.conditions {
+            self.may_read(key)?;
+        }
+        for operation in transaction.operations() {
+            match operation {
+                Operation::Get { key } => self.may_read(key)?,
+                Operation::Put { key, .. } | Operation::Add { key, .. } | Operation::Delete { key } => {
+                    self.may_write(key)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives each token its own namespace of idempotency keys, so that a client never receives another
+    /// client's outcome or learns which keys it uses. A stored token keeps its namespace when it is replaced,
+    /// but a name that is removed and added again gets a new one.
+    ///
+    /// The root token shares the namespace of a node without authentication, so a retry is recognized on
+    /// either kind of node. A client without write rights can only read in a transaction, which is safe to
+    /// repeat. Its key is dropped, so that it cannot evict the outcomes of other clients.
+    pub(crate) fn scope_idempotency_key(&self, action: &mut Action) {
+        let Action::Submit(Submission { request: Request::Write(write), .. }) = action else { return };
+        let Some(name) = &self.name else { return };
+        if name == ROOT {
+            return;
+        }
+        let Some(key) = write.idempotency_key.take() else { return };
+        if self.rights().is_none_or(|rights| rights.write.is_empty()) {
+            return;
+        }
+
+        let scoped = match self.source() {
+            Some(Source::Cluster(added)) => format!("\0{added}\0{key}"),
+            _ => format!("{name}\0{key}"),
+        };
+        write.idempotency_key = Some(TokenHash::of(scoped.as_bytes()).to_string());
+    }
+}

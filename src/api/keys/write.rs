@@ -1,0 +1,147 @@
+//! The response to a write.
+
+use crate::api::action::DONE;
+use crate::api::failure::{key_reused, refused};
+use crate::api::request::condition::WEAK_TAG_HINT;
+use crate::api::responder::{Answer, NodeState, Responder};
+use crate::http::json::{write_string, write_value};
+use crate::http::problem::Problem;
+use crate::http::response::{JSON, Response, SANDBOX, TEXT};
+use crate::http::status::Status;
+use crate::kv::command::{Condition, Matcher, Requirement};
+use crate::raft::types::Index;
+use crate::replica::io::{Applied, OperationResult, Outcome, Reply, TransactionResult};
+
+/// Answers a write. The form depends on the outcome and not on the command, because a retried write gets the
+/// outcome of its first attempt.
+#[derive(Debug, Default)]
+pub(crate) struct WriteResponder {
+    /// The write sets the value of one key: a put, an append or an add. Its revision becomes the `ETag`.
+    pub(crate) is_put: bool,
+    /// For the text of a 412.
+    pub(crate) precondition: Option<Box<Precondition>>,
+}
+
+/// What a write requires of the keys.
+#[derive(Debug)]
+pub(crate) enum Precondition {
+    /// A key and its condition.
+    Condition(String, Condition),
+    /// The conditions of a transaction, by key. Expected values are left out because they may be large.
+    Requirements(Vec<(String, Requirement)>),
+}
+
+impl Responder for WriteResponder {
+    fn respond(&self, reply: Reply, _node: &dyn NodeState) -> Answer {
+        let revision = reply.revision;
+        let Outcome::Applied(outcome) = reply.outcome else { unreachable!("{reply:?} is not of a write") };
+        let etag = if self.is_put { Some(revision) } else { None };
+        let precondition = self.precondition.as_deref();
+
+        let response = match outcome {
+            Applied::Written => Response { etag, ..Response::new(Status::OK, JSON, DONE) },
+            Applied::Counted(value) => {
+                Response { etag, ..Response::new(Status::OK, TEXT, value.to_string()) }
+            }
+            Applied::Deleted(count) => Response::new(Status::OK, JSON, format!("{{\"deleted\":{count}}}")),
+            Applied::Transaction(result) => transaction_done(&result, revision),
+            Applied::ConditionFailed { current } => {
+                Response { etag: current, ..precondition_failed(condition_text(precondition, current)) }
+            }
+            Applied::RequirementFailed { position, current } => {
+                precondition_failed(requirement_text(precondition, position, current))
+            }
+            Applied::Refused(refusal) => return Err(refused(&refusal).at(revision)),
+            Applied::KeyReused => return Err(key_reused().at(revision)),
+            Applied::Repeated { .. } | Applied::Skipped => {
+                unreachable!("the replica replies with the first outcome, and never for a skipped write")
+            }
+        };
+        Ok(response.at(revision))
+    }
+}
+
+fn transaction_done(result: &TransactionResult, revision: Index) -> Response {
+    let TransactionResult { succeeded, results } = result;
+    let mut body = format!("{{\"succeeded\":{succeeded},\"revision\":{revision},\"results\":[").into_bytes();
+    for (position, result) in results.iter().enumerate() {
+        if position > 0 {
+            body.push(b',');
+        }
+        write_result(result, revision, &mut body);
+    }
+    body.extend_from_slice(b"]}\n");
+    Response { policy: Some(SANDBOX), ..Response::new(Status::OK, JSON, body) }
+}
+
+/// Writes one element of `results`.
+fn write_result(result: &OperationResult, revision: Index, out: &mut Vec<u8>) {
+    let (name, key, rest) = match result {
+        OperationResult::Put { key } => ("put", key, format!(",\"revision\":{revision}")),
+        OperationResult::Added { key, value } => ("add", key, format!(",\"value\":{value}")),
+        OperationResult::Deleted { key, existed } => ("delete", key, format!(",\"existed\":{existed}")),
+        OperationResult::Got { key, found: None } => ("get", key, String::from(",\"missing\":true")),
+        OperationResult::Got { key, found: Some((revision, _)) } => {
+            ("get", key, format!(",\"revision\":{revision}"))
+        }
+    };
+
+    out.push(b'{');
+    write_string(name, out);
+    out.push(b':');
+    write_string(key, out);
+    out.extend_from_slice(rest.as_bytes());
+    if let OperationResult::Got { found: Some((_, value)), .. } = result {
+        write_value(value, out);
+    }
+    out.push(b'}');
+}
+
+fn precondition_failed(detail: String) -> Response {
+    Problem::new(Status::PRECONDITION_FAILED, "precondition-failed", detail).to_response()
+}
+
+fn condition_text(precondition: Option<&Precondition>, current: Option<Index>) -> String {
+    let Some(Precondition::Condition(key, condition)) = precondition else {
+        return String::from("the condition did not hold");
+    };
+    let wanted = match &condition.if_match {
+        Some(matcher @ Matcher::Revisions(revisions)) if !matcher.matches(current) => Some(one_of(revisions)),
+        _ => None,
+    };
+    difference(key, wanted, current)
+}
+
+fn one_of(revisions: &[Index]) -> String {
+    if revisions.is_empty() {
+        return format!("one that If-Match lists{WEAK_TAG_HINT}");
+    }
+    let numbers: Vec<String> = revisions.iter().map(Index::to_string).collect();
+    numbers.join(" or ")
+}
+
+/// Names the first condition that did not hold.
+fn requirement_text(precondition: Option<&Precondition>, position: u32, current: Option<Index>) -> String {
+    let failed = format!("if[{position}] did not hold, so nothing was changed");
+    let Some(Precondition::Requirements(requirements)) = precondition else { return failed };
+    let Some((key, requirement)) = requirements.get(position as usize) else { return failed };
+
+    let reason = match (requirement, current) {
+        (Requirement::Value(_), Some(current)) => {
+            format!("key \"{key}\" has another value, at revision {current}")
+        }
+        (Requirement::Revision(wanted), _) => difference(key, Some(wanted.to_string()), current),
+        _ => difference(key, None, current),
+    };
+    format!("{failed}: {reason}")
+}
+
+/// Describes the state of a key. `wanted`: the revisions that the client expected.
+fn difference(key: &str, wanted: Option<String>, current: Option<Index>) -> String {
+    match (current, wanted) {
+        (None, Some(wanted)) => format!("key \"{key}\" does not exist, so it is not at revision {wanted}"),
+        (None, None) => format!("key \"{key}\" does not exist"),
+        (Some(current), Some(wanted)) => format!("key \"{key}\" is at revision {current}, not {wanted}"),
+        (Some(current), None) => format!("key \"{key}\" exists, at revision {current}"),
+    }
+}

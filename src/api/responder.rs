@@ -1,0 +1,127 @@
+//! The part of a route that the server calls back: it turns the replica's reply into a response.
+
+use std::fmt::Debug;
+
+use crate::api::auth::access::Access;
+use crate::api::failure::{behind, nodes_too_old, not_applied, outcome_unknown};
+use crate::api::status::summary::given_up;
+use crate::api::status::view::NodeView;
+use crate::http::problem::Problem;
+use crate::http::response::Response;
+use crate::raft::members::Member;
+use crate::raft::types::Index;
+use crate::replica::io::{Item, NotApplied, Outcome, Reply, Request, Store};
+use crate::util::time::LogicalTime;
+
+/// The end of a request. The connection writes a [`Problem`] in the request's [`ErrorForm`].
+pub type Answer = Result<Response, Problem>;
+
+/// Writes an error in the form that a certain client understands.
+pub type ErrorForm = fn(&Problem) -> Response;
+
+/// What a route may ask the node. Rights are checked for the request alone, so a response that shows more
+/// than its reply must say so in [`Subject`](crate::api::action::Subject).
+pub trait NodeState {
+    /// The logical time, from which remaining TTLs are computed.
+    fn time(&self) -> LogicalTime;
+
+    /// The leader's name, if it is known.
+    fn leader(&self) -> Option<&str>;
+
+    /// The members. Until they are in the log, these are the nodes of keva.toml.
+    fn members(&self) -> &[Member];
+
+    /// Whether the members are in the log.
+    fn has_cluster(&self) -> bool;
+
+    /// The applied state.
+    fn store(&self) -> &Store;
+
+    /// The tokens that this node accepts.
+    fn access(&self) -> &Access;
+
+    /// The whole status. It is too slow to build for each read or write.
+    fn view(&self) -> NodeView<'_>;
+}
+
+/// Answers one request. Most responders need only [`Responder::respond`].
+pub trait Responder: Debug {
+    /// The response to a request that the replica has carried out. It is never called with the reply to
+    /// another kind of request.
+    ///
+    /// # Errors
+    /// The outcome is an error for the client.
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer;
+
+    /// The response to a request that was not carried out, or whose outcome is unknown.
+    ///
+    /// # Errors
+    /// Always, unless a responder has its own form for it.
+    fn fail(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        Err(failure(&reply.outcome, node))
+    }
+
+    /// Whether [`Responder::resolve`] needs an up-to-date state. The change then waits for a read barrier.
+    fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
+        false
+    }
+
+    /// Completes or refuses the request by the node's state, right before it is submitted.
+    ///
+    /// # Errors
+    /// The request makes no sense in this state. It had no effect.
+    fn resolve(&mut self, _request: &mut Request, _node: &dyn NodeState) -> Result<(), Problem> {
+        Ok(())
+    }
+}
+
+/// Answers a long poll for one key. When the time is up, it responds to the key's unchanged state.
+pub trait KeyWaiter: Responder {
+    /// Whether this state of the key ends the wait.
+    fn is_answer(&self, item: Option<&Item>) -> bool;
+}
+
+/// Answers a long poll for a listing.
+pub trait ListWaiter: Responder {
+    /// The response when the time is up, and no key has changed up to `revision`.
+    fn unchanged(&self, revision: Index) -> Response;
+}
+
+/// Describes the node or its cluster.
+pub trait Page: Debug {
+    /// The response.
+    ///
+    /// # Errors
+    /// The node does not know enough yet.
+    fn describe(self: Box<Self>, view: &NodeView<'_>) -> Answer;
+}
+
+/// Gives a reply to its responder.
+///
+/// # Errors
+/// The request has failed.
+pub fn render(responder: &dyn Responder, reply: Reply, node: &dyn NodeState) -> Answer {
+    if is_failure(&reply.outcome) { responder.fail(reply, node) } else { responder.respond(reply, node) }
+}
+
+/// Whether the request was not carried out, or its outcome is unknown.
+#[must_use]
+pub fn is_failure(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::NotApplied(_) | Outcome::NodesTooOld(_) | Outcome::OutcomeUnknown)
+}
+
+/// The error for such an outcome.
+///
+/// # Panics
+/// If the outcome is no failure.
+#[must_use]
+pub fn failure(outcome: &Outcome, node: &dyn NodeState) -> Problem {
+    match outcome {
+        Outcome::NotApplied(NotApplied::Behind) => behind(node.leader()),
+        Outcome::NotApplied(NotApplied::GivenUp) => given_up(&node.view()),
+        Outcome::NotApplied(reason) => not_applied(*reason),
+        Outcome::NodesTooOld(names) => nodes_too_old(names),
+        Outcome::OutcomeUnknown => outcome_unknown(),
+        other => unreachable!("{other:?} is no failure"),
+    }
+}

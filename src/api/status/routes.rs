@@ -1,0 +1,244 @@
+//! The routes for the status, the help, and changes of the members.
+
+use crate::api::action::{Action, Subject, Submission};
+use crate::api::failure::not_applied;
+use crate::api::request::HttpRequest;
+use crate::api::request::headers::{ALLOW_READ, check_method, preferred};
+use crate::api::request::query::{Query, bad_parameter};
+use crate::api::request::target::no_such_path;
+use crate::api::responder::{Answer, NodeState, Page, Responder, failure};
+use crate::api::status::cluster::{no_such_node, render_remove, render_transfer};
+use crate::api::status::health::render_ready;
+use crate::api::status::page;
+use crate::api::status::view::NodeView;
+use crate::config::Rights;
+use crate::http::head::RequestHead;
+use crate::http::problem::Problem;
+use crate::http::response::{JSON, Response, TEXT};
+use crate::http::status::Status;
+use crate::replica::io::{NotApplied, Outcome, Reply, Request};
+
+/// Default timeout of a readiness check, in milliseconds. Probes give up after one second or more.
+pub const READY_TIMEOUT_MS_DEFAULT: u64 = 900;
+
+/// The media types of `/` and the help pages. The default comes first.
+const PAGE_TYPES: [&str; 2] = ["text/plain", "text/html"];
+const VERSION: &str = concat!("{\"version\":\"", env!("KEVA_VERSION"), "\"}\n");
+const OPENAPI: &str = include_str!("../openapi.json");
+
+/// The ways in which a node describes itself and its cluster.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum StatusPage {
+    /// The full status, as JSON.
+    Cluster,
+    /// The leader's name, as text.
+    Leader,
+    /// The page for browsers.
+    Html {
+        /// The client's rights. The page offers only what they allow.
+        rights: Rights,
+        /// The client sent no token, and may get more rights by logging in.
+        is_anonymous: bool,
+    },
+    /// The metrics, for Prometheus.
+    Metrics,
+}
+
+/// The response that holds a page.
+#[must_use]
+pub fn describe(page: StatusPage, view: &NodeView<'_>) -> Response {
+    match page {
+        StatusPage::Cluster => crate::api::status::cluster::describe(view),
+        StatusPage::Leader => crate::api::status::cluster::leader(view),
+        StatusPage::Html { rights, is_anonymous } => page::html(view, &rights, is_anonymous),
+        StatusPage::Metrics => crate::api::status::metrics::metrics(view),
+    }
+}
+
+impl Page for StatusPage {
+    fn describe(self: Box<Self>, view: &NodeView<'_>) -> Answer {
+        Ok(describe(*self, view))
+    }
+}
+
+/// Whether the client is a browser that wants a page.
+pub(crate) fn prefers_html(head: &RequestHead<'_, '_>) -> bool {
+    preferred(head, &PAGE_TYPES) == 1
+}
+
+/// Checks a read without parameters of its own. `timeout` is accepted on every path.
+fn check_plain_read(head: &RequestHead<'_, '_>, query: &str, allow: &'static str) -> Result<(), Problem> {
+    check_method(head, allow)?;
+    Query::parse(query, &["timeout"])?.timeout_ms()?;
+    Ok(())
+}
+
+fn constant(head: &RequestHead<'_, '_>, query: &str, response: Response) -> Result<Action, Problem> {
+    check_plain_read(head, query, ALLOW_READ)?;
+    Ok(Action::Answer(Ok(response)))
+}
+
+fn status_page(head: &RequestHead<'_, '_>, query: &str, page: StatusPage) -> Result<Action, Problem> {
+    check_plain_read(head, query, ALLOW_READ)?;
+    Ok(Action::Describe(Box::new(page)))
+}
+
+/// `/`.
+pub(crate) fn root(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
+    let HttpRequest { head, grant, .. } = *request;
+    if !prefers_html(head) {
+        return constant(head, query, page::text(page::ROOT));
+    }
+    let rights = grant.rights().cloned().unwrap_or_default();
+    status_page(head, query, StatusPage::Html { rights, is_anonymous: grant.is_anonymous() })
+}
+
+/// `/help`.
+pub(crate) fn help_index(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+    constant(head, query, page::help_index(prefers_html(head)))
+}
+
+/// `/help/TOPIC`.
+pub(crate) fn help_topic(head: &RequestHead<'_, '_>, topic: &str, query: &str) -> Result<Action, Problem> {
+    let Some(response) = page::help_topic(topic, prefers_html(head)) else {
+        return Err(no_such_path(&format!("/help/{topic}")));
+    };
+    constant(head, query, response)
+}
+
+/// `/v1/version`.
+pub(crate) fn version(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+    constant(head, query, Response::new(Status::OK, JSON, VERSION))
+}
+
+/// `/v1/openapi.json`.
+pub(crate) fn openapi(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+    constant(head, query, Response::new(Status::OK, JSON, OPENAPI))
+}
+
+/// `/livez`.
+pub(crate) fn live(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+    constant(head, query, Response::new(Status::OK, TEXT, "ok\n"))
+}
+
+/// `/metrics`.
+pub(crate) fn metrics(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+    status_page(head, query, StatusPage::Metrics)
+}
+
+/// `/v1/cluster`.
+pub(crate) fn cluster(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+    status_page(head, query, StatusPage::Cluster)
+}
+
+/// `/readyz`.
+pub(crate) fn ready(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+    check_method(head, ALLOW_READ)?;
+    let query = Query::parse(query, &["timeout", "verbose"])?;
+    let timeout_ms = query.timeout_ms()?.unwrap_or(READY_TIMEOUT_MS_DEFAULT);
+    let is_verbose = query.flag("verbose")?;
+
+    let subject = if is_verbose { Subject::Status } else { Subject::Readiness };
+    let submission = Submission::once(Request::Barrier, Some(timeout_ms), Readiness { is_verbose });
+    Ok(Action::Submit(Submission { subject, ..submission }))
+}
+
+#[derive(Debug)]
+struct Readiness {
+    is_verbose: bool,
+}
+
+impl Responder for Readiness {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        Ok(render_ready(self.is_verbose, &reply, &node.view()))
+    }
+
+    fn fail(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        self.respond(reply, node)
+    }
+}
+
+/// `/v1/cluster/leader`.
+pub(crate) fn leader(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+    if head.method != "POST" {
+        check_plain_read(head, query, "GET, HEAD, POST")?;
+        return Ok(Action::Describe(Box::new(StatusPage::Leader)));
+    }
+    let query = Query::parse(query, &["timeout", "to"])?;
+    let to = query.get("to").filter(|name| !name.is_empty()).map(String::from);
+    Ok(Action::once(Request::TransferLeader { to: None }, query.timeout_ms()?, Transfer { to }))
+}
+
+#[derive(Debug)]
+struct Transfer {
+    /// The name of the new leader. `None`: any suitable node.
+    to: Option<String>,
+}
+
+impl Responder for Transfer {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        Ok(render_transfer(reply.outcome, &node.view()))
+    }
+
+    fn fail(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        refuse_if_given_up(&reply, node)?;
+        self.respond(reply, node)
+    }
+
+    /// An unknown name may belong to a member that was just added.
+    fn depends_on_state(&self, node: &dyn NodeState) -> bool {
+        let Some(name) = &self.to else { return false };
+        node.members().iter().all(|member| member.name != *name)
+    }
+
+    /// The replica knows its peers by ID.
+    fn resolve(&mut self, request: &mut Request, node: &dyn NodeState) -> Result<(), Problem> {
+        let Some(name) = &self.to else { return Ok(()) };
+        if let Some(member) = node.members().iter().find(|member| member.name == *name) {
+            *request = Request::TransferLeader { to: Some(member.id) };
+            return Ok(());
+        }
+        if !node.has_cluster() {
+            return Err(not_applied(NotApplied::NotReady));
+        }
+        Err(no_such_node(name, &node.view()))
+    }
+}
+
+/// `/v1/cluster/members/NAME`. As for keys, clients that cannot send `DELETE` can use `POST ...?delete`.
+pub(crate) fn remove(head: &RequestHead<'_, '_>, name: &str, query: &str) -> Result<Action, Problem> {
+    check_method(head, "DELETE, POST")?;
+    let is_post = head.method == "POST";
+    let known: &[&str] = if is_post { &["delete", "timeout"] } else { &["timeout"] };
+    let query = Query::parse(query, known)?;
+    if is_post && !query.flag("delete")? {
+        return Err(bad_parameter("POST to a member needs ?delete, which removes the member"));
+    }
+
+    let request = Request::Remove { name: name.to_owned() };
+    Ok(Action::once(request, query.timeout_ms()?, Removal { name: name.to_owned() }))
+}
+
+#[derive(Debug)]
+struct Removal {
+    name: String,
+}
+
+impl Responder for Removal {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        Ok(render_remove(&self.name, reply.outcome, &node.view()))
+    }
+
+    fn fail(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        refuse_if_given_up(&reply, node)?;
+        self.respond(reply, node)
+    }
+}
+
+/// After `keva recover`, every request is sent to the new cluster with the same words.
+fn refuse_if_given_up(reply: &Reply, node: &dyn NodeState) -> Result<(), Problem> {
+    if reply.outcome == Outcome::NotApplied(NotApplied::GivenUp) {
+        return Err(failure(&reply.outcome, node));
+    }
+    Ok(())
+}

@@ -1,0 +1,175 @@
+//! Requests that go on after the replica's reply: streams, and long polls (here called waits).
+
+use crate::api::action::{Delivery, Stream, StreamSource, Wait, WaitTarget};
+use crate::api::responder::{ListWaiter, failure};
+use crate::http::problem::Problem;
+use crate::http::status::Status;
+use crate::raft::types::Index;
+use crate::replica::io::{
+    ChangeKind, Consistency, Listing, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket,
+};
+use crate::server::node::Node;
+use crate::server::requests::HUB_TICKET;
+use crate::watch::{Outlets, Subscription, WaitOutcome};
+
+impl<S: NodeStorage> Node<S> {
+    /// Submits a read barrier if the hub needs one. A subscriber is told that nothing has changed only after
+    /// a barrier confirms that this node is up to date.
+    pub(super) fn submit_hub_barrier(&mut self) {
+        if self.hub.take_barrier_request(self.now) {
+            let deadline = self.now.after(self.read_barrier_ms);
+            self.replica.submit(self.now, HUB_TICKET, Request::OwnBarrier, deadline);
+        }
+    }
+
+    pub(super) fn begin_stream(&mut self, ticket: Ticket, stream: Stream) {
+        let response = stream.head.response(self.replica.store().applied_index());
+        if stream.head.is_head {
+            return self.respond(ticket, Ok(response));
+        }
+        let begun = match stream.source {
+            StreamSource::Changes(subscription) => self.begin_watch(ticket, subscription),
+            StreamSource::Backup => self.begin_backup(ticket),
+        };
+        match begun {
+            Ok(()) => self.clients.begin_stream(self.now, ticket, response),
+            Err(problem) => self.refuse(ticket, problem),
+        }
+    }
+
+    fn begin_watch(&mut self, ticket: Ticket, mut subscription: Subscription) -> Result<(), Problem> {
+        if !self.hub.has_capacity() {
+            return Err(too_many_watchers());
+        }
+        // A `since` that is not applied even after the read barrier is from another cluster, or its data was
+        // lost. Such a revision is treated like `since=0`.
+        let store = self.replica.store();
+        if subscription.since > Some(store.applied_index()) {
+            subscription.since = Some(Index(0));
+        }
+        self.hub.follow(self.now, ticket, subscription, self.replica.history(), store);
+        Ok(())
+    }
+
+    fn begin_backup(&mut self, ticket: Ticket) -> Result<(), Problem> {
+        if let Some(problem) = self.backups.refusal() {
+            return Err(problem);
+        }
+        let time = self.replica.logical_now(self.now);
+        self.backups.begin(ticket, &mut self.replica, time);
+        Ok(())
+    }
+
+    pub(super) fn begin_wait(&mut self, mut wait: Box<Wait>, reply: Reply) {
+        let ticket = reply.ticket;
+        let mut subscription = wait.subscription.clone();
+        if let WaitTarget::Key { waiter, .. } = &wait.target
+            && let Outcome::Value(item) = &reply.outcome
+        {
+            if waiter.is_answer(item.as_ref()) {
+                return self.respond(ticket, waiter.respond(reply, self));
+            }
+            subscription.since = Some(reply.revision);
+        }
+
+        if self.stop_by.is_some() {
+            return self.end_wait(ticket, wait, WaitOutcome::Unsure);
+        }
+        if !self.hub.has_capacity() {
+            return self.refuse(ticket, too_many_watchers());
+        }
+        if subscription.since > Some(self.replica.store().applied_index()) {
+            return self.end_wait(ticket, wait, WaitOutcome::Unknown);
+        }
+
+        self.hub.follow(self.now, ticket, subscription, self.replica.history(), self.replica.store());
+        if let Some(head) = wait.head.take() {
+            self.clients.begin_stream(self.now, ticket, head.response(reply.revision));
+        }
+        self.clients.expect_reply(ticket, Delivery::Wait(wait));
+    }
+
+    /// Advances the backup, sends this turn's changes to the watchers, and answers the waits that have ended.
+    pub(super) fn advance_streams(&mut self) {
+        self.backups.advance(self.now, &mut self.replica, &mut self.clients);
+        self.hub.pump(self.now, self.replica.history(), self.replica.store(), &mut self.clients);
+        for (ticket, wait_outcome) in self.hub.take_wait_outcomes() {
+            if wait_outcome == WaitOutcome::Unsure {
+                self.clients.end(self.now, ticket);
+            }
+            if let Some(Delivery::Wait(wait)) = self.clients.take_delivery(ticket) {
+                self.end_wait(ticket, wait, wait_outcome);
+            }
+        }
+    }
+
+    fn end_wait(&mut self, ticket: Ticket, wait: Box<Wait>, wait_outcome: WaitOutcome) {
+        if wait_outcome == WaitOutcome::Unsure {
+            return self.refuse(ticket, failure(&Outcome::NotApplied(self.why_unsure()), self));
+        }
+        match wait.target {
+            WaitTarget::Key { ref key, .. } if wait_outcome == WaitOutcome::Unknown => {
+                // The current value decides whether the wait continues.
+                let reply = self.current_value(ticket, key);
+                self.begin_wait(wait, reply);
+            }
+            WaitTarget::Key { key, waiter } => {
+                let reply = match wait_outcome {
+                    WaitOutcome::News(change) => {
+                        let item = match change.kind {
+                            ChangeKind::Put(item) => Some(item),
+                            ChangeKind::Delete | ChangeKind::Expire => None,
+                        };
+                        Reply { ticket, revision: change.revision, outcome: Outcome::Value(item) }
+                    }
+                    _ => self.current_value(ticket, &key),
+                };
+                self.respond(ticket, waiter.respond(reply, self));
+            }
+            WaitTarget::List { listing, waiter } => {
+                self.end_wait_for_list(ticket, &wait.subscription, listing, waiter, &wait_outcome);
+            }
+        }
+    }
+
+    fn end_wait_for_list(
+        &mut self,
+        ticket: Ticket,
+        subscription: &Subscription,
+        listing: Listing,
+        waiter: Box<dyn ListWaiter>,
+        wait_outcome: &WaitOutcome,
+    ) {
+        if let WaitOutcome::TimeUp { seen: Some(seen) } = *wait_outcome {
+            let revision = seen.max(subscription.since.unwrap_or(seen));
+            return self.respond(ticket, Ok(waiter.unchanged(revision)));
+        }
+
+        // Something has changed, or may have.
+        let range = (*subscription.range).clone();
+        let request = Request::List { range, listing, consistency: Consistency::Stale };
+        self.clients.expect_reply(ticket, Delivery::Once(waiter));
+        self.replica.submit(self.now, ticket, request, self.deadline(None, 0));
+    }
+
+    fn current_value(&self, ticket: Ticket, key: &str) -> Reply {
+        let store = self.replica.store();
+        Reply { ticket, revision: store.applied_index(), outcome: Outcome::Value(store.get(key).cloned()) }
+    }
+
+    /// Why this node cannot tell whether anything has changed.
+    fn why_unsure(&self) -> NotApplied {
+        if self.stop_by.is_some() {
+            NotApplied::Stopping
+        } else if self.replica.raft().falls_behind() {
+            NotApplied::Behind
+        } else {
+            NotApplied::NoLeader
+        }
+    }
+}
+
+fn too_many_watchers() -> Problem {
+    let detail = "too many requests are watching keys on this node; try again, or use another node";
+    Problem::new(Status::SERVICE_UNAVAILABLE, "overloaded", detail)
+}

@@ -1,0 +1,67 @@
+//! What the routes see of a node.
+
+use crate::api::{Access, Member, NodeState, NodeView};
+use crate::raft::members;
+use crate::replica::io::{NodeStorage, Store};
+use crate::server::node::Node;
+use crate::util::time::LogicalTime;
+
+impl<S: NodeStorage> NodeState for Node<S> {
+    fn time(&self) -> LogicalTime {
+        self.replica.logical_now(self.now)
+    }
+
+    fn leader(&self) -> Option<&str> {
+        self.tracker.leader()
+    }
+
+    fn members(&self) -> &[members::Member] {
+        self.tracker.members()
+    }
+
+    fn has_cluster(&self) -> bool {
+        self.replica.membership().is_some()
+    }
+
+    fn store(&self) -> &Store {
+        self.replica.store()
+    }
+
+    fn access(&self) -> &Access {
+        &self.context.access
+    }
+
+    fn view(&self) -> NodeView<'_> {
+        let raft = self.replica.raft();
+        let status = self.replica.status();
+        // Until the first leader is elected, the founders are in no log.
+        let is_founder = raft.is_member() && raft.configuration_index().0 == 0;
+        let nodes = if is_founder { raft.configuration().members() } else { self.tracker.members() };
+        let troubles = self.replica.troubles(self.now);
+        let mut members = Vec::new();
+        for node in nodes {
+            let link = self.peers.status().chain([self.peers.own_status()]).find(|link| link.id == node.id);
+            members.push(Member::new(self.now, &status, nodes, node, link).with(&troubles));
+        }
+
+        NodeView {
+            members,
+            named: self.peers.named().collect(),
+            relatives: self.peers.related_nodes().collect(),
+            in_flight: self.replica.in_flight(),
+            synced_index: raft.synced_index(),
+            is_disk_stalled: raft.is_disk_stalled(self.now),
+            log_bytes: raft.storage().log_bytes(),
+            client_connections: self.clients.count(),
+            watchers: self.hub.count(),
+            responses: &self.context.responses,
+            client_traffic: &self.context.traffic,
+            certificate: self.context.certificate.get(),
+            second: self.context.date.borrow().0,
+            peer_traffic: &self.peers.traffic,
+            storage: raft.storage().usage(),
+            turns: &self.turns,
+            status,
+        }
+    }
+}
