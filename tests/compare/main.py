@@ -1,0 +1,174 @@
+"""Runs each scenario with two programs, and reports how their answers differ: see scripts/compare.sh."""
+
+import argparse
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+
+import one_node
+import three_nodes
+from cluster import Cluster
+from completeness import untried
+from differences import Known, compare, is_explained, read_known
+from notation import HERE
+from session import Record, Session
+
+FILES = ("routes", "keys", "listings", "transactions", "terraform", "terraform-locks", "patroni")
+CLIENTS = ("none", "anonymous", "unknown", "reader", "prefix", "file", "writer", "root")
+# Those that wait longest come first.
+SCENARIOS: dict[str, Callable[[Session], None]] = {
+    "lone-tokens": three_nodes.lone_with_tokens,
+    "lone": three_nodes.lone,
+    "healthy": three_nodes.healthy_then_degraded,
+    "unknown-outcome": three_nodes.unknown_outcome,
+    "not-founded": three_nodes.not_founded,
+    "removal": three_nodes.removal,
+    "wrappers": one_node.wrappers,
+    "commands": one_node.commands,
+    "access-commands": one_node.access_commands,
+    "help": one_node.help_pages,
+    "slow-clients": one_node.slow_clients,
+    "too-many-clients": one_node.too_many_clients,
+    "full": one_node.full,
+    "framing": one_node.framing,
+    "waits": one_node.waits,
+    "watches": one_node.watches,
+    "shutdown": one_node.shutdown,
+    "tokens": one_node.tokens,
+    "revocation": one_node.revocation,
+    **{file: partial(one_node.requests, file) for file in FILES},
+    **{f"rights-{client}": partial(one_node.rights, client) for client in CLIENTS},
+}
+SESSIONS_AT_ONCE = 6
+DIFF_LINES_MAX = 40
+
+
+def version_of(program: Path) -> str:
+    return subprocess.check_output([program, "--version"], text=True).split()[-1]
+
+
+def play(name: str, program: Path, directory: Path, secret: bytes) -> Record:
+    session = Session(name, Cluster(program, directory), version_of(program), secret)
+    try:
+        SCENARIOS[name](session)
+    except (OSError, ValueError, LookupError, subprocess.SubprocessError) as error:
+        last = next(reversed(session.record.answers), "its start")
+        failure = f"{name} broke off with {program}: {error!r}\n  after {last}"
+        for log in sorted(directory.glob("*.log")):
+            for line in log.read_text().splitlines()[-3:]:
+                failure += f"\n  {log.name}: {line}"
+        session.record.failures.append(failure)
+    finally:
+        session.disconnect()
+        session.cluster.close()
+    return session.record
+
+
+def play_all(names: list[str], old: Path, new: Path) -> tuple[Record, Record]:
+    with tempfile.TemporaryDirectory(prefix="keva-compare-") as scratch:
+        # With one secret, both programs must derive the same root token and key.
+        subprocess.run([old, "secret", "secret"], cwd=scratch, check=True, capture_output=True)
+        secret = Path(scratch, "secret").read_bytes()
+
+        pool = ThreadPoolExecutor(SESSIONS_AT_ONCE)
+        try:
+            futures = [
+                pool.submit(play, name, program, Path(scratch, side, name), secret)
+                for name in names
+                for side, program in (("old", old), ("new", new))
+            ]
+            records = [future.result() for future in futures]
+        finally:
+            pool.shutdown(cancel_futures=True)
+    return merge(records[0::2]), merge(records[1::2])
+
+
+def merge(records: list[Record]) -> Record:
+    merged = Record()
+    for record in records:
+        merged.answers |= record.answers
+        merged.successes |= record.successes
+        merged.failures += record.failures
+    return merged
+
+
+def report_differences(old: Record, new: Record, known: list[Known]) -> int:
+    """Returns the number of cases that differ without a reason."""
+    count = 0
+    first_cases: dict[str, str] = {}
+    for case in old.answers | new.answers:
+        fields: set[str] = set()
+        diff = compare(old.answers.get(case, ["(not run)"]), new.answers.get(case, ["(not run)"]), fields)
+        for name in sorted(fields):
+            first_cases.setdefault(name, case)
+        if not is_explained(case, diff, known):
+            count += 1
+            print(f"DIFFERENT {case}", *diff[:DIFF_LINES_MAX], sep="\n    ")
+            if len(diff) > DIFF_LINES_MAX:
+                print(f"    ... and {len(diff) - DIFF_LINES_MAX} more lines; see --save")
+
+    for name, case in first_cases.items():
+        print(f"new field {name}, first in {case}")
+    for entry in known:
+        if entry.explained:
+            print(f"known, in {len(entry.explained)} cases: {entry.reason}")
+    return count
+
+
+def gaps(new: Record, known: list[Known]) -> list[str]:
+    openapi = new.answers["routes: GET /v1/openapi.json"][1]
+    help_text = new.answers["help: keva --help"][1]
+    missing = [f"no case succeeds with {name}" for name in untried(openapi, help_text, new.successes)]
+    return missing + [f"no longer differs: {entry.reason}" for entry in known if not entry.explained]
+
+
+def save(record: Record, file: Path) -> None:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text("".join("\n".join([f"=== {case}", *parts, ""]) for case, parts in record.answers.items()))
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="compare.sh")
+    parser.add_argument("old", type=Path)
+    parser.add_argument("new", type=Path)
+    parser.add_argument("--only", default="")
+    parser.add_argument("--known", type=Path)
+    parser.add_argument("--save", type=Path)
+    options = parser.parse_args()
+
+    names = [name for name in SCENARIOS if name.startswith(options.only)]
+    if not names:
+        parser.error(f"the scenarios are {', '.join(SCENARIOS)}")
+    if options.known and not options.known.is_file():
+        parser.error(f"there is no file {options.known}")
+    commit = version_of(options.old.resolve()).rpartition(".")[2]
+    file = options.known or HERE / "known" / f"{commit}.toml"
+    known = read_known(file) if file.exists() else []
+
+    old, new = play_all(names, options.old.resolve(), options.new.resolve())
+    if options.save:
+        save(old, options.save / "old.txt")
+        save(new, options.save / "new.txt")
+
+    count = report_differences(old, new, known)
+    failures = old.failures + new.failures
+    if not failures and not options.only:
+        failures = gaps(new, known)
+    for failure in failures:
+        print(f"FAILED {failure}")
+    print(f"{len(new.answers)} cases, {count} unexplained differences, {len(failures)} other failures")
+    return 1 if count or failures else 0
+
+
+if __name__ == "__main__":
+    # Ends like Ctrl-C, so that the nodes are stopped.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:
+        sys.exit(130)

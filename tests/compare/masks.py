@@ -1,0 +1,60 @@
+"""Hides what differs between two runs of one program. A masked JSON text is still JSON."""
+
+import re
+from collections.abc import Callable
+
+Masks = list[tuple[str, str | Callable[[re.Match[str]], str]]]
+
+# The metrics whose values do not depend on timing.
+STEADY_METRICS = (
+    "build_info|is_leader|has_leader|works|problems|is_voter|members|keys|data_bytes|peer_connected|disk_full"
+    "|key_request_duration_seconds_count"
+)
+
+ALWAYS: Masks = [
+    (r"^Date: \w{3}, \d\d \w{3} \d{4} \d\d:\d\d:\d\d GMT", "Date: <date>"),
+    (r"\d{4}-\d\d-\d\dT[\d:.-]+Z", "<time>"),
+    (r"\bn[0-9a-f]{16}\b", "<node ID>"),
+    (r"\b[0-9a-f]{16}\b", "<ID>"),
+    (r"by process \d+", "by process <ID>"),
+    (r"(?s)(?<=BEGIN CERTIFICATE-----\n).*?(?=\n-----END)", "<certificate>"),
+    (r'"crc32c":"[0-9a-f]{8}"', '"crc32c":"<checksum>"'),
+    (r'("last_contact_ms": ?)\d+', r'\1"<duration>"'),
+    (rf"^((?!keva_(?:{STEADY_METRICS})\b)(?:keva|process)_\w+(?:{{.*}})?) [\d.e+-]+$", r"\1 <value>"),
+    (r"^(n\d .*?) +\d+ms +", r"\1 <duration> "),
+    (r" HEARD +", " HEARD "),
+    (r"(?<=<dt>Memory).*?</dd>", lambda found: re.sub(r"[\d.]+( [KMGT]?i?B)?", "<size>", found[0])),
+]
+
+# With several nodes, elections and races decide the terms, the revisions and how far a node is behind.
+SEVERAL_NODES: Masks = [
+    (r'^(Keva-Revision: |X-Etcd-Index: |ETag: (?:W/)?"|id: |term: )\d+', r"\1<n>"),
+    (r'("(?:revision|modifiedIndex|term|commit|applied|last|configuration)": ?)\d+', r'\1"<n>"'),
+    (r'("(?:match|lag|last_contact_ms)": ?)(?:\d+|null|"<duration>")', r'\1"<n>"'),
+    (r"\b(revision|term|entry|entries:|entries 1 to|committed,|up to) \d+", r"\1 <n>"),
+    (r"for \d+ seconds?", "for <duration>"),
+    (r"^(n\d .* (?:up|down)) +\S+ +\S+ +", r"\1 <lag> <duration> "),
+    (r"(<td>voter</td><td>)[^<]*", r"\1<lag>"),
+]
+
+# Commands create tokens at random.
+NEW_TOKENS: Masks = [(r"keva_[\w-]{43}", "<token>"), (r"\b[0-9a-f]{64}\b", "<hash>")]
+
+BENCH: Masks = [(r"\d+ per second", "<n> per second"), (r"[\d.]+ ms", "<duration>")]
+
+# The length of these bodies depends on something that is masked, so HEAD cannot show it.
+VARYING_LENGTH = re.compile(
+    r"HEAD /(|help|v1/cluster|v1/version|v1/openapi.json|metrics|.*text/html)(\?|$| )"
+)
+
+
+def apply(masks: Masks, text: str) -> str:
+    for pattern, replacement in masks:
+        text = re.sub(pattern, replacement, text, flags=re.MULTILINE)
+    return re.sub(r'(?i)(ttl"?: ?"?)(\d{4,})(ms|)\b', round_ttl, text)
+
+
+def round_ttl(found: re.Match[str]) -> str:
+    """The cases use whole hours, so the time that is left rounds to the time that was set."""
+    step = 600_000 if found[3] else 600
+    return f"{found[1]}{round(int(found[2]) / step) * step}{found[3]}"
