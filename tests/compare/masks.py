@@ -8,14 +8,14 @@ Masks = list[tuple[str, str | Callable[[re.Match[str]], str]]]
 # The metrics whose values do not depend on timing.
 STEADY_METRICS = (
     "build_info|is_leader|has_leader|works|problems|is_voter|members|keys|data_bytes|peer_connected|disk_full"
-    "|key_request_duration_seconds_count"
+    "|failures_tolerated|key_request_duration_seconds_count"
 )
 
 ALWAYS: Masks = [
     (r"^Date: \w{3}, \d\d \w{3} \d{4} \d\d:\d\d:\d\d GMT", "Date: <date>"),
     (r"\d{4}-\d\d-\d\dT[\d:.-]+Z", "<time>"),
     (r"\bn[0-9a-f]{16}\b", "<node ID>"),
-    (r"\b[0-9a-f]{16}\b", "<ID>"),
+    (r"(?<!\.)\b[0-9a-f]{16}\b", "<ID>"),
     (r"by process \d+", "by process <ID>"),
     (r"(?s)(?<=BEGIN CERTIFICATE-----\n).*?(?=\n-----END)", "<certificate>"),
     (r'"crc32c":"[0-9a-f]{8}"', '"crc32c":"<checksum>"'),
@@ -32,7 +32,7 @@ SEVERAL_NODES: Masks = [
     (r'("(?:revision|modifiedIndex|term|commit|applied|last|configuration)": ?)\d+', r'\1"<n>"'),
     (r'("(?:match|lag|last_contact_ms)": ?)(?:\d+|null|"<duration>")', r'\1"<n>"'),
     (r"\b(revision|term|entry|entries:|entries 1 to|committed,|up to) \d+", r"\1 <n>"),
-    (r"for \d+ seconds?", "for <duration>"),
+    (r"for (\d+ seconds?|less than a second)", "for <duration>"),
     (r"^(n\d .* (?:up|down)) +\S+ +\S+ +", r"\1 <lag> <duration> "),
     (r"(<td>voter</td><td>)[^<]*", r"\1<lag>"),
 ]

@@ -51,12 +51,17 @@ def too_many_clients(session: Session) -> None:
 
 
 def full(session: Session) -> None:
-    setups.single(session, limits="memory_max = '24MiB'\nrequest_timeout = '20s'")
+    limits = "request_timeout = '20s'"
+    setups.single(session, limits=limits)
     for batch in range(11):
         puts = [{"put": f"many/{batch}/{number}", "value": ""} for number in range(1000)]
         session.peek(f"POST /v1/storage/txn | < {json.dumps({'then': puts})}")
     for number in range(16):
         session.peek(f"PUT {KEY}/large/{number} | < $(x*1000000)")
+
+    # Far above the limit, the answers do not depend on how exactly a node counts.
+    session.cluster.stop(1)
+    setups.single(session, limits=f"{limits}\nmemory_max = '16MiB'")
     session.ask_all("full")
 
 

@@ -39,6 +39,8 @@ def unknown_outcome(session: Session) -> None:
 
 
 def restart_alone(session: Session) -> None:
+    # The others may commit the last write before n1 has it on disk. Alone, n1 would then not apply it.
+    session.wait_for("/metrics", r"(?s)\nkeva_applied_index (\d+)\n.*\nkeva_synced_index \1\n")
     session.disconnect()
     for node in (1, 2, 3):
         session.cluster.stop(node)
