@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use crate::api::auth::access::Access;
 use crate::api::failure::{behind, nodes_too_old, not_applied, outcome_unknown};
-use crate::api::status::summary::given_up;
+use crate::api::status::problems::given_up;
 use crate::api::status::view::NodeView;
 use crate::http::problem::Problem;
 use crate::http::response::Response;

@@ -8,6 +8,7 @@ pub use crate::kv::page::{Listed, Page};
 pub use crate::kv::range::KeyRange;
 pub use crate::kv::store::Store;
 pub use crate::kv::tokens::{AddedToken, StoredToken, TOKENS_LEVEL, TokenChange, Tokens};
+use crate::raft::members::Member;
 use crate::raft::message::{Envelope, JoinError};
 pub use crate::raft::message::{RemoveError, TransferError};
 pub use crate::raft::raft::Config as RaftConfig;
@@ -188,6 +189,21 @@ pub enum MemberStatus {
     /// It belongs to no cluster yet.
     #[default]
     New,
+}
+
+impl MemberStatus {
+    /// The status of `member`, which is one of `members`.
+    pub(crate) fn of(member: &Member, members: &[Member]) -> MemberStatus {
+        if member.votes {
+            MemberStatus::Voter
+        } else if member.is_spare(members) {
+            MemberStatus::Spare
+        } else if member.may_vote {
+            MemberStatus::Learner
+        } else {
+            MemberStatus::ReadOnly
+        }
+    }
 }
 
 /// What a node knows about the cluster and itself.

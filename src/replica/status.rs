@@ -85,10 +85,7 @@ impl<S: NodeStorage> Replica<S> {
     pub(super) fn member_status(&self) -> MemberStatus {
         let members = self.raft.configuration();
         match members.get(self.raft.id()) {
-            Some(own) if own.votes => MemberStatus::Voter,
-            Some(own) if own.is_spare(members.members()) => MemberStatus::Spare,
-            Some(own) if own.may_vote => MemberStatus::Learner,
-            Some(_) => MemberStatus::ReadOnly,
+            Some(own) => MemberStatus::of(own, members.members()),
             None => MemberStatus::New,
         }
     }

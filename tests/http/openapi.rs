@@ -169,6 +169,17 @@ fn parameters() {
     }
 }
 
+/// OpenAPI cannot derive one operation from another, so each `HEAD` is a copy that must follow its `GET`.
+#[test]
+fn head_is_described_like_get() {
+    let document = Document::get();
+    for (path, item) in document.0["paths"].as_object().unwrap() {
+        for part in ["tags", "parameters", "security", "responses"] {
+            assert_eq!(item["head"][part], item["get"][part], "{part} of {path}");
+        }
+    }
+}
+
 /// Every operation lists the errors that any request can get.
 #[test]
 fn every_operation_names_the_common_failures() {

@@ -95,10 +95,67 @@ fn troubles_are_in_the_summary() {
     }
 }
 
+/// Checks that the node reports exactly one problem, with this code and node.
+#[track_caller]
+fn assert_problem(view: &NodeView<'_>, code: &str, node: Option<&str>) {
+    let json = json(&describe(StatusPage::Cluster, view));
+    let expected = serde_json::json!([{ "code": code, "node": node, "text": json["problems"][0] }]);
+    assert_eq!(json["problem_details"], expected, "{json}");
+}
+
+#[test]
+fn the_troubles_of_members_have_codes() {
+    let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
+    let status = ReplicaStatus { peers: Vec::new(), ..status() };
+    let none = Trouble::none(NodeId(2));
+    for (trouble, code, name) in [
+        (Trouble { silent_ms: Some(1_000), ..none }, "node-silent", "b"),
+        (Trouble { lag: Some(4), ..none }, "node-behind", "b"),
+        (Trouble { lag: Some(4), id: NodeId(1), ..none }, "disk-hangs", "a"),
+        (Trouble { is_full: true, ..none }, "disk-full", "b"),
+        (Trouble { is_out_of_memory: true, ..none }, "out-of-memory", "b"),
+    ] {
+        let member = |node| Member::new(Millis(1_000), &status, &nodes, node, Some(LINK)).with(&[trouble]);
+        assert_problem(&view(status.clone(), nodes.iter().map(member).collect()), code, Some(name));
+    }
+}
+
+#[test]
+fn the_other_problems_have_codes() {
+    let nodes = [node(1, "a"), node(2, "b")];
+    let status = ReplicaStatus { peers: Vec::new(), ..status() };
+    let healthy = view_of(&status, &nodes, LINK);
+
+    let down = PeerLinkStatus { is_connected: false, ..LINK };
+    assert_problem(&view_of(&status, &nodes, down), "node-down", Some("b"));
+    let refused = PeerLinkStatus { refusal: Some("no"), ..down };
+    assert_problem(&view_of(&status, &nodes, refused), "connection-refused", Some("b"));
+    let named = vec![("x", Some("no"))];
+    assert_problem(&NodeView { named, ..healthy.clone() }, "connection-refused", Some("x"));
+
+    let with_learner = [node(1, "a"), members::Member { votes: false, ..node(2, "b") }];
+    assert_problem(&view_of(&status, &with_learner, LINK), "no-vote-yet", Some("b"));
+    let rejected = ReplicaStatus { join_error: Some(JoinError::NameInUse), ..status.clone() };
+    assert_problem(&view_of(&rejected, &nodes, LINK), "cannot-join", Some("a"));
+
+    let follower = ReplicaStatus { id: NodeId(2), leader_is_full: true, ..status.clone() };
+    assert_problem(&view_of(&follower, &nodes, LINK), "leader-disk-full", Some("a"));
+    let certificate = Some(Validity { begins: 10, ends: 20 });
+    assert_problem(
+        &NodeView { certificate, second: 21, ..healthy.clone() },
+        "certificate-invalid",
+        Some("a"),
+    );
+
+    let replaced = ReplicaStatus { separated: vec![NodeId(2)], ..status.clone() };
+    assert_problem(&view_of(&replaced, &nodes, down), "cluster-replaced", None);
+    assert_problem(&NodeView { relatives: vec!["x"], ..healthy }, "two-clusters", None);
+}
+
 #[test]
 fn a_node_whose_disk_hangs_is_not_ready() {
-    let (nodes, reply) =
-        ([node(1, "a")], Reply { ticket: Ticket(1), revision: Index(1), outcome: Outcome::Reached });
+    let nodes = [node(1, "a")];
+    let reply = Reply { ticket: Ticket(1), revision: Index(1), outcome: Outcome::Reached };
     for (is_disk_stalled, code) in [(false, 200), (true, 503)] {
         let view = NodeView { is_disk_stalled, ..view_of(&status(), &nodes, LINK) };
         assert_eq!(render_ready(false, &reply, &view).status.code, code);
@@ -111,22 +168,17 @@ fn a_spare_is_no_problem() {
     let spare = members::Member { votes: false, ..node(4, "d") };
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c"), spare];
     let status = status();
-    for (absent, note) in [
-        ("", "d is a spare: it gets a vote when a voter is removed or a second spare joins"),
-        ("c", "d is a spare; `keva remove c` gives it c's vote"),
-        ("d", ""),
+    for (absent, problems, notes) in [
+        ("", 0, vec!["d is a spare: it gets a vote when a voter is removed or a second spare joins"]),
+        ("c", 1, vec!["d is a spare; `keva remove c` gives it c's vote"]),
+        ("d", 1, vec![]),
     ] {
         let link = |name| PeerLinkStatus { is_connected: name != absent, ..LINK };
         let member = |node| Member::new(Millis(1_000), &status, &nodes, node, Some(link(node.name.as_str())));
         let view = view(status.clone(), nodes.iter().map(member).collect());
         let json = json(&describe(StatusPage::Cluster, &view));
-        let notes: Vec<&str> = Some(note).into_iter().filter(|note| !note.is_empty()).collect();
         assert_eq!(json["notes"], serde_json::json!(notes), "{json}");
-        assert_eq!(
-            json["problems"].as_array().map(Vec::len),
-            Some(usize::from(!absent.is_empty())),
-            "{json}"
-        );
+        assert_eq!(json["problems"].as_array().map(Vec::len), Some(problems), "{json}");
         assert_eq!(json["members"][3]["state"], "copy");
     }
 }

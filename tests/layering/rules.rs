@@ -94,6 +94,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "raft::types",
             "raft::members",
             "raft::message",
+            "raft::quorum::majority",
             "kv::command",
             "config",
             "secrets",

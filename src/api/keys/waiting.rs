@@ -2,7 +2,7 @@
 //!
 //! The summary and `/readyz` say the same.
 
-use crate::api::status::view::{Member, MemberState, NodeView};
+use crate::api::status::view::{Member, NodeView};
 use crate::limits::REPLACEMENT_SILENCE_MS;
 use crate::replica::io::MemberStatus;
 
@@ -29,8 +29,9 @@ pub(crate) fn for_majority(view: &NodeView<'_>) -> Option<String> {
 
 /// Why the learner `name` has no vote yet.
 pub(crate) fn for_vote(view: &NodeView<'_>, name: &str) -> String {
-    let named = |state| view.members.iter().find(|member| member.identity == name && member.state == state);
-    if let (Some(lost), Some(learner)) = (named(MemberState::Lost), named(MemberState::Joining))
+    let named = || view.members.iter().filter(|member| member.identity == name);
+    if let Some(lost) = named().find(|member| member.is_lost)
+        && let Some(learner) = named().find(|member| member.status == MemberStatus::Learner)
         && (lost.address, lost.keva_port) != (learner.address, learner.keva_port)
         && let Some(left_ms) = REPLACEMENT_SILENCE_MS.checked_sub(lost.trouble.silent_ms.unwrap_or(0))
     {
@@ -42,7 +43,7 @@ pub(crate) fn for_vote(view: &NodeView<'_>, name: &str) -> String {
         );
     }
 
-    let is_joining = |member: &&Member<'_>| member.state == MemberState::Joining && member.connected;
+    let is_joining = |member: &&Member<'_>| member.status == MemberStatus::Learner && member.connected;
     if view.voters().count() == 1 && view.members.iter().filter(is_joining).count() < 2 {
         // A third node that was just started is not a member yet.
         return format!(

@@ -1,4 +1,4 @@
-// An administrator's buttons in the table of nodes. The node marks the cells that get one: see `offer` in status_page.rs.
+// An administrator's buttons in the table of nodes. The node marks the cells that get one: see `offer` in status/page.rs.
 
 const OFFERS = {
   transfer: {

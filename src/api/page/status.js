@@ -28,20 +28,24 @@ function renew(old, fresh) {
 async function refreshStatus() {
   try {
     const answer = await request("/", { headers: { Accept: "text/html" }, signal: AbortSignal.timeout(5000) });
-    if (!answer.ok) throw new Error(`refused this page (${answer.status})`);
+    if (!answer.ok) return showFailure(`refused this page (${answer.status})`);
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
     addButtons(page);
     renew(byId("node"), page.getElementById("node"));
     // A click is lost if its target moves between press and release.
     if (!byId("cluster").matches(":active")) renew(byId("cluster"), page.getElementById("cluster"));
     byId("gone").hidden = true;
-  } catch (error) {
-    if (!byId("gone").hidden) return;
-    const time = new Date().toLocaleTimeString();
-    const what = error.message.startsWith("refused") ? error.message : "not answered";
-    byId("gone").textContent = `This node has ${what} since ${time}. Its last known status is shown below; try another node.`;
-    byId("gone").hidden = false;
+  } catch {
+    showFailure("not answered");
   }
+}
+
+/** Only the first of several failures in a row is shown, so that the time says when they began. */
+function showFailure(what) {
+  if (!byId("gone").hidden) return;
+  const time = new Date().toLocaleTimeString();
+  byId("gone").textContent = `This node has ${what} since ${time}. Its last known status is shown below; try another node.`;
+  byId("gone").hidden = false;
 }
 
 const KINDS = [["write", "Writes", "Write time"], ["read", "Reads", "Read time"]];

@@ -7,7 +7,7 @@ use crate::api::action::DONE;
 use crate::api::failure::not_applied;
 use crate::api::request::query::{bad_parameter, shortened};
 use crate::api::status::summary::Summary;
-use crate::api::status::view::NodeView;
+use crate::api::status::view::{Member, NodeView};
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
@@ -30,18 +30,21 @@ pub(crate) fn describe(view: &NodeView<'_>) -> Response {
 
 /// Writes the fields one by one, because clients see them in this order.
 fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> {
-    let (status, count) = (&view.status, view.voters().count());
-    let Summary { text, spare, problems, notes, .. } = Summary::of(view);
-    let snapshot = status.snapshot.map(|it| SnapshotJson { index: it.last.index.0, bytes: it.bytes });
+    let status = &view.status;
+    let Summary { text, failures_tolerated, problems, notes, .. } = Summary::of(view);
+    let problem_texts: Vec<&str> = problems.iter().map(|problem| problem.text.as_str()).collect();
+    let snapshot = status.snapshot.map(|meta| SnapshotJson { index: meta.last.index.0, bytes: meta.bytes });
     let member_status = match status.member_status {
         MemberStatus::Voter => "voter",
         MemberStatus::Learner | MemberStatus::Spare | MemberStatus::ReadOnly => "copy",
         MemberStatus::New => "new",
     };
+
     let mut json = out.serialize_map(None)?;
     json.serialize_entry("summary", &text)?;
-    json.serialize_entry("works", &spare.is_some())?;
-    json.serialize_entry("problems", &problems)?;
+    json.serialize_entry("works", &failures_tolerated.is_some())?;
+    json.serialize_entry("problems", &problem_texts)?;
+    json.serialize_entry("problem_details", &problems)?;
     json.serialize_entry("notes", &notes)?;
     json.serialize_entry("node", view.own_identity())?;
     json.serialize_entry("role", status.role.as_str())?;
@@ -58,8 +61,8 @@ fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> 
     json.serialize_entry("disk_full", &status.is_full)?;
     json.serialize_entry("leader_disk_full", &status.leader_is_full)?;
     json.serialize_entry("keys", &status.keys)?;
-    json.serialize_entry("quorum", &(count / 2 + 1))?;
-    json.serialize_entry("failures_tolerated", &spare.unwrap_or_default())?;
+    json.serialize_entry("quorum", &view.quorum())?;
+    json.serialize_entry("failures_tolerated", &failures_tolerated.unwrap_or_default())?;
     json.serialize_entry("members", &view.members)?;
     json.end()
 }
@@ -89,9 +92,13 @@ pub fn render_transfer(outcome: Outcome, view: &NodeView<'_>) -> Response {
             Problem::new(Status::SERVICE_UNAVAILABLE, "hand-over-busy", detail)
         }
         Outcome::NotTransferred(wanted, TransferError::NoSuccessor) => {
-            let subject = wanted.map_or("no other node can".into(), |id| format!("{} cannot", name(id)));
+            let subject = match wanted {
+                Some(id) => format!("{} cannot", name(id)),
+                None => String::from("no other node can"),
+            };
             let detail = format!(
-                "{subject} take over: the new leader must have answered recently and must not need a snapshot; see /v1/cluster"
+                "{subject} take over: the new leader must have answered recently and must not need a \
+                 snapshot; see /v1/cluster"
             );
             Problem::new(Status::SERVICE_UNAVAILABLE, "no-successor", detail)
         }
@@ -127,22 +134,7 @@ pub fn render_remove(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Respo
             Problem::new(Status::CONFLICT, "is-needed", format!("{name} is the only node that votes"))
         }
         Outcome::NotRemoved(RemoveError::IsNeeded) => {
-            let others = || view.voters().filter(|member| member.identity != name);
-            let names = |members: Vec<&str>| Some(members.join(" and ")).filter(|names| !names.is_empty());
-            let down = names(others().filter(|it| !it.is_up()).map(|it| it.identity).collect());
-            let behind = names(others().filter(|it| !it.counts()).map(|it| it.identity).collect());
-            let reason = match (down, behind) {
-                (Some(down), _) => {
-                    format!(" as long as {down} does not answer; bring {down} back, or remove that first")
-                }
-                (None, Some(slow)) => {
-                    format!(" until {slow} has caught up and has disk space; see keva status")
-                }
-                _ => {
-                    ": another node was down recently, is behind, or has a full disk; see keva status".into()
-                }
-            };
-            Problem::new(Status::CONFLICT, "is-needed", format!("{name} is needed{reason}"))
+            Problem::new(Status::CONFLICT, "is-needed", why_needed(name, view))
         }
         Outcome::OutcomeUnknown => {
             let detail = "the removal was requested, but not confirmed in time; see GET /v1/cluster";
@@ -153,10 +145,35 @@ pub fn render_remove(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Respo
     problem.to_response()
 }
 
+/// Why the cluster would not work without the member `name`.
+fn why_needed(name: &str, view: &NodeView<'_>) -> String {
+    let others = || view.voters().filter(|voter| voter.identity != name);
+
+    let down = names(others().filter(|voter| !voter.is_up()));
+    if !down.is_empty() {
+        return format!(
+            "{name} is needed as long as {down} does not answer; bring {down} back, or remove that first"
+        );
+    }
+
+    let behind = names(others().filter(|voter| !voter.counts()));
+    if !behind.is_empty() {
+        return format!("{name} is needed until {behind} has caught up and has disk space; see keva status");
+    }
+    format!(
+        "{name} is needed: another node was down recently, is behind, or has a full disk; see keva status"
+    )
+}
+
+fn names<'a>(members: impl Iterator<Item = &'a Member<'a>>) -> String {
+    members.map(|member| member.identity).collect::<Vec<&str>>().join(" and ")
+}
+
 /// The error for a node name that no member has.
 #[must_use]
 pub fn no_such_node(wanted: &str, view: &NodeView<'_>) -> Problem {
     let identities: Vec<&str> = view.members.iter().map(|member| member.identity).collect();
-    let (wanted, identities) = (shortened(wanted), identities.join(", "));
+    let identities = identities.join(", ");
+    let wanted = shortened(wanted);
     bad_parameter(format!("no node is called \"{wanted}\"; the nodes are {identities}"))
 }

@@ -12,16 +12,30 @@ use crate::replica::io::{MemberStatus, NotApplied, Outcome, ReplicaStatus, Reply
 /// The health of a node, as lines for people. Each line ends with a newline.
 #[must_use]
 pub fn health_text(status: &ReplicaStatus) -> String {
-    let snapshot = status.snapshot.map(|it| format!("up to entry {}, {} bytes", it.last.index, it.bytes));
-    let draft =
-        status.snapshot_draft.map(|it| format!("next snapshot: {} of {} bytes\n", it.written, it.bytes));
-    let (snapshot, next_snapshot) = (snapshot.as_deref().unwrap_or("none yet"), draft.unwrap_or_default());
-    let log = match (status.log_start.index.next(), status.last_index) {
-        (first, last) if first <= last => format!("entries {first} to {last}"),
-        (first, _) => format!("empty, the next entry is {first}"),
-    };
-    let (votes, disk) = (vote_text(status.member_status), disk_text(status));
-    format!("votes: {votes}\ndisk: {disk}\nsnapshot: {snapshot}\n{next_snapshot}log: {log}\n")
+    health_lines(status).join("\n") + "\n"
+}
+
+fn health_lines(status: &ReplicaStatus) -> Vec<String> {
+    let mut lines = Vec::new();
+    lines.push(format!("votes: {}", vote_text(status.member_status)));
+    lines.push(format!("disk: {}", disk_text(status)));
+
+    lines.push(match status.snapshot {
+        Some(snapshot) => format!("snapshot: up to entry {}, {} bytes", snapshot.last.index, snapshot.bytes),
+        None => String::from("snapshot: none yet"),
+    });
+    if let Some(draft) = status.snapshot_draft {
+        lines.push(format!("next snapshot: {} of {} bytes", draft.written, draft.bytes));
+    }
+
+    let first = status.log_start.index.next();
+    let last = status.last_index;
+    if first <= last {
+        lines.push(format!("log: entries {first} to {last}"));
+    } else {
+        lines.push(format!("log: empty, the next entry is {first}"));
+    }
+    lines
 }
 
 fn vote_text(member_status: MemberStatus) -> &'static str {
@@ -35,36 +49,45 @@ fn vote_text(member_status: MemberStatus) -> &'static str {
 }
 
 fn disk_text(status: &ReplicaStatus) -> &'static str {
-    match (status.is_full, status.leader_is_full) {
-        _ if status.falls_behind => {
-            "full, even for replicated writes; make space on this node's disk; until then all but stale reads get 503"
-        }
-        (false, false) => "has space",
-        (true, false) => "full; make space on this node's disk; until then writes that need space get 507",
-        (false, true) => "has space, but the leader's is full: writes that need space are refused with 507",
-        (true, true) => "full, and so is the leader's: writes that need space are refused with 507",
+    if status.falls_behind {
+        "full, even for replicated writes; make space on this node's disk; until then all but stale reads \
+         get 503"
+    } else if status.is_full && status.leader_is_full {
+        "full, and so is the leader's: writes that need space are refused with 507"
+    } else if status.is_full {
+        "full; make space on this node's disk; until then writes that need space get 507"
+    } else if status.leader_is_full {
+        "has space, but the leader's is full: writes that need space are refused with 507"
+    } else {
+        "has space"
     }
 }
 
 /// The response to `GET /readyz`. `verbose` adds details, and the reason if the node is not ready.
 #[must_use]
 pub fn render_ready(verbose: bool, reply: &Reply, view: &NodeView<'_>) -> Response {
-    // A rolling restart or replacement must wait until this node votes, so a learner is not ready. The exception is a
-    // cluster with one voter: there, the learner gets its vote only together with a third node.
-    let awaits_vote = view.status.member_status == MemberStatus::Learner && view.voters().count() > 1;
-    let text = match (&reply.outcome, view.leader()) {
-        // With a stalled disk, the node may have caught up in memory only.
-        (Outcome::Reached, _) if awaits_vote || view.is_disk_stalled => {
-            return not_ready(NotApplied::NotReady, verbose, view).to_response();
-        }
-        (Outcome::Reached, Some(leader)) if verbose => {
-            format!("ok\nleader: {leader}\nlinearizable read: works\n{}", health_text(&view.status))
-        }
-        (Outcome::Reached, _) => String::from("ok\n"),
-        (Outcome::NotApplied(reason), _) => return not_ready(*reason, verbose, view).to_response(),
+    match reply.outcome {
+        Outcome::Reached => {}
+        Outcome::NotApplied(reason) => return not_ready(reason, verbose, view).to_response(),
         _ => return outcome_unknown().to_response(),
+    }
+    // With a stalled disk, the node may have caught up in memory only.
+    if awaits_vote(view) || view.is_disk_stalled {
+        return not_ready(NotApplied::NotReady, verbose, view).to_response();
+    }
+
+    let text = if verbose && let Some(leader) = view.leader() {
+        format!("ok\nleader: {leader}\nlinearizable read: works\n{}", health_text(&view.status))
+    } else {
+        String::from("ok\n")
     };
     Response { revision: Some(reply.revision), ..Response::new(Status::OK, TEXT, text) }
+}
+
+/// A rolling restart or replacement must wait until this node votes, so a learner is not ready. The exception is a
+/// cluster with one voter: there, the learner gets its vote only together with a third node.
+fn awaits_vote(view: &NodeView<'_>) -> bool {
+    view.status.member_status == MemberStatus::Learner && view.voters().count() > 1
 }
 
 /// Every reason is reported as 503 `not-ready`, which is the status that readiness probes expect.
@@ -76,8 +99,11 @@ fn not_ready(reason: NotApplied, verbose: bool, view: &NodeView<'_>) -> Problem 
     if let Some(obstacle) = waiting::for_founding(view) {
         return Problem::new(Status::SERVICE_UNAVAILABLE, "not-ready", format!("not ready: {obstacle}"));
     }
-    let leader =
-        view.leader().map_or("no leader is known".into(), |leader| format!("the leader is {leader}"));
+
+    let leader = match view.leader() {
+        Some(leader) => format!("the leader is {leader}"),
+        None => String::from("no leader is known"),
+    };
     let cause = cause(view);
     let why = match reason {
         NotApplied::NotReady | NotApplied::NoLeader if let Some(cause) = &cause => cause,
@@ -89,7 +115,8 @@ fn not_ready(reason: NotApplied, verbose: bool, view: &NodeView<'_>) -> Problem 
         NotApplied::GivenUp => "the cluster continued without this node (keva recover)",
         NotApplied::NotReady => "this node is new, or lost its data",
     };
-    let health = health_text(&view.status).trim_end().replace('\n', "; ");
+    let health = health_lines(&view.status).join("; ");
+
     let detail = format!("not ready: {leader}; {why}; {health}");
     Problem::new(Status::SERVICE_UNAVAILABLE, "not-ready", detail)
 }
@@ -112,7 +139,7 @@ fn cause(view: &NodeView<'_>) -> Option<String> {
     if let Some(wait) = waiting::for_majority(view) {
         return Some(wait);
     }
-    if status.member_status == MemberStatus::Learner && view.voters().count() > 1 {
+    if awaits_vote(view) {
         return Some(waiting::for_vote(view, view.own_identity()));
     }
     None

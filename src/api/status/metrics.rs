@@ -9,7 +9,7 @@ use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
 use crate::api::status::summary::Summary;
-use crate::api::status::view::{Member, MemberState, NodeView};
+use crate::api::status::view::{Member, NodeView};
 use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::metrics::process::ProcessUse;
@@ -26,6 +26,7 @@ const WRITE_TO_MEMORY: &str = "writing to a String cannot fail";
 pub(crate) fn metrics(view: &NodeView<'_>) -> Response {
     let mut page = Page(String::with_capacity(PAGE_BYTES));
     describe_node(&mut page, view);
+    describe_store(&mut page, view);
     describe_log(&mut page, view);
     describe_peers(&mut page, view);
     describe_requests(&mut page, view);
@@ -42,33 +43,44 @@ fn describe_node(page: &mut Page, view: &NodeView<'_>) {
     page.head("keva_build_info", GAUGE, "Always 1; the labels give the version and the node's name.");
     let labels = [("version", env!("KEVA_VERSION")), ("node", view.own_identity())];
     page.sample("keva_build_info", &labels, 1);
+
     let is_leader = u8::from(status.role == RoleName::Leader);
     page.gauge("keva_is_leader", "1 if this node considers itself the leader.", is_leader);
     let has_leader = u8::from(status.leader.is_some());
     page.gauge("keva_has_leader", "1 if this node knows the leader.", has_leader);
-    let Summary { spare, problems, .. } = Summary::of(view);
+
+    let Summary { failures_tolerated, problems, .. } = Summary::of(view);
     let help = "1 if reads and writes work, as far as this node knows.";
-    page.gauge("keva_works", help, u8::from(spare.is_some()));
+    page.gauge("keva_works", help, u8::from(failures_tolerated.is_some()));
     page.gauge("keva_problems", "Problems that need attention; keva status lists them.", problems.len());
-    if let Some(spare) = spare.filter(|_| status.role == RoleName::Leader) {
+    if status.role == RoleName::Leader
+        && let Some(failures) = failures_tolerated
+    {
         let help = "On the leader: further node failures that the cluster would survive.";
-        page.gauge("keva_failures_tolerated", help, spare);
+        page.gauge("keva_failures_tolerated", help, failures);
     }
+
     let help = "1 if this node is a voter, 0 if it is a learner or has not joined yet.";
     page.gauge("keva_is_voter", help, u8::from(status.member_status == MemberStatus::Voter));
     if let Some(certificate) = view.certificate {
         let help = "Expiry of the certificate in certificate_file, as Unix time.";
         page.gauge("keva_certificate_expiry_timestamp_seconds", help, certificate.ends);
     }
+
     let voters = view.voters().count();
     let states = [("voter", voters), ("copy", view.members.len() - voters)];
     let help = "Members by state: voter, or copy for a member without a vote.";
     page.family("keva_members", GAUGE, help, "state", states);
     page.gauge("keva_term", "The current Raft term.", status.term);
+}
+
+fn describe_store(page: &mut Page, view: &NodeView<'_>) {
+    let status = &view.status;
     page.gauge("keva_keys", "Keys in the store.", status.keys);
     page.gauge("keva_data_bytes", "Total size of all keys and values.", status.data_bytes);
     let help = "Memory that the keys and values need. It is computed, and the same on all nodes.";
     page.gauge("keva_data_memory_bytes", help, status.data_memory_bytes);
+
     if let Some(memory) = status.memory {
         let help =
             "Memory that the keys and values may use on this node. Above it, writes that add data get 507.";
@@ -85,10 +97,13 @@ fn describe_log(page: &mut Page, view: &NodeView<'_>) {
     page.gauge("keva_synced_index", "Index of the last entry synced to this node's disk.", view.synced_index);
     page.gauge("keva_log_start_index", "Index before the first entry in the log.", status.log_start.index);
     page.gauge("keva_log_last_index", "Index of the last entry in the log.", status.last_index);
+
     let snapshot = status.snapshot.unwrap_or_default();
     page.gauge("keva_snapshot_index", "Last index in the newest snapshot, or 0.", snapshot.last.index);
     page.gauge("keva_snapshot_bytes", "Size of the newest snapshot.", snapshot.bytes);
-    let (written, bytes) = status.snapshot_draft.map_or((0, 0), |draft| (draft.written, draft.bytes));
+
+    let written = status.snapshot_draft.map_or(0, |draft| draft.written);
+    let bytes = status.snapshot_draft.map_or(0, |draft| draft.bytes);
     page.gauge("keva_snapshot_draft_bytes", "Size of the snapshot being written or received, or 0.", bytes);
     page.gauge("keva_snapshot_draft_written_bytes", "Bytes written of the snapshot in progress.", written);
     page.gauge("keva_log_bytes", "Size of the log entries after the newest snapshot.", view.log_bytes);
@@ -96,11 +111,12 @@ fn describe_log(page: &mut Page, view: &NodeView<'_>) {
 
 fn describe_peers(page: &mut Page, view: &NodeView<'_>) {
     // A lost member has the same name as its replacement, and two samples must not have the same labels.
-    let is_peer = |member: &&Member<'_>| member.number != view.status.id && member.state != MemberState::Lost;
+    let is_peer = |member: &&Member<'_>| member.number != view.status.id && !member.is_lost;
     let mut describe = |name, help, value: fn(&Member<'_>) -> Option<u64>| {
         let peers = view.members.iter().filter(is_peer);
         page.family(name, GAUGE, help, "peer", peers.filter_map(|peer| Some((peer.identity, value(peer)?))));
     };
+
     if view.members.len() > 1 {
         let help = "1 if this node is connected to the peer.";
         describe("keva_peer_connected", help, |peer| Some(u64::from(peer.connected)));
@@ -122,13 +138,17 @@ fn describe_requests(page: &mut Page, view: &NodeView<'_>) {
     for (work, durations) in view.responses.by_work() {
         page.histogram(name, &[("work", work)], &durations);
     }
+
     page.gauge("keva_client_connections", "Open client connections.", view.client_connections);
     page.gauge("keva_watchers", "Open watch streams and long polls.", view.watchers);
-    let (clients, peers) = (view.client_traffic, view.peer_traffic);
+
+    let clients = view.client_traffic;
+    let peers = view.peer_traffic;
     page.counter("keva_client_received_bytes_total", "Bytes read from clients.", clients.received.get());
     page.counter("keva_client_sent_bytes_total", "Bytes written to clients.", clients.sent.get());
     page.counter("keva_peer_received_bytes_total", "Bytes read from other nodes.", peers.received.get());
     page.counter("keva_peer_sent_bytes_total", "Bytes written to other nodes.", peers.sent.get());
+
     let waiting = &view.in_flight;
     page.gauge("keva_waiting_writes", "Client writes in progress on this node.", waiting.writes);
     page.gauge("keva_waiting_write_bytes", "Size of the client writes in progress.", waiting.write_bytes);
@@ -146,10 +166,12 @@ fn describe_disk(page: &mut Page, view: &NodeView<'_>) {
         page.gauge("keva_disk_bytes", "Size of the disk that holds the working directory.", space.bytes);
         page.gauge("keva_disk_free_bytes", "Disk space available to this node.", space.free_bytes);
     }
+
     let help = "Bytes of entries appended to the log, without file overhead.";
     page.counter("keva_log_written_bytes_total", help, storage.log_bytes);
     let help = "Bytes of snapshots written, including those received from a leader.";
     page.counter("keva_snapshot_written_bytes_total", help, storage.snapshot_bytes);
+
     let name = "keva_sync_duration_seconds";
     page.head(name, HISTOGRAM, "Time to sync the entries and votes of one turn to disk.");
     page.histogram(name, &[], &storage.syncs);
@@ -163,6 +185,7 @@ fn describe_turns(page: &mut Page, turns: &TurnTimes) {
     for (snapshot, turns) in kinds {
         page.histogram(name, &[("snapshot", snapshot)], &turns.durations);
     }
+
     let help = "Longest event loop turn since the process started.";
     let longest = kinds.map(|(snapshot, turns)| (snapshot, Seconds(turns.longest)));
     page.family("keva_turn_seconds_max", GAUGE, help, "snapshot", longest);
@@ -235,8 +258,12 @@ impl Page {
     fn histogram(&mut self, name: &str, labels: &[(&str, &str)], histogram: &Histogram) {
         let bucket = format!("{name}_bucket");
         for (end, count) in histogram.cumulative() {
-            let end = end.map_or("+Inf".to_owned(), |end| Seconds(end).to_string());
-            let labels: Vec<(&str, &str)> = labels.iter().copied().chain([("le", end.as_str())]).collect();
+            let end = match end {
+                Some(end) => Seconds(end).to_string(),
+                None => String::from("+Inf"),
+            };
+            let mut labels = labels.to_vec();
+            labels.push(("le", &end));
             self.sample(&bucket, &labels, count);
         }
         self.sample(&format!("{name}_sum"), labels, Seconds(histogram.sum()));

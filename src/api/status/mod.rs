@@ -4,6 +4,7 @@ pub(crate) mod cluster;
 pub(crate) mod health;
 pub(crate) mod metrics;
 pub(crate) mod page;
+pub(crate) mod problems;
 pub(crate) mod routes;
 pub(crate) mod summary;
 pub(crate) mod view;

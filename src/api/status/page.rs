@@ -9,11 +9,12 @@ use serde_json::json;
 
 use crate::api::status::health::health_text;
 use crate::api::status::summary::Summary;
-use crate::api::status::view::{Member, MemberState, NodeView};
+use crate::api::status::view::{Member, NodeView};
 use crate::config::{Rights, host_and_port};
 use crate::help::{self, TOPICS, Topic};
 use crate::http::response::{Response, TEXT};
 use crate::http::status::Status;
+use crate::raft::quorum::majority;
 use crate::replica::io::{ReplicaStatus, RoleName};
 use crate::secrets::sha256_base64;
 
@@ -29,7 +30,8 @@ const SCRIPT: &str = concat!(
 );
 /// Forbids external resources, form submission and framing. Only the style and script above are allowed, by SHA-256.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
-    let [style, script] = [STYLE, SCRIPT].map(|text| sha256_base64(text.as_bytes()));
+    let style = sha256_base64(STYLE.as_bytes());
+    let script = sha256_base64(SCRIPT.as_bytes());
     format!(
         "default-src 'none'; style-src 'sha256-{style}'; script-src 'sha256-{script}'; connect-src 'self'; \
          base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
@@ -72,7 +74,10 @@ fn topics() -> String {
 
 /// `GET /help/TOPIC`. `None`: there is no such topic.
 pub(crate) fn help_topic(topic: &str, is_html: bool) -> Option<Response> {
-    Some(if is_html { page(&format!("help {topic}"), help::html(topic)?) } else { text(help::text(topic)?) })
+    if !is_html {
+        return help::text(topic).map(text);
+    }
+    Some(page(&format!("help {topic}"), help::html(topic)?))
 }
 
 /// The status page for a client with these rights. `is_anonymous`: the client may get more rights by logging in.
@@ -91,49 +96,46 @@ pub(crate) fn html(view: &NodeView<'_>, rights: &Rights, is_anonymous: bool) -> 
 
 fn node_text(view: &NodeView<'_>) -> String {
     let ReplicaStatus { role, term, commit_index, applied_index, .. } = &view.status;
-    let (role, health) = (role.as_str(), health_text(&view.status));
+    let role = role.as_str();
+    let health = health_text(&view.status);
     format!("role: {role}, term {term}\nentries: {commit_index} committed, {applied_index} applied\n{health}")
 }
 
 /// The cluster's status as HTML. It always has the same parts, so that a refresh leaves the table and its buttons in place.
 fn cluster(view: &NodeView<'_>) -> String {
-    let Summary { text, spare, is_degraded, problems, .. } = Summary::of(view);
-    let class = match (spare.is_some(), problems.is_empty() && !is_degraded) {
-        (false, _) => "bad",
-        (true, false) => "warn",
-        (true, true) => "good",
+    let Summary { text, failures_tolerated, is_degraded, problems, .. } = Summary::of(view);
+    let class = if failures_tolerated.is_none() {
+        "bad"
+    } else if is_degraded || !problems.is_empty() {
+        "warn"
+    } else {
+        "good"
     };
     let mut html =
         format!("<p id=\"summary\" role=\"status\"><b class=\"{class}\">{}</b></p>\n", escaped(&text));
-    let items = problems.iter().map(|line| format!("<li>{}</li>", escaped(line)));
+
+    let items = problems.iter().map(|problem| format!("<li>{}</li>", escaped(&problem.text)));
     html += &format!("<ul id=\"problems\">{}</ul>\n", items.collect::<String>());
     html += &figures(&view.status);
+
     html += "<div class=\"wide\"><table>\n<thead><tr><th scope=\"col\">Node</th><th scope=\"col\">Role</th>\
              <th scope=\"col\">State</th><th scope=\"col\">Behind</th><th scope=\"col\">Disk</th>\
              <th scope=\"col\">Version</th></tr></thead>\n<tbody>\n";
     html.extend(view.members.iter().map(|member| row(view, member)));
     html += "</tbody></table></div>\n";
-    let leader = view.leader().filter(|_| view.status.role != RoleName::Leader).map(escaped);
-    let hint =
-        leader.map(|leader| format!("The page of the leader, {leader}, shows more about the other nodes."));
-    html + &format!("<p>{}</p>\n", hint.unwrap_or_default())
+
+    html += "<p>";
+    if view.status.role != RoleName::Leader
+        && let Some(leader) = view.leader()
+    {
+        html += &format!("The page of the leader, {}, shows more about the other nodes.", escaped(leader));
+    }
+    html + "</p>\n"
 }
 
 /// The number and size of the keys, and this node's memory.
 fn figures(status: &ReplicaStatus) -> String {
-    let memory = status.memory.map_or_else(
-        || String::from("?"),
-        |memory| {
-            let used = status.data_memory_bytes;
-            let most = memory.data_bytes_max;
-            let meter = format!(
-                "<meter aria-hidden=\"true\" value=\"{used}\" high=\"{}\" max=\"{most}\"></meter>",
-                most / 10 * 9
-            );
-            let process = format!("{} of {}", size(memory.process_bytes), size(memory.process_bytes_max));
-            format!("{process}; for keys {} of {} {meter}", size(used), size(most))
-        },
-    );
+    let memory = memory(status);
     format!(
         "<dl id=\"figures\"><div><dt>Keys</dt><dd>{}</dd></div><div><dt>Size of the data</dt><dd>{}</dd></div>\
          <div><dt>Memory of this node</dt><dd>{memory}</dd></div></dl>\n",
@@ -142,37 +144,58 @@ fn figures(status: &ReplicaStatus) -> String {
     )
 }
 
+fn memory(status: &ReplicaStatus) -> String {
+    let Some(memory) = status.memory else { return String::from("?") };
+
+    let used = status.data_memory_bytes;
+    let limit = memory.data_bytes_max;
+    let high = limit / 10 * 9;
+    let meter =
+        format!("<meter aria-hidden=\"true\" value=\"{used}\" high=\"{high}\" max=\"{limit}\"></meter>");
+    let process = format!("{} of {}", size(memory.process_bytes), size(memory.process_bytes_max));
+    format!("{process}; for keys {} of {} {meter}", size(used), size(limit))
+}
+
 /// A size for people, rounded down to one decimal.
 fn size(bytes: u64) -> String {
-    match [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)].into_iter().find(|(_, unit)| bytes >= *unit)
-    {
-        Some((name, unit)) => format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit),
-        None => format!("{bytes} B"),
+    for (name, unit) in [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)] {
+        if bytes >= unit {
+            return format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit);
+        }
     }
+    format!("{bytes} B")
 }
 
 /// What an administrator can do with a member, as `members.js` names it, and the question to ask first.
 fn offer(view: &NodeView<'_>, member: &Member<'_>) -> Option<(&'static str, String)> {
-    let (name, leader) = (member.identity, view.leader()?);
+    let name = member.identity;
+    let leader = view.leader()?;
     // A removal goes by name, so it would also remove the node that is replacing a lost one.
-    if name == leader || member.state == MemberState::Lost {
+    if name == leader || member.is_lost {
         return None;
     }
+
     if member.votes && member.counts() {
         let question =
             format!("Make {name} the leader instead of {leader}? Writes pause until {name} has taken over.");
         return Some(("transfer", question));
     }
+
     // The leader's report decides: a node that only this node cannot reach is not dead.
-    member.trouble.silent_ms.filter(|_| member.number != view.status.id)?;
-    let has_spare = view.members.iter().any(|it| it.state == MemberState::Spare && it.is_up());
-    let votes = match view.voters().count().saturating_sub(1) {
-        _ if !member.votes => String::from("It has no vote, so the majority stays the same"),
-        _ if has_spare => String::from("A spare gets its vote"),
-        left => format!("Then {} of the {left} remaining voters must run", left / 2 + 1),
+    if member.trouble.silent_ms.is_none() || member.number == view.status.id {
+        return None;
+    }
+    let votes = if !member.votes {
+        String::from("It has no vote, so the majority stays the same")
+    } else if view.spares().next().is_some() {
+        String::from("A spare gets its vote")
+    } else {
+        let left = view.voters().count().saturating_sub(1);
+        format!("Then {} of the {left} remaining voters must run", majority(left))
     };
     let question = format!(
-        "Remove {name} from the cluster? {votes}. To join again, {name} must start with an empty working directory."
+        "Remove {name} from the cluster? {votes}. To join again, {name} must start with an empty working \
+         directory."
     );
     Some(("remove", question))
 }
@@ -183,19 +206,26 @@ fn row(view: &NodeView<'_>, member: &Member<'_>) -> String {
         let authority = escaped(&host_and_port(member.address, member.user_port));
         name = format!("<a href=\"//{authority}/\">{name}</a>");
     }
+
+    let mut attributes = String::new();
+    if let Some((kind, question)) = offer(view, member) {
+        let node = escaped(member.identity);
+        let question = escaped(&question);
+        attributes = format!(" data-offer=\"{kind}\" data-node=\"{node}\" data-question=\"{question}\"");
+    }
+
     let role = if member.connected { member.role.unwrap_or("?") } else { "<b class=\"bad\">down</b>" };
+    let state = member.state;
     // Only the leader knows the lag, and not for a node that has been down since before its term.
-    let lag = member.lag.filter(|_| view.status.role == RoleName::Leader && member.connected);
-    let offer = offer(view, member).map_or_else(String::new, |(kind, question)| {
-        let (node, question) = (escaped(member.identity), escaped(&question));
-        format!(" data-offer=\"{kind}\" data-node=\"{node}\" data-question=\"{question}\"")
-    });
+    let lag = match member.lag {
+        Some(lag) if view.status.role == RoleName::Leader && member.connected => lag.to_string(),
+        _ => String::from("?"),
+    };
+    let disk = disk(view, member);
+    let version = escaped(member.version.unwrap_or("?"));
     format!(
-        "<tr><th scope=\"row\">{name}</th><td{offer}>{role}</td><td>{}</td><td>{}</td><td>{}</td><td>{}</td></tr>\n",
-        member.state.as_str(),
-        lag.map_or_else(|| String::from("?"), |lag| lag.to_string()),
-        disk(view, member),
-        escaped(member.version.unwrap_or("?"))
+        "<tr><th scope=\"row\">{name}</th><td{attributes}>{role}</td><td>{state}</td><td>{lag}</td>\
+         <td>{disk}</td><td>{version}</td></tr>\n"
     )
 }
 
@@ -203,17 +233,15 @@ fn row(view: &NodeView<'_>, member: &Member<'_>) -> String {
 fn disk(view: &NodeView<'_>, member: &Member<'_>) -> &'static str {
     let status = &view.status;
     let is_full = if member.number == status.id {
-        Some(status.is_full)
+        status.is_full
     } else if Some(member.number) == status.leader {
-        Some(status.leader_is_full)
+        status.leader_is_full
+    } else if status.leader.is_some() && member.is_up() {
+        member.is_full()
     } else {
-        (status.leader.is_some() && member.is_up()).then_some(member.is_full())
+        return "?";
     };
-    match is_full {
-        Some(true) => "<b class=\"bad\">full</b>",
-        Some(false) => "ok",
-        None => "?",
-    }
+    if is_full { "<b class=\"bad\">full</b>" } else { "ok" }
 }
 
 #[cfg(test)]

@@ -6,8 +6,9 @@ use crate::metrics::{Responses, StorageUse, Traffic, TurnTimes};
 use crate::peer::PeerLinkStatus;
 use crate::raft::members;
 use crate::raft::message::Trouble;
+use crate::raft::quorum::majority;
 use crate::raft::types::{Index, NodeId};
-use crate::replica::io::{InFlight, ReplicaStatus};
+use crate::replica::io::{InFlight, MemberStatus, ReplicaStatus};
 use crate::secrets::Validity;
 use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
@@ -52,11 +53,15 @@ pub struct NodeView<'a> {
     pub turns: &'a TurnTimes,
 }
 
-impl NodeView<'_> {
+impl<'a> NodeView<'a> {
+    pub(crate) fn member(&self, id: NodeId) -> Option<&Member<'a>> {
+        self.members.iter().find(|member| member.number == id)
+    }
+
     /// A member's name.
     #[must_use]
     pub fn identity(&self, id: NodeId) -> Option<&str> {
-        self.members.iter().find(|member| member.number == id).map(|member| member.identity)
+        self.member(id).map(|member| member.identity)
     }
 
     /// This node's name.
@@ -70,43 +75,39 @@ impl NodeView<'_> {
         self.members.iter().filter(|member| member.votes)
     }
 
+    /// The number of voters that form a majority.
+    pub(crate) fn quorum(&self) -> usize {
+        majority(self.voters().count())
+    }
+
     /// Whether more than half of the voters answer.
     pub(crate) fn has_majority(&self) -> bool {
-        2 * self.voters().filter(|voter| voter.is_up()).count() > self.voters().count()
+        self.voters().filter(|voter| voter.is_up()).count() >= self.quorum()
+    }
+
+    /// The learners that answer, and that have no vote only because the number of voters is odd.
+    pub(crate) fn spares(&self) -> impl Iterator<Item = &Member<'_>> {
+        self.members.iter().filter(|member| member.status == MemberStatus::Spare && member.is_up())
+    }
+
+    /// The names of the members on which `keva recover` has created a new cluster.
+    pub(crate) fn separated(&self) -> Vec<&'a str> {
+        let members = self.members.iter().filter(|member| self.status.separated.contains(&member.number));
+        members.map(|member| member.identity).collect()
+    }
+
+    /// The entries of `named` that are neither members nor relatives.
+    pub(crate) fn non_members(&self) -> impl Iterator<Item = (&'a str, Option<&'a str>)> {
+        self.named.iter().copied().filter(|(name, _)| {
+            let is_member = self.members.iter().any(|member| member.identity == *name);
+            !is_member && !self.relatives.contains(name)
+        })
     }
 
     /// The leader's name, if known.
     #[must_use]
     pub fn leader(&self) -> Option<&str> {
         self.identity(self.status.leader?)
-    }
-}
-
-/// The state of a member in the configuration.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Debug)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum MemberState {
-    Voter,
-    /// A voter that lost its data. A new node with the same name is about to replace it.
-    Lost,
-    /// A learner that gets a vote once it has caught up.
-    Joining,
-    /// See [`members::Member::is_spare`].
-    #[serde(rename = "copy")]
-    Spare,
-    /// A learner with `votes = false`.
-    #[serde(rename = "copy")]
-    ReadOnly,
-}
-
-impl MemberState {
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            MemberState::Voter => "voter",
-            MemberState::Lost => "lost",
-            MemberState::Joining => "joining",
-            MemberState::Spare | MemberState::ReadOnly => "copy",
-        }
     }
 }
 
@@ -119,7 +120,8 @@ pub struct Member<'a> {
     #[serde(serialize_with = "as_text")]
     pub(crate) number: NodeId,
     pub(crate) votes: bool,
-    pub(crate) state: MemberState,
+    /// The public name for `status` and `is_lost`.
+    pub(crate) state: &'static str,
     /// This node knows its own role and the leader. While there is a leader, other connected members are shown as
     /// followers. `None` for a member that is not connected.
     pub(crate) role: Option<&'static str>,
@@ -134,6 +136,11 @@ pub struct Member<'a> {
     pub(crate) lag: Option<u64>,
     pub(crate) last_contact_ms: Option<u64>,
     pub(crate) version: Option<&'a str>,
+    #[serde(skip)]
+    pub(crate) status: MemberStatus,
+    /// It is a voter that lost its data. A new node with the same name is about to replace it.
+    #[serde(skip)]
+    pub(crate) is_lost: bool,
     /// The reason, if the connection was refused by either side.
     #[serde(skip)]
     pub(crate) refusal: Option<&'a str>,
@@ -155,55 +162,49 @@ impl<'a> Member<'a> {
         node: &'a members::Member,
         link: Option<PeerLinkStatus<'a>>,
     ) -> Member<'a> {
-        let is_successor = |other: &members::Member| !other.votes && other.name == node.name;
+        let member_status = MemberStatus::of(node, members);
+        let is_lost = node.votes && members.iter().any(|other| !other.votes && other.name == node.name);
+
         let is_own = node.id == status.id;
         // During bootstrap, connections close after the handshake, so a node that has been met counts as connected.
         let is_met = !status.awaits.is_empty() && !status.awaits.contains(&node.name);
         let connected = is_own || is_met || link.is_some_and(|link| link.is_connected);
-        let leader = status.leader.filter(|_| connected);
+
         let peer = status.peers.iter().find(|peer| peer.id == node.id);
-        let known = if is_own { Some(status.last_index) } else { peer.map(|peer| peer.match_index) };
-        let answered = peer.and_then(|peer| peer.last_contact);
-        let heard = link.and_then(|link| link.last_contact);
+        let match_index = if is_own { Some(status.last_index) } else { peer.map(|peer| peer.match_index) };
+        let answered_at = peer.and_then(|peer| peer.last_contact);
+        let heard_at = link.and_then(|link| link.last_contact);
+        let last_contact = if is_own { Some(now) } else { answered_at.or(heard_at) };
+
         Member {
             identity: &node.name,
             number: node.id,
             votes: node.votes,
-            state: match (node.votes, node.may_vote) {
-                (true, _) if members.iter().any(is_successor) => MemberState::Lost,
-                (true, _) => MemberState::Voter,
-                _ if node.is_spare(members) => MemberState::Spare,
-                (false, true) => MemberState::Joining,
-                (false, false) => MemberState::ReadOnly,
-            },
-            refusal: link.and_then(|link| link.refusal),
-            role: match leader {
-                _ if is_own => Some(status.role.as_str()),
-                Some(leader) if leader == node.id => Some("leader"),
-                leader => leader.map(|_| "follower"),
-            },
-            // A node that moved may still announce its old address. A loopback address is useless to other hosts.
-            address: match link.and_then(|link| link.moved) {
-                Some([earlier, address]) if earlier == node.address && !is_loopback(address) => address,
-                _ => &node.address,
-            },
+            state: state_name(member_status, is_lost),
+            role: role(status, node.id, connected),
+            address: address(node, link),
             keva_port: node.keva_port,
             user_port: node.user_port,
             connected,
-            r#match: known.map(|index| index.0),
-            lag: known.map(|index| status.last_index.0.saturating_sub(index.0)),
-            last_contact_ms: if is_own { Some(0) } else { answered.or(heard).map(|time| now - time) },
+            r#match: match_index.map(|index| index.0),
+            lag: match_index.map(|index| status.last_index.0.saturating_sub(index.0)),
+            last_contact_ms: last_contact.map(|time| now - time),
             version: if is_own { Some(env!("KEVA_VERSION")) } else { link.and_then(|link| link.version) },
-            silent_ms: answered.max(heard).map(|time| now - time),
+            status: member_status,
+            is_lost,
+            refusal: link.and_then(|link| link.refusal),
+            silent_ms: answered_at.max(heard_at).map(|time| now - time),
             trouble: Trouble::none(node.id),
         }
     }
 
     /// Adds the leader's report on this member, if `troubles` has one.
     #[must_use]
-    pub fn with(self, troubles: &[Trouble]) -> Member<'a> {
-        let trouble = troubles.iter().find(|trouble| trouble.id == self.number);
-        Member { trouble: trouble.copied().unwrap_or(self.trouble), ..self }
+    pub fn with(mut self, troubles: &[Trouble]) -> Member<'a> {
+        if let Some(trouble) = troubles.iter().find(|trouble| trouble.id == self.number) {
+            self.trouble = *trouble;
+        }
+        self
     }
 
     /// Whether the member is connected and answers the leader.
@@ -219,6 +220,36 @@ impl<'a> Member<'a> {
     /// Whether the member counts toward fault tolerance: it answers, has caught up, and has disk space.
     pub(crate) fn counts(&self) -> bool {
         self.is_up() && self.trouble.lag.is_none() && !self.is_full()
+    }
+}
+
+fn state_name(status: MemberStatus, is_lost: bool) -> &'static str {
+    match status {
+        MemberStatus::Voter if is_lost => "lost",
+        MemberStatus::Voter => "voter",
+        MemberStatus::Learner | MemberStatus::New => "joining",
+        MemberStatus::Spare | MemberStatus::ReadOnly => "copy",
+    }
+}
+
+/// See [`Member::role`].
+fn role(status: &ReplicaStatus, id: NodeId, is_connected: bool) -> Option<&'static str> {
+    if id == status.id {
+        return Some(status.role.as_str());
+    }
+    if !is_connected {
+        return None;
+    }
+
+    let leader = status.leader?;
+    Some(if id == leader { "leader" } else { "follower" })
+}
+
+/// A node that moved may still announce its old address. A loopback address is useless to other hosts.
+fn address<'a>(node: &'a members::Member, link: Option<PeerLinkStatus<'a>>) -> &'a str {
+    match link.and_then(|link| link.moved) {
+        Some([earlier, current]) if earlier == node.address && !is_loopback(current) => current,
+        _ => &node.address,
     }
 }
 

@@ -20,24 +20,32 @@ impl Remove {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let path = format!("/v1/cluster/members/{}", self.node);
         client.execute(&Request::delete(&path))?;
-        // The removed node may be the only one that this client can reach.
-        let rest = fetch_cluster(&mut client).map(|(it, _)| format!("; {}", describe_rest(&it.members)));
-        print_line(format!("removed {}{}", self.node, rest.unwrap_or_default()))
+
+        match fetch_cluster(&mut client) {
+            Ok((cluster, _)) => print_line(format!(
+                "removed {}; {}",
+                self.node,
+                describe_rest(&cluster.members, cluster.quorum)
+            )),
+            // The removed node may be the only one that this client can reach.
+            Err(_) => print_line(format!("removed {}", self.node)),
+        }
     }
 }
 
 /// Describes how many of the remaining members must run.
-fn describe_rest(members: &[MemberJson]) -> String {
+fn describe_rest(members: &[MemberJson], quorum: usize) -> String {
     let voters = members.iter().filter(|member| member.votes).count();
+    // This usually takes a moment, but the spare may be down or frozen.
+    if voters.is_multiple_of(2) && members.iter().any(|member| member.state == "joining") {
+        return "a spare gets the free vote once it answers and has caught up: see keva status".into();
+    }
+
     match voters {
-        // This usually takes a moment, but the spare may be down or frozen.
-        _ if voters.is_multiple_of(2) && members.iter().any(|member| member.state == "joining") => {
-            "a spare gets the free vote once it answers and has caught up: see keva status".into()
-        }
         1 if members.len() == 1 => "1 node is left, and it has the only copy of the data".into(),
         1 => "1 node votes, and the others only copy the data".into(),
         2 => "2 nodes vote, and both have to run: start another one".into(),
-        voters => format!("{voters} nodes vote, and {} of them have to run", voters / 2 + 1),
+        _ => format!("{voters} nodes vote, and {quorum} of them have to run"),
     }
 }
 
@@ -49,13 +57,14 @@ mod tests {
     fn a_spare_is_not_counted_before_it_votes() {
         let member = |state: &str| {
             let mut member = MemberJson::default();
-            (member.votes, member.state) = (state == "voter", state.into());
+            member.votes = state == "voter";
+            member.state = state.into();
             member
         };
         for (state, start) in
             [("voter", "3 nodes vote"), ("joining", "a spare gets the free vote"), ("copy", "2 nodes vote")]
         {
-            assert!(describe_rest(&["voter", "voter", state].map(member)).starts_with(start), "{state}");
+            assert!(describe_rest(&["voter", "voter", state].map(member), 2).starts_with(start), "{state}");
         }
     }
 }

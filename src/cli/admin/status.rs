@@ -30,10 +30,21 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The round trips of a request on a new connection, with one to spare.
 const ROUND_TRIPS: u32 = 4;
 
+/// The code of the problem that a member is not connected.
+const NODE_DOWN: &str = "node-down";
+/// The codes of the problems that the other nodes only repeat after the leader.
+const JUDGED_BY_LEADER: [&str; 4] = ["node-silent", "node-behind", "disk-hangs", "no-vote-yet"];
+
 const GOOD: Style = AnsiColor::Green.on_default();
 const WARNING: Style = AnsiColor::Yellow.on_default();
 const BAD: Style = AnsiColor::Red.on_default();
 const BOLD: Style = Style::new().bold();
+const PLAIN: Style = Style::new();
+
+const COLUMNS: [&str; 10] =
+    ["NODE", "ROLE", "STATE", "ADDRESS", "PEERS", "CLIENTS", "LINK", "LAG", "HEARD", "VERSION"];
+/// The cell for a value that the node does not know.
+const UNKNOWN: &str = "-";
 
 /// The arguments of `keva status`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -61,6 +72,8 @@ pub(crate) struct ClusterJson {
     works: bool,
     /// Problems that need the operator's attention.
     problems: Vec<String>,
+    /// The same problems with their codes. Older versions omit it.
+    problem_details: Option<Vec<ProblemJson>>,
     /// Information that needs no action. Older versions omit it.
     #[serde(default)]
     notes: Vec<String>,
@@ -68,7 +81,7 @@ pub(crate) struct ClusterJson {
     leader: Option<String>,
     term: u64,
     keys: u64,
-    quorum: usize,
+    pub(crate) quorum: usize,
     failures_tolerated: usize,
     pub(crate) members: Vec<MemberJson>,
 }
@@ -77,24 +90,57 @@ impl ClusterJson {
     /// The colour that the summary also has on the status page, from fields that nodes of every version send.
     fn colour(&self) -> Style {
         let is_degraded = self.failures_tolerated == 0 && self.quorum > 1;
-        match self.works {
-            false => BAD,
-            true if is_degraded || !self.problems.is_empty() => WARNING,
-            true => GOOD,
+        if !self.works {
+            BAD
+        } else if is_degraded || !self.problems.is_empty() {
+            WARNING
+        } else {
+            GOOD
         }
     }
 
-    /// Adds to the leader's view the problems that only the first node knows. What that node has learned from the leader
-    /// is older than this view. Durations differ between nodes, so they are not compared.
-    fn add_problems(&mut self, mut others: Vec<String>) {
-        let from_leader = [" the leader for ", " catch up on ", " hangs, ", " vote yet"];
-        others.retain(|problem| !from_leader.iter().any(|phrase| problem.contains(phrase)));
+    /// The problems of the `first` node that are missing in this view, which is the leader's.
+    fn missing_problems(&self, first: &ClusterJson) -> Vec<String> {
+        let (Some(known), Some(others)) = (&self.problem_details, &first.problem_details) else {
+            return self.missing_texts(&first.problems);
+        };
 
-        let what =
-            |problem: &str| problem[..problem.find(", or cut off").unwrap_or(problem.len())].to_owned();
-        let is_new = |problem: &String| self.problems.iter().all(|known| what(known) != what(problem));
-        let new: Vec<String> = others.into_iter().filter(is_new).collect();
-        self.problems.extend(new);
+        let mut missing = Vec::new();
+        for problem in others {
+            // What the first node has learned from the leader is older than this view.
+            let is_outdated = JUDGED_BY_LEADER.contains(&problem.code.as_str());
+            if !is_outdated && !known.iter().any(|known| known.is_same(problem)) {
+                missing.push(problem.text.clone());
+            }
+        }
+        missing
+    }
+
+    /// Without codes, two sentences about the same problem look different if their durations differ. So the other
+    /// node's problems are added only if it has more than the leader: then it surely knows something else.
+    fn missing_texts(&self, others: &[String]) -> Vec<String> {
+        if others.len() <= self.problems.len() {
+            return Vec::new();
+        }
+        others.iter().filter(|text| !self.problems.contains(text)).cloned().collect()
+    }
+}
+
+/// One problem. The code stays a string, because later versions add codes.
+#[derive(Deserialize, Debug)]
+struct ProblemJson {
+    code: String,
+    node: Option<String>,
+    text: String,
+}
+
+impl ProblemJson {
+    /// Each node has its own measure of how long a member has been down.
+    fn is_same(&self, other: &ProblemJson) -> bool {
+        if self.code == NODE_DOWN && other.code == NODE_DOWN {
+            return self.node == other.node;
+        }
+        self.text == other.text
     }
 }
 
@@ -163,8 +209,9 @@ impl Status {
 
         let leader_timeout = (LEADER_TIMEOUT + ROUND_TRIPS * view_time).min(deadline.time_left());
         if let Some((mut leader_view, leader_json)) = ask_leader(&client, &cluster, leader_timeout) {
+            let missing = leader_view.missing_problems(&cluster);
+            leader_view.problems.extend(missing);
             leader_view.notes = cluster.notes;
-            leader_view.add_problems(cluster.problems);
             cluster = leader_view;
             json = leader_json;
         } else if ready.is_err() && cluster.works {
@@ -176,26 +223,33 @@ impl Status {
         // A closed output must not hide a failure of the cluster.
         let printed =
             if self.json { print_json(&json) } else { print(describe(&cluster, has_colours()).as_bytes()) };
-        let is_good_enough = cluster.problems.is_empty() || !self.strict;
-        let failure = match ready {
-            Ok(reply) if !reply.is_success() => reply.into_failure(),
-            Ok(_) if !cluster.works => return Err(Failure::failed(cluster.summary)),
-            Ok(_) if is_good_enough => return printed,
-            Ok(_) => return Err(Failure::failed(cluster.problems.join("; "))),
-            Err(failure) => failure,
-        };
-        // The count includes the node that replied.
-        let connected = cluster.members.iter().filter(|member| member.connected).count();
-        let needed = cluster.quorum;
-        if connected >= needed {
-            return Err(failure);
+
+        match ready {
+            Err(failure) => Err(explain(failure, &cluster)),
+            Ok(reply) if !reply.is_success() => Err(explain(reply.into_failure(), &cluster)),
+            Ok(_) if !cluster.works => Err(Failure::failed(cluster.summary)),
+            Ok(_) if self.strict && !cluster.problems.is_empty() => {
+                Err(Failure::failed(cluster.problems.join("; ")))
+            }
+            Ok(_) => printed,
         }
-        Err(Failure::failed(format!(
-            "{connected} of {} nodes are connected, and the cluster needs {needed} to work: start the others, or check why \
-             they cannot reach each other",
-            cluster.members.len()
-        )))
     }
+}
+
+/// Replaces the failure of the readiness check with its cause, if too few nodes are connected.
+fn explain(failure: Failure, cluster: &ClusterJson) -> Failure {
+    // The count includes the node that replied.
+    let connected = cluster.members.iter().filter(|member| member.connected).count();
+    let needed = cluster.quorum;
+    if connected >= needed {
+        return failure;
+    }
+
+    Failure::failed(format!(
+        "{connected} of {} nodes are connected, and the cluster needs {needed} to work: start the others, or \
+         check why they cannot reach each other",
+        cluster.members.len()
+    ))
 }
 
 /// Fetches one node's view of the cluster, parsed and as raw JSON. Any node that runs can answer, so each is asked once.
@@ -207,12 +261,21 @@ pub(crate) fn fetch_cluster(client: &mut Client) -> Result<(ClusterJson, Vec<u8>
 
 /// The leader's view, if the leader is another node and reachable.
 fn ask_leader(client: &Client, cluster: &ClusterJson, timeout: Duration) -> Option<(ClusterJson, Vec<u8>)> {
-    let leader = cluster.leader.as_ref().filter(|leader| **leader != cluster.node)?;
+    let leader = cluster.leader.as_ref()?;
+    if *leader == cluster.node {
+        return None;
+    }
+
     let member = cluster.members.iter().find(|member| member.identity == *leader)?;
     let address = host_and_port(&member.address, member.user_port);
-    let (view, json) = fetch_cluster(&mut client.for_node(&address, timeout).ok()?).ok()?;
+    let mut leader_client = client.for_node(&address, timeout).ok()?;
+    let (view, json) = fetch_cluster(&mut leader_client).ok()?;
+
     // From this host, the address may lead to a different node.
-    (view.node == *leader && view.leader.as_ref() == Some(leader)).then_some((view, json))
+    if view.node != *leader || view.leader.as_ref() != Some(leader) {
+        return None;
+    }
+    Some((view, json))
 }
 
 fn painted(text: &str, style: Style, has_colours: bool) -> String {
@@ -224,7 +287,7 @@ fn describe(cluster: &ClusterJson, has_colours: bool) -> String {
     let line = |text: &str, style| painted(text, style, has_colours) + "\n";
     let mut health = line(&cluster.summary, cluster.colour().bold());
     health.extend(cluster.problems.iter().map(|problem| line(problem, WARNING)));
-    health.extend(cluster.notes.iter().map(|note| line(note, Style::new())));
+    health.extend(cluster.notes.iter().map(|note| line(note, PLAIN)));
     format!(
         "{health}\nleader: {}\nterm: {}\nkeys: {}\nseen by: {}\n\n{}",
         cluster.leader.as_deref().unwrap_or("none"),
@@ -237,63 +300,115 @@ fn describe(cluster: &ClusterJson, has_colours: bool) -> String {
 
 /// Formats one row for each member.
 fn table(members: &[MemberJson], has_colours: bool) -> String {
-    let names = ["NODE", "ROLE", "STATE", "ADDRESS", "PEERS", "CLIENTS", "LINK", "LAG", "HEARD", "VERSION"];
-    let mut rows = vec![names.map(String::from)];
-    let or_unknown = |text: Option<String>| text.unwrap_or_else(|| String::from("-"));
-    for member in members {
-        rows.push([
-            member.identity.clone(),
-            or_unknown(member.role.clone()),
-            member.state.clone(),
-            member.address.clone(),
-            member.keva_port.to_string(),
-            member.user_port.to_string(),
-            String::from(if member.connected { "up" } else { "down" }),
-            or_unknown(member.lag.filter(|_| member.connected).map(|entries| entries.to_string())),
-            or_unknown(member.last_contact_ms.map(|ms| format!("{ms}ms"))),
-            or_unknown(member.version.clone()),
-        ]);
+    let mut rows = vec![COLUMNS.map(|name| (name.to_owned(), BOLD))];
+    rows.extend(members.iter().map(cells));
+
+    let mut widths = [0; COLUMNS.len()];
+    for row in &rows {
+        for (width, (cell, _)) in widths.iter_mut().zip(row) {
+            *width = cell.chars().count().max(*width);
+        }
     }
-    let widths: Vec<usize> = (0..names.len())
-        .map(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0))
-        .collect();
+
     let mut text = String::new();
-    for (position, row) in rows.iter().enumerate() {
-        let cells = row.iter().zip(names).zip(&widths).map(|((cell, column), width)| {
-            let style = match (column, cell.as_str()) {
-                _ if position == 0 => BOLD,
-                ("ROLE", "leader") => BOLD,
-                ("LINK", "up") => GOOD,
-                ("STATE", "joining") => WARNING,
-                ("LINK", "down") | ("STATE", "lost") => BAD,
-                _ => Style::new(),
-            };
-            painted(cell, style, has_colours) + &" ".repeat(width + 2 - cell.chars().count())
-        });
-        text += cells.collect::<String>().trim_end();
+    for row in &rows {
+        let mut line = String::new();
+        for ((cell, style), width) in row.iter().zip(widths) {
+            line += &painted(cell, *style, has_colours);
+            line += &" ".repeat(width + 2 - cell.chars().count());
+        }
+        text += line.trim_end();
         text.push('\n');
     }
     text
 }
 
+/// A member's text and style in each of the [`COLUMNS`].
+fn cells(member: &MemberJson) -> [(String, Style); COLUMNS.len()] {
+    let role = member.role.as_deref().unwrap_or(UNKNOWN);
+    let role_style = if role == "leader" { BOLD } else { PLAIN };
+    let state_style = match member.state.as_str() {
+        "joining" => WARNING,
+        "lost" => BAD,
+        _ => PLAIN,
+    };
+    let link = if member.connected { (String::from("up"), GOOD) } else { (String::from("down"), BAD) };
+    let lag = match member.lag {
+        Some(entries) if member.connected => entries.to_string(),
+        _ => UNKNOWN.to_owned(),
+    };
+    let heard = match member.last_contact_ms {
+        Some(millis) => format!("{millis}ms"),
+        None => UNKNOWN.to_owned(),
+    };
+    let version = member.version.as_deref().unwrap_or(UNKNOWN);
+
+    [
+        (member.identity.clone(), PLAIN),
+        (role.to_owned(), role_style),
+        (member.state.clone(), state_style),
+        (member.address.clone(), PLAIN),
+        (member.keva_port.to_string(), PLAIN),
+        (member.user_port.to_string(), PLAIN),
+        link,
+        (lag, PLAIN),
+        (heard, PLAIN),
+        (version.to_owned(), PLAIN),
+    ]
+}
+
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    /// A view with these problems, each as its code, node and text.
+    fn view(problems: &[(&str, &str, &str)]) -> ClusterJson {
+        let texts: Vec<&str> = problems.iter().map(|(_, _, text)| *text).collect();
+        let details: Vec<_> = problems
+            .iter()
+            .map(|(code, node, text)| json!({ "code": code, "node": node, "text": text }))
+            .collect();
+        let json = json!({ "summary": "", "works": true, "problems": texts, "problem_details": details,
+            "node": "b", "term": 1, "keys": 0, "quorum": 2, "failures_tolerated": 0, "members": [] });
+        ClusterJson::deserialize(&json).expect("a cluster")
+    }
+
+    fn older_view(problems: &[(&str, &str, &str)]) -> ClusterJson {
+        ClusterJson { problem_details: None, ..view(problems) }
+    }
 
     #[test]
     fn a_problem_is_listed_once_and_only_while_the_leader_sees_it() {
-        let text = r#"{"summary": "", "works": true, "problems": ["a is down, or cut off, for 2 seconds",
-            "d has to catch up on 7 entries"], "node": "b", "leader": "b", "term": 1, "keys": 0, "quorum": 2, "members": [],
-            "failures_tolerated": 0}"#;
-        let mut cluster: ClusterJson = serde_json::from_str(text).expect("JSON");
-        let others = [
-            "a is down, or cut off, since before this node started",
-            "d has to catch up on 9 entries",
-            "e has to catch up on 1 entries",
-            "the disk of c is full",
-        ];
-        cluster.add_problems(others.map(String::from).to_vec());
-        assert_eq!(cluster.problems[2..], ["the disk of c is full"]);
+        let leader = view(&[
+            ("node-down", "a", "a is down, or cut off, for 2 seconds"),
+            ("node-behind", "d", "d has to catch up on 7 entries"),
+            ("out-of-memory", "b", "b has no memory"),
+        ]);
+        let first = view(&[
+            ("node-down", "a", "a is down, or cut off, since before this node started"),
+            ("node-down", "f", "f is down"),
+            ("node-behind", "d", "d has to catch up on 9 entries"),
+            ("node-behind", "e", "e has to catch up on 1 entries"),
+            ("out-of-memory", "b", "b has no memory"),
+            ("disk-full", "c", "the disk of c is full"),
+            ("of-a-later-version", "c", "c is new"),
+        ]);
+        assert_eq!(leader.missing_problems(&first), ["f is down", "the disk of c is full", "c is new"]);
+    }
+
+    #[test]
+    fn without_codes_only_a_longer_list_is_added() {
+        let down = ("node-down", "a", "a is down for 2 seconds");
+        let down_longer = ("node-down", "a", "a is down for 3 seconds");
+        let full = ("disk-full", "c", "the disk of c is full");
+
+        for leader in [view(&[down]), older_view(&[down])] {
+            assert!(leader.missing_problems(&older_view(&[down_longer])).is_empty());
+            assert_eq!(leader.missing_problems(&older_view(&[down, full])), ["the disk of c is full"]);
+        }
+        assert_eq!(older_view(&[]).missing_problems(&view(&[full])), ["the disk of c is full"]);
     }
 
     #[test]
@@ -305,7 +420,7 @@ mod tests {
             (true, 3, 1, vec!["e is down"], WARNING),
             (false, 2, 0, vec![], BAD),
         ] {
-            let json = serde_json::json!({ "summary": "", "works": works, "problems": problems, "node": "a", "term": 1,
+            let json = json!({ "summary": "", "works": works, "problems": problems, "node": "a", "term": 1,
                 "keys": 0, "quorum": quorum, "failures_tolerated": failures_tolerated, "members": [] });
             assert_eq!(ClusterJson::deserialize(&json).expect("a cluster").colour(), colour, "{json}");
         }
