@@ -1,7 +1,8 @@
-//! A client's credentials file: its token and the nodes' pinned keys. It is a curl configuration file, which the client
-//! commands read too.
+//! A client's credentials file: its token and the nodes' pinned keys. It is a curl configuration file, which
+//! the client commands read too.
 //!
-//! A file keeps the token out of command lines, which all users of a host can see, and out of other programs' environments.
+//! A file keeps the token out of command lines, which all users of a host can see, and out of other programs'
+//! environments.
 
 use std::path::Path;
 
@@ -58,7 +59,8 @@ impl AccessFile {
         text
     }
 
-    /// Puts this token and these pins into `bytes`, which were parsed as `old`. The other lines are the user's.
+    /// Puts this token and these pins into `bytes`, which were parsed as `old`. The other lines are the
+    /// user's.
     fn update(&self, old: &AccessFile, bytes: &[u8]) -> Vec<u8> {
         let loses_pins = self.pins.is_empty() && !old.pins.is_empty();
         let mut updated = Vec::new();
@@ -69,12 +71,16 @@ impl AccessFile {
                 CurlLine::Token(..) => {
                     Some(substitute(&text, old.token.as_str(), self.token.as_str(), self.token_line()))
                 }
-                // Without a pinned key, curl must verify the certificate. A group of letters, such as -sk, goes as a whole.
+                // Without a pinned key, curl must verify the certificate. A group of letters, such as -sk,
+                // goes as a whole.
                 CurlLine::Pins(_) | CurlLine::Insecure if loses_pins => Some(String::new()),
                 CurlLine::Pins(pins) => Some(substitute(&text, &pins, &self.pins_value(), self.pins_line())),
                 CurlLine::Insecure | CurlLine::Other => None,
             };
-            updated.extend(replacement.as_ref().map_or(line, String::as_bytes));
+            match replacement {
+                Some(replacement) => updated.extend(replacement.bytes()),
+                None => updated.extend(line),
+            }
         }
 
         let mut added = String::new();
@@ -143,16 +149,18 @@ impl AccessFile {
             }
         }
 
-        let missing = "there is no token in it; create the file with keva access add or keva token. keva does not read other \
-                       files that it names";
+        let missing = "there is no token in it; create the file with keva access add or keva token. keva \
+                       does not read other files that it names";
         let token = header.or(bearer).or(password).ok_or(missing)?;
-        let pins = pins.iter().flat_map(|pins| pins.split(';'));
-        let pins = pins.map(|pin| Pin::parse(pin).ok_or("its pinnedpubkey is not a list of public keys"));
-        Ok(AccessFile { token, pins: pins.collect::<Result<_, _>>()? })
+        let Some(pins) = pins else { return Ok(AccessFile { token, pins: Vec::new() }) };
+
+        let pins: Option<Vec<Pin>> = pins.split(';').map(Pin::parse).collect();
+        Ok(AccessFile { token, pins: pins.ok_or("its pinnedpubkey is not a list of public keys")? })
     }
 }
 
-/// Reads a file as UTF-8. Bytes of another encoding stay as they are: curl accepts them, for example in comments.
+/// Reads a file as UTF-8. Bytes of another encoding stay as they are: curl accepts them, for example in
+/// comments.
 fn read_text(path: &Path) -> std::io::Result<Vec<u8>> {
     let bytes = read_small(path)?;
     let decoded = decode(&bytes).map(|text| text.as_bytes().to_vec());
@@ -165,7 +173,8 @@ fn has_default_protocol(bytes: &[u8]) -> bool {
     text.lines().any(|line| line.trim_start().trim_start_matches('-').starts_with("proto-default"))
 }
 
-/// The line with `new` instead of `old`. If the line has `old` in an escaped or encoded form, or more than once: `fallback`.
+/// The line with `new` instead of `old`. If the line has `old` in an escaped or encoded form, or more than
+/// once: `fallback`.
 fn substitute(line: &str, old: &str, new: &str, fallback: String) -> String {
     if line.matches(old).count() == 1 { line.replace(old, new) } else { fallback }
 }
@@ -201,7 +210,8 @@ mod tests {
         let new_pin = Pin::of(b"new");
         let edited = |token: &str, pin: Pin| {
             format!(
-                "# mine\r\nretry = 3\r\n--oauth2-bearer {token} # web\r\npinnedpubkey: \"{pin}\"\r\n-k\r\nsilent"
+                "# mine\r\nretry = 3\r\n--oauth2-bearer {token} # web\r\n\
+                 pinnedpubkey: \"{pin}\"\r\n-k\r\nsilent"
             )
         };
         let text = edited("keva_old", old_pin);

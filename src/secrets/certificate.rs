@@ -1,8 +1,8 @@
 //! The certificates that a node generates for itself.
 //!
-//! Their keys are derived from the cluster's secret, so they are the same on all nodes and after every restart. A client
-//! that knows the CA or the server's public key can therefore verify every node permanently. The certificates are generated
-//! at each start, and need no clock.
+//! Their keys are derived from the cluster's secret, so they are the same on all nodes and after every
+//! restart. A client that knows the CA or the server's public key can therefore verify every node
+//! permanently. The certificates are generated at each start, and need no clock.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use crate::secrets::pin::Pin;
 use crate::secrets::secret::Secret;
 use crate::util::entropy::entropy;
 
-/// The bytes before the private part and before the public part of a P-256 key in PKCS #8 (RFC 5958, RFC 5915).
+/// The bytes before the private part and before the public part of a P-256 key in PKCS #8 (RFC 5958, RFC
+/// 5915).
 const BEFORE_PRIVATE: &[u8] =
     b"\x30\x81\x87\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\
     \x3d\x03\x01\x07\x04\x6d\x30\x6b\x02\x01\x01\x04\x20";
@@ -47,7 +48,6 @@ pub(super) fn pem(label: &str, der: &[u8]) -> String {
 /// Generates a certificate for these names and addresses. Returns it and its key, both as PEM.
 #[must_use]
 pub fn server_certificate(secret: &Secret, names: Vec<String>) -> (String, String) {
-    let (key, issuer) = (key(secret, SERVER), Issuer::new(authority(secret), key(secret, AUTHORITY)));
     // A certificate cannot hold empty or non-ASCII names, and clients cannot request them.
     let names: Vec<String> = names.into_iter().filter(|name| !name.is_empty() && name.is_ascii()).collect();
     let mut certificate =
@@ -55,8 +55,11 @@ pub fn server_certificate(secret: &Secret, names: Vec<String>) -> (String, Strin
     certificate.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     certificate.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     certificate.use_authority_key_identifier_extension = true;
-    let certificate = certificate.signed_by(&key, &issuer);
-    (pem("CERTIFICATE", certificate.expect(CAN_SIGN).der()), pem("PRIVATE KEY", &key.serialize_der()))
+
+    let issuer = Issuer::new(authority(secret), key(secret, AUTHORITY));
+    let server_key = key(secret, SERVER);
+    let signed = certificate.signed_by(&server_key, &issuer).expect(CAN_SIGN);
+    (pem("CERTIFICATE", signed.der()), pem("PRIVATE KEY", &server_key.serialize_der()))
 }
 
 /// The purposes for which the two keys are derived from the secret.
@@ -72,7 +75,8 @@ fn authority(secret: &Secret) -> CertificateParams {
     authority
 }
 
-/// Makes a certificate valid from 1970, where hosts without a clock start, with no expiry (RFC 5280, section 4.1.2.5).
+/// Makes a certificate valid from 1970, where hosts without a clock start, with no expiry (RFC 5280, section
+/// 4.1.2.5).
 fn without_expiry(mut certificate: CertificateParams, name: String) -> CertificateParams {
     certificate.not_before = date_time_ymd(1970, 1, 1);
     certificate.not_after = date_time_ymd(9999, 12, 31) + Duration::from_secs(24 * 60 * 60 - 1);
@@ -100,14 +104,15 @@ mod tests {
         Secret::parse(&digits.repeat(4)).expect("64 digits")
     }
 
-    /// Other nodes and later versions must derive the same keys. Computed with Python's `hmac` and `openssl ec`.
+    /// Other nodes and later versions must derive the same keys. Computed with Python's `hmac` and
+    /// `openssl ec`.
     #[test]
     fn the_pins_are_what_every_node_has() {
-        let one = secret("0123456789abcdef");
-        assert_eq!(pin(&one).to_string(), "sha256//mTrmvLOw88ecjdk0RMJCkXLt9oVtN32QtD/TyG0vD8o=");
-        let authority = Pin::of(&key(&one, AUTHORITY).subject_public_key_info());
+        let cluster = secret("0123456789abcdef");
+        assert_eq!(pin(&cluster).to_string(), "sha256//mTrmvLOw88ecjdk0RMJCkXLt9oVtN32QtD/TyG0vD8o=");
+        let authority = Pin::of(&key(&cluster, AUTHORITY).subject_public_key_info());
         assert_eq!(authority.to_string(), "sha256//hkKhszbDMGaxpDYFPduoMDw6ddhaY7o5iU5veGICl1c=");
-        assert_ne!(pin(&one), pin(&secret("0123456789abcdee")));
+        assert_ne!(pin(&cluster), pin(&secret("0123456789abcdee")));
     }
 
     /// Strict clients check the key usage and the issuer's key. Browsers refuse duplicate serial numbers.

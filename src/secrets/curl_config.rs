@@ -1,4 +1,5 @@
-//! One line of a curl configuration file, as far as it concerns tokens and pinned keys. See `--config` in curl(1).
+//! One line of a curl configuration file, as far as it concerns tokens and pinned keys. See `--config` in
+//! curl(1).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -65,8 +66,11 @@ fn long_name(name: &str) -> Option<&'static str> {
 
     // In a group of letters, such as -sH, the value belongs to the last one.
     let is_letters = bare.len() == 1 || name.len() == bare.len() + 1;
+    if !is_letters {
+        return None;
+    }
     let last = bare.chars().next_back()?;
-    let (long, ..) = OPTIONS.iter().find(|(_, letter, _)| is_letters && *letter == Some(last))?;
+    let (long, ..) = OPTIONS.iter().find(|(_, letter, _)| *letter == Some(last))?;
     Some(long)
 }
 
@@ -83,7 +87,10 @@ fn parse_value(text: &str) -> String {
     while let Some(character) = characters.next() {
         match character {
             '"' => break,
-            '\\' => value.extend(characters.next().map(unescape)),
+            '\\' => match characters.next() {
+                Some(escaped) => value.push(unescape(escaped)),
+                None => break,
+            },
             _ => value.push(character),
         }
     }
@@ -111,12 +118,14 @@ fn token_of_header(header: &str) -> Option<Token> {
     if scheme.eq_ignore_ascii_case("bearer") {
         Token::parse(credentials.trim())
     } else if scheme.eq_ignore_ascii_case("basic") {
-        password(&String::from_utf8(BASE64.decode(credentials.trim()).ok()?).ok()?)
+        let decoded = BASE64.decode(credentials.trim()).ok()?;
+        password(str::from_utf8(&decoded).ok()?)
     } else {
         None
     }
 }
 
 fn password(user_and_password: &str) -> Option<Token> {
-    Token::parse(user_and_password.split_once(':')?.1)
+    let (_user, password) = user_and_password.split_once(':')?;
+    Token::parse(password)
 }

@@ -13,14 +13,15 @@ use crate::util::files::{
 };
 use crate::util::text::decode;
 
-/// Most secrets of a cluster: the new one, the old one, and one more for a second rotation before the first is complete.
+/// Most secrets of a cluster: the new one, the old one, and one more for a second rotation before the first
+/// is complete.
 pub const SECRETS_MAX: usize = 3;
 
-/// The cluster's secrets, one for each line of the file. There is more than one only during a rotation. A cluster without a
-/// secret has an empty keyring.
+/// The cluster's secrets, one for each line of the file. There is more than one only during a rotation. A
+/// cluster without a secret has an empty keyring.
 ///
-/// Nodes send with the first secret and accept all of them. So the cluster keeps working during a rolling restart, while
-/// some nodes have the new file and some the old one.
+/// Nodes send with the first secret and accept all of them. So the cluster keeps working during a rolling
+/// restart, while some nodes have the new file and some the old one.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Keyring(Vec<Secret>);
 
@@ -47,13 +48,19 @@ impl Keyring {
     /// # Errors
     /// A message that is meant to follow the file name.
     pub fn parse(text: &str) -> Result<Keyring, String> {
-        let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-        let advice = "copy the file from another node, or remove it and create one with keva secret";
-        let secret = |(index, line): (usize, &str)| {
-            let problem = format!(":{}: a secret is 64 random hexadecimal digits; {advice}", index + 1);
-            Secret::parse(line.trim().trim_matches(['"', '\''])).ok_or(problem)
-        };
-        let secrets: Vec<Secret> = lines.map(secret).collect::<Result<_, _>>()?;
+        let mut secrets = Vec::new();
+        for (number, line) in (1..).zip(text.lines()) {
+            let line = line.trim();
+            if line.is_empty() {
+                continue;
+            }
+            let Some(secret) = Secret::parse(line.trim_matches(['"', '\''])) else {
+                let advice = "copy the file from another node, or remove it and create one with keva secret";
+                return Err(format!(":{number}: a secret is 64 random hexadecimal digits; {advice}"));
+            };
+            secrets.push(secret);
+        }
+
         match secrets.len() {
             0 => Err(": there is no secret in it; remove the file and create one with keva secret".into()),
             1..=SECRETS_MAX => Ok(Keyring(secrets)),
@@ -61,8 +68,8 @@ impl Keyring {
         }
     }
 
-    /// Creates a file with a new secret, readable only by its owner. With `rotate`, adds the new secret to the top of an
-    /// existing file.
+    /// Creates a file with a new secret, readable only by its owner. With `rotate`, adds the new secret to
+    /// the top of an existing file.
     ///
     /// # Errors
     /// The file cannot be written, or it exists and `rotate` is not set. Nothing was changed.
@@ -75,6 +82,7 @@ impl Keyring {
             let advice = "copy it to every node and restart them, then delete its last line";
             return Err(format!("{} has too many secrets; {advice}", path.display()));
         }
+
         let text: String = secrets.iter().map(|secret| secret.to_text() + "\n").collect();
         let advice = format!("keva secret --rotate {} replaces a secret", path.display());
         write_private(path, text.as_bytes(), rotate, &advice)
@@ -86,8 +94,8 @@ impl Keyring {
         self.0.is_empty()
     }
 
-    /// The secret behind the nodes' TLS key. It is the oldest one, so it stays in use until all nodes and clients have the
-    /// new one.
+    /// The secret behind the nodes' TLS key. It is the oldest one, so it stays in use until all nodes and
+    /// clients have the new one.
     #[must_use]
     pub fn for_clients(&self) -> Option<&Secret> {
         self.0.last()
@@ -130,8 +138,8 @@ pub fn is_public(path: &Path) -> io::Result<bool> {
     Ok(fs::metadata(path)?.mode() & 0o004 != 0)
 }
 
-/// Writes a file that only its owner can read. Without `replace`, an existing file is an error that ends with `advice`.
-/// With `replace`, the new file keeps the owner and permissions of the old one.
+/// Writes a file that only its owner can read. Without `replace`, an existing file is an error that ends with
+/// `advice`. With `replace`, the new file keeps the owner and permissions of the old one.
 pub(super) fn write_private(path: &Path, text: &[u8], replace: bool, advice: &str) -> Result<(), String> {
     let written = if replace { replace_private(path, text) } else { write_new_private(path, text).map(drop) };
     let shown = path.display();
@@ -144,8 +152,12 @@ pub(super) fn write_private(path: &Path, text: &[u8], replace: bool, advice: &st
 fn write_new_private(path: &Path, text: &[u8]) -> io::Result<File> {
     let mut file = create_private(path)?;
     let written = file.write_all(text).and_then(|()| sync(&file)).and_then(|()| sync_name(path));
-    // Remove a partial file, and report the first error.
-    written.inspect_err(|_| drop(fs::remove_file(path))).map(|()| file)
+    if let Err(error) = written {
+        // Remove a partial file, and report the first error.
+        let _ = fs::remove_file(path);
+        return Err(error);
+    }
+    Ok(file)
 }
 
 fn replace_private(path: &Path, text: &[u8]) -> io::Result<()> {
@@ -189,7 +201,10 @@ mod tests {
         refused("hunter2", ":1: a secret is 64 random");
         refused(&format!("{secret}\n").repeat(SECRETS_MAX + 1), "4 secrets, the limit is 3");
         assert_eq!(Keyring::parse(&format!(" {secret}\r\n\n")).map(|secrets| secrets.0.len()), Ok(1));
-        assert_eq!(Keyring::parse(&format!("'{secret}'\n\"{secret}\"\n")).map(|it| it.0.len()), Ok(2));
+        assert_eq!(
+            Keyring::parse(&format!("'{secret}'\n\"{secret}\"\n")).map(|secrets| secrets.0.len()),
+            Ok(2)
+        );
     }
 
     #[test]
@@ -203,6 +218,7 @@ mod tests {
         let refused = Keyring::write_new(&path, false).expect_err("it is there");
         assert!(refused.contains("stays as it is"), "{refused}");
         assert_eq!(Keyring::read(&path), Ok(first.clone()));
+
         Keyring::write_new(&path, true).expect("there is space");
         let both = Keyring::read(&path).expect("it was just written");
         assert_eq!((both.0.len(), both.for_clients()), (2, first.0.first()), "clients know the old one");
@@ -211,6 +227,7 @@ mod tests {
         #[cfg(feature = "tls")]
         assert_eq!(both.pins()[1..], first.pins(), "clients are told of both");
         assert!(!is_public(&path).expect("it is there"));
+
         Keyring::write_new(&path, true).expect("there is space");
         let refused = Keyring::write_new(&path, true).expect_err("the one in use must not fall out");
         assert!(refused.contains("delete its last line"), "{refused}");
@@ -222,9 +239,13 @@ mod tests {
     #[test]
     fn a_replaced_file_keeps_its_owner_and_location() {
         let scratch = tempfile::tempdir().expect("there is space");
-        let [path, link, left] = ["kept", "keva.secret", "kept.tmp"].map(|name| scratch.path().join(name));
-        fs::write(&path, "old").and_then(|()| fs::write(&left, "half")).expect("there is space");
+        let path = scratch.path().join("kept");
+        let link = scratch.path().join("keva.secret");
+        let left = scratch.path().join("kept.tmp");
+        fs::write(&path, "old").expect("there is space");
+        fs::write(&left, "half").expect("there is space");
         std::os::unix::fs::symlink(&path, &link).expect("there is space");
+
         let is_root = std::os::unix::fs::chown(&path, Some(1), Some(2)).is_ok();
         for (mode, others_read) in [(0o640, false), (0o604, true)] {
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("it is there");

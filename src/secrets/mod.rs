@@ -1,7 +1,7 @@
 //! The cluster's secret, and the keys, certificates and tokens that are derived from it.
 //!
-//! The operator manages one file with one [`Secret`], the same on every node. A separate key is derived for each purpose,
-//! so a leaked key exposes nothing else. Nothing expires, and no clock is needed.
+//! The operator manages one file with one [`Secret`], the same on every node. A separate key is derived for
+//! each purpose, so a leaked key exposes nothing else. Nothing expires, and no clock is needed.
 //!
 //! Each client has a [`Token`]. Nodes store only token hashes, so the configuration reveals no token.
 
@@ -18,6 +18,8 @@ mod secret;
 pub mod tls;
 mod token;
 mod validity;
+#[cfg(feature = "tls")]
+mod x509;
 
 pub use self::access_file::AccessFile;
 pub use self::keyring::{Keyring, is_public};

@@ -20,6 +20,8 @@ pub(super) const CERTIFICATE: Wanted =
 pub(super) const KEY: Wanted =
     Wanted { name: "private key", label: "PRIVATE KEY-----", from_der: "openssl pkey -inform der" };
 
+/// Part of the header line of a key that looks like PEM, but has another format.
+const SSH_KEY: &str = "BEGIN OPENSSH PRIVATE KEY";
 /// DER starts with a sequence tag. In PKCS #12 the version follows (RFC 7292, section 4).
 const DER_SEQUENCE: u8 = 0x30;
 const PKCS12_VERSION: &[u8] = &[2, 1, 3];
@@ -29,50 +31,63 @@ const PKCS12_VERSION: &[u8] = &[2, 1, 3];
 /// # Errors
 /// The file name, what the file contains instead, and what to do.
 pub(super) fn read_pem(path: &Path, wanted: &Wanted) -> Result<Vec<u8>, String> {
-    let (shown, name) = (path.display(), wanted.name);
+    let shown = path.display();
+    let name = wanted.name;
     let bytes = read_small(path).map_err(|error| {
         let is_closed = error.kind() == ErrorKind::PermissionDenied;
         let advice = if is_closed { "; let the node's user read it" } else { "" };
         format!("{shown}: cannot read the {name}: {error}{advice}")
     })?;
+
     // Comments between PEM blocks may have any encoding.
     let text = decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
-    match problem(&bytes, &text, wanted) {
+    let is_usable = text.contains(wanted.label) && !text.contains(SSH_KEY) && !needs_password(&text, wanted);
+    if is_usable {
         // Remove the indentation of text copied from YAML or a web page.
-        None => Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect::<String>().into_bytes()),
-        Some((problem, "")) => Err(format!("{shown}: {problem}")),
+        let unindented: String = text.lines().flat_map(|line| [line.trim(), "\n"]).collect();
+        return Ok(unindented.into_bytes());
+    }
+
+    Err(match conversion(&bytes, &text, wanted) {
         Some((problem, command)) => {
-            Err(format!("{shown}: {problem}; run {command} -in {shown} -out {shown}.pem, and use that file"))
+            format!("{shown}: {problem}; run {command} -in {shown} -out {shown}.pem, and use that file")
         }
+        None => format!("{shown}: there is no {name} in it; {}", describe_content(&text)),
+    })
+}
+
+fn needs_password(text: &str, wanted: &Wanted) -> bool {
+    let is_protected =
+        text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED");
+    is_protected && wanted.label == KEY.label
+}
+
+/// For a file that only has the wrong format: what is wrong, and the command that converts it.
+fn conversion(bytes: &[u8], text: &str, wanted: &Wanted) -> Option<(String, &'static str)> {
+    let name = wanted.name;
+    if needs_password(text, wanted) {
+        let problem = String::from("the key is protected by a password, which a node cannot enter");
+        Some((problem, "openssl pkey"))
+    } else if bytes.first() == Some(&DER_SEQUENCE) {
+        let start = &bytes[..bytes.len().min(8)];
+        let is_pkcs12 = start.windows(PKCS12_VERSION.len()).any(|window| window == PKCS12_VERSION);
+        let command = if is_pkcs12 { "openssl pkcs12 -nodes" } else { wanted.from_der };
+        Some((format!("the {name} is binary, and not PEM"), command))
+    } else if text.contains("BEGIN TRUSTED CERTIFICATE") {
+        Some((format!("the {name} is in a form that only OpenSSL reads"), "openssl x509"))
+    } else if text.contains("BEGIN PKCS7") {
+        Some((format!("the {name} is in a PKCS #7 file"), "openssl pkcs7 -print_certs"))
+    } else {
+        None
     }
 }
 
-/// What is wrong with a file, and the command that converts it (empty if there is none).
-fn problem(bytes: &[u8], text: &str, wanted: &Wanted) -> Option<(String, &'static str)> {
-    let name = wanted.name;
+/// What a file has instead of the wanted item, and what to do.
+fn describe_content(text: &str) -> &'static str {
     let has = |part: &str| text.contains(part);
-    let is_protected = has("BEGIN ENCRYPTED PRIVATE KEY") || has("Proc-Type: 4,ENCRYPTED");
-    if is_protected && wanted.label == KEY.label {
-        return Some((
-            "the key is protected by a password, which a node cannot enter".into(),
-            "openssl pkey",
-        ));
-    }
-    let is_for_ssh = has("BEGIN OPENSSH PRIVATE KEY");
-    if has(wanted.label) && !is_for_ssh {
-        return None;
-    }
-    let other = if bytes.first() == Some(&DER_SEQUENCE) {
-        let is_pkcs12 = bytes[..bytes.len().min(8)].windows(3).any(|it| it == PKCS12_VERSION);
-        let command = if is_pkcs12 { "openssl pkcs12 -nodes" } else { wanted.from_der };
-        return Some((format!("the {name} is binary, and not PEM"), command));
-    } else if has("BEGIN TRUSTED CERTIFICATE") {
-        return Some((format!("the {name} is in a form that only OpenSSL reads"), "openssl x509"));
-    } else if has("BEGIN PKCS7") {
-        return Some((format!("the {name} is in a PKCS #7 file"), "openssl pkcs7 -print_certs"));
-    } else if has("BEGIN CERTIFICATE REQUEST") || has("BEGIN NEW CERTIFICATE REQUEST") {
+    if has("BEGIN CERTIFICATE REQUEST") || has("BEGIN NEW CERTIFICATE REQUEST") {
         "it is a certificate request: use the certificate that the CA issued for it"
-    } else if is_for_ssh {
+    } else if has(SSH_KEY) {
         "it is a key for SSH: use the one that the certificate was made with"
     } else if has("PRIVATE KEY-----") {
         "it has a private key: are certificate_file and key_file swapped?"
@@ -82,6 +97,5 @@ fn problem(bytes: &[u8], text: &str, wanted: &Wanted) -> Option<(String, &'stati
         "it has the public key: use the matching private key"
     } else {
         "name a file in PEM, with lines that begin with -----BEGIN"
-    };
-    Some((format!("there is no {name} in it; {other}"), ""))
+    }
 }

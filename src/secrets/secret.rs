@@ -9,7 +9,8 @@ use crate::util::entropy::entropy;
 
 /// Length of a secret in bytes.
 const SECRET_BYTES: usize = 32;
-/// Fewest distinct digits in a secret. Invented secrets use few digits. A random secret has fewer only once in 10^18 times.
+/// Fewest distinct digits in a secret. Invented secrets use few digits. A random secret has fewer only once
+/// in 10^18 times.
 const DIGITS_MIN: usize = 8;
 
 /// 256 random bits that only the nodes of one cluster know.
@@ -25,7 +26,9 @@ impl Secret {
     #[must_use]
     pub fn random() -> Secret {
         let mut bytes = [0; SECRET_BYTES];
-        bytes.chunks_mut(16).for_each(|part| part.copy_from_slice(&entropy().to_ne_bytes()));
+        for part in bytes.chunks_mut(16) {
+            part.copy_from_slice(&entropy().to_ne_bytes());
+        }
         Secret(bytes)
     }
 
@@ -34,7 +37,10 @@ impl Secret {
     pub fn parse(text: &str) -> Option<Secret> {
         let text = text.to_ascii_lowercase();
         let different = ('0'..='9').chain('a'..='f').filter(|digit| text.contains(*digit)).count();
-        digits(&text).filter(|_| different >= DIGITS_MIN).map(Secret)
+        if different < DIGITS_MIN {
+            return None;
+        }
+        digits(&text).map(Secret)
     }
 
     /// The text that [`Secret::parse`] accepts.
@@ -55,7 +61,8 @@ impl Secret {
         self.derive("peers 1")
     }
 
-    /// Derives the key for one purpose. A derived key reveals neither the secret nor any other key (RFC 5869).
+    /// Derives the key for one purpose. A derived key reveals neither the secret nor any other key (RFC
+    /// 5869).
     pub(super) fn derive<const BYTES: usize>(&self, purpose: &str) -> [u8; BYTES] {
         let mut key = [0; BYTES];
         let derived = Hkdf::<Sha256>::new(Some(b"keva"), &self.0).expand(purpose.as_bytes(), &mut key);
@@ -83,8 +90,11 @@ pub(super) fn hexadecimal(bytes: &[u8]) -> String {
 
 /// Decodes 64 hexadecimal digits.
 pub(super) fn digits(text: &str) -> Option<[u8; 32]> {
-    let digits: Vec<u8> = text.chars().map(|c| c.to_digit(16).map(|it| it as u8)).collect::<Option<_>>()?;
-    (digits.len() == 64).then(|| std::array::from_fn(|index| digits[2 * index] << 4 | digits[2 * index + 1]))
+    let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
+    if digits.len() != 64 {
+        return None;
+    }
+    Some(std::array::from_fn(|index| (digits[2 * index] * 16 + digits[2 * index + 1]) as u8))
 }
 
 #[cfg(test)]
@@ -112,14 +122,15 @@ mod tests {
         assert_ne!(Secret::random(), secret);
         assert!(Secret::parse(&"ABCDEF01".repeat(8)).is_some(), "eight different digits are enough");
         let text = secret.to_text();
-        let made_up =
-            ["0".repeat(64), "0123456".repeat(10)[..64].to_owned(), "correct horse battery staple".into()];
-        for text in made_up.iter().map(String::as_str).chain([
+        for text in [
+            &"0".repeat(64),
+            &"0123456".repeat(10)[..64],
+            "correct horse battery staple",
             "",
             &text[1..],
             &format!("{text}0"),
             &format!("+{}", &text[1..]),
-        ]) {
+        ] {
             assert_eq!(Secret::parse(text), None, "{text}");
         }
     }

@@ -1,22 +1,22 @@
 //! TLS between clients and nodes: the server configuration, and how clients verify nodes.
 //!
-//! Sessions are never resumed. A full handshake costs a node only 0.2 ms, and this avoids keeping session state.
+//! Sessions are never resumed. A full handshake costs a node only 0.2 ms, and this avoids keeping session
+//! state.
 
 use std::io;
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use rustls::CertificateError::{ExpiredContext, NotValidForNameContext, NotValidYetContext};
+use rustls::CertificateError::{ExpiredContext, NotValidForNameContext};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::{
-    CertificateError, CipherSuite, ClientConfig, ClientConnection, DigitallySignedStruct, Error,
+    CertificateError, CipherSuite, ClientConfig, ClientConnection, DigitallySignedStruct, Error, OtherError,
     RootCertStore, SignatureScheme, StreamOwned,
 };
 pub use rustls::{ServerConfig, ServerConnection};
@@ -24,58 +24,55 @@ pub use rustls::{ServerConfig, ServerConnection};
 use crate::secrets::pem_file::{CERTIFICATE, KEY, read_pem};
 use crate::secrets::pin::Pin;
 use crate::secrets::validity::Validity;
+use crate::secrets::x509::Certificate;
 
 /// A blocking TLS connection to a node.
 pub type ClientStream = StreamOwned<ClientConnection, TcpStream>;
 
-const MISMATCH: &str = "the key does not belong to the first certificate in the file; put the node's own certificate first, and use its key";
+const MISMATCH: &str = "the key does not belong to the first certificate in the file; put the node's own \
+     certificate first, and use its key";
 /// Advice that lists the supported certificates and keys.
-const USABLE: &str = "use a certificate of X.509 version 3 with an RSA key of 2048 to 4096 bits, a P-256, P-384 or Ed25519 key";
-/// Later than any date in a certificate, in seconds since 1970. Certificates end in the year 9999 at the latest.
-const END_OF_TIME_S: u64 = 1 << 40;
-/// The DER object identifiers of these certificate fields (RFC 5280, appendix A).
-const COMMON_NAME: &[u8] = b"\x06\x03\x55\x04\x03";
-const ALTERNATIVE_NAMES: &[u8] = b"\x06\x03\x55\x1d\x11";
+const USABLE: &str = "use a certificate of X.509 version 3 with an RSA key of 2048 to 4096 bits, a P-256, \
+     P-384 or Ed25519 key";
 /// Advice for a node whose certificate is not signed by a trusted CA.
-const NAME_AUTHORITY: &str = "give --access-file, or save the output of keva ca and set SSL_CERT_FILE to that file; if the node has a \
-     certificate_file, use that certificate or its CA instead";
+const NAME_AUTHORITY: &str = "give --access-file, or save the output of keva ca and set SSL_CERT_FILE to \
+     that file; if the node has a certificate_file, use that certificate or its CA instead";
+/// Advice for a node whose key is not pinned.
+const UPDATE_PINS: &str = "its key differs from the access file or the secret; if the secret was rotated, \
+     update the file with keva access add NAME FILE --secret-file keva.secret. See keva help security";
 /// The system's CA certificates. `SSL_CERT_FILE` overrides this path.
 const AUTHORITIES_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
-/// Like [`server`], with the operator's certificate and key files. Also returns the certificate's validity period.
+/// Like [`server`], with the operator's certificate and key files. Also returns the certificate's validity
+/// period.
 ///
 /// # Errors
 /// The name of the unusable file, and what to do.
 pub fn server_from_files(certificate: &Path, key: &Path) -> Result<(Arc<ServerConfig>, Validity), String> {
-    let texts = (read_pem(certificate, &CERTIFICATE)?, read_pem(key, &KEY)?);
-    let server = server(&texts.0, &texts.1).map_err(|problem| {
+    let chain_pem = read_pem(certificate, &CERTIFICATE)?;
+    let key_pem = read_pem(key, &KEY)?;
+    let server = server(&chain_pem, &key_pem).map_err(|problem| {
         format!("certificate_file {} and key_file {}: {problem}", certificate.display(), key.display())
     })?;
-    Ok((server, validity(&texts.0)))
+    Ok((server, validity(&chain_pem)))
 }
 
-/// The period in which all certificates of the chain are valid. rustls does not expose the dates, so they are taken from
-/// the errors of verifying at the earliest and the latest time.
-fn validity(certificates: &[u8]) -> Validity {
-    let (roots, algorithms) = (RootCertStore::empty(), provider().signature_verification_algorithms);
-    let (mut begins, mut ends) = (0, u64::MAX);
-    for certificate in CertificateDer::pem_slice_iter(certificates).filter_map(Result::ok) {
-        let Ok(certificate) = ParsedCertificate::try_from(&certificate) else { continue };
-        for second in [0, END_OF_TIME_S] {
-            let time = UnixTime::since_unix_epoch(Duration::from_secs(second));
-            let result =
-                verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], time, algorithms.all);
-            let Err(Error::InvalidCertificate(reason)) = result else { continue };
-            match reason {
-                NotValidYetContext { not_before, .. } => begins = begins.max(not_before.as_secs()),
-                ExpiredContext { not_after, .. } => ends = ends.min(not_after.as_secs()),
-                // The certificate ends before it begins.
-                CertificateError::Expired => ends = 0,
-                _ => {}
-            }
+/// The period in which all certificates of the chain are valid. Those that cannot be read are skipped.
+fn validity(chain_pem: &[u8]) -> Validity {
+    let mut chain = Validity { begins: 0, ends: u64::MAX };
+    for bytes in CertificateDer::pem_slice_iter(chain_pem).filter_map(Result::ok) {
+        let Some(certificate) = Certificate::parse(&bytes) else { continue };
+        let Some(Validity { begins, ends }) = certificate.validity() else { continue };
+
+        if ends < begins {
+            // Clients treat such a certificate as expired at any time.
+            chain.ends = 0;
+        } else {
+            chain.begins = chain.begins.max(begins);
+            chain.ends = chain.ends.min(ends);
         }
     }
-    Validity { begins, ends }
+    chain
 }
 
 /// The server configuration for a certificate chain and its key, both as PEM.
@@ -87,20 +84,22 @@ pub fn server(certificate: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, Strin
     let chain: Vec<_> = chain.map_err(|error| format!("the certificate cannot be read: {error}"))?;
     let key =
         PrivateKeyDer::from_pem_slice(key).map_err(|error| format!("the key cannot be read: {error}"))?;
+
     let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.and_then(|config| config.with_no_client_auth().with_single_cert(chain, key));
     let mut config = config.map_err(|error| match error {
         Error::InconsistentKeys(_) => MISMATCH.to_owned(),
         error => format!("certificate and key cannot be used: {error}; {USABLE}"),
     })?;
+
     config.ignore_client_order = !has_aes();
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
 }
 
-/// Runs the TLS handshake with the node `host`. With `pins`, the node's public key must be one of them, and the rest of its
-/// certificate is ignored. Without pins, a trusted CA must have signed the certificate.
+/// Runs the TLS handshake with the node `host`. With `pins`, the node's public key must be one of them, and
+/// the rest of its certificate is ignored. Without pins, a trusted CA must have signed the certificate.
 ///
 /// # Errors
 /// The node is not trusted, or the connection closes.
@@ -109,12 +108,15 @@ pub fn connect(mut stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<Cl
         [] => Verifier::of_certificates(trusted_certificates()?).map_err(io::Error::other)?,
         pins => Verifier::Pins(pins.to_vec()),
     };
-    let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let config = config.map_err(io::Error::other)?.dangerous();
-    let config = config.with_custom_certificate_verifier(Arc::new(verifier));
+    let config = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth();
+
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    let mut connection =
-        ClientConnection::new(Arc::new(config.with_no_client_auth()), name).map_err(io::Error::other)?;
+    let mut connection = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
     while connection.is_handshaking() {
         connection.complete_io(&mut stream).map_err(|error| explain(error, pins))?;
     }
@@ -125,11 +127,8 @@ pub fn connect(mut stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<Cl
 fn explain(error: io::Error, pins: &[Pin]) -> io::Error {
     let reason = error.get_ref().and_then(|reason| reason.downcast_ref());
     let advice = match reason {
+        Some(Error::InvalidCertificate(_)) if !pins.is_empty() => UPDATE_PINS,
         Some(Error::InvalidCertificate(reason)) => match reason {
-            _ if !pins.is_empty() => {
-                "its key differs from the access file or the secret; if the secret was rotated, update the file with keva access \
-                 add NAME FILE --secret-file keva.secret. See keva help security"
-            }
             NotValidForNameContext { .. } => "name the node in --endpoint as its certificate does",
             ExpiredContext { .. } => "give the node a new certificate, or correct this host's clock",
             _ => NAME_AUTHORITY,
@@ -150,8 +149,8 @@ fn trusted_certificates() -> io::Result<Vec<CertificateDer<'static>>> {
     Ok(CertificateDer::pem_slice_iter(&text).filter_map(Result::ok).collect())
 }
 
-/// The algorithms for clients and servers. rustls's own list of key exchanges starts with P-384, which is eight times
-/// slower.
+/// The algorithms for clients and servers. rustls's own list of key exchanges starts with P-384, which is
+/// eight times slower.
 #[allow(deprecated, reason = "the provider with post-quantum key exchanges is three times as large")]
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
@@ -186,8 +185,9 @@ fn has_aes() -> bool {
 enum Verifier {
     /// Nodes with one of these keys. Names and dates are not checked.
     Pins(Vec<Pin>),
-    /// Nodes whose certificate is signed by a CA, or is itself in `known`. The second case is for `openssl req -x509`,
-    /// whose certificates claim to be a CA but are used by servers. Names and dates are checked.
+    /// Nodes whose certificate is signed by a CA, or is itself in `known`. The second case is for
+    /// `openssl req -x509`, whose certificates claim to be a CA but are used by servers. Names and dates are
+    /// checked.
     Certificates { authorities: Arc<WebPkiServerVerifier>, known: Vec<CertificateDer<'static>> },
 }
 
@@ -211,24 +211,15 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let (authorities, known) = match self {
             Verifier::Certificates { authorities, known } => (authorities, known),
-            Verifier::Pins(pins) => {
-                let key = ParsedCertificate::try_from(certificate)?.subject_public_key_info();
-                let is_pinned = pins.contains(&Pin::of(&key));
-                let refusal = CertificateError::ApplicationVerificationFailure;
-                return is_pinned.then(ServerCertVerified::assertion).ok_or(refusal.into());
-            }
+            Verifier::Pins(pins) => return verify_pin(certificate, pins),
         };
+
         let result = authorities.verify_server_cert(certificate, intermediates, name, ocsp_response, now);
         let Err(Error::InvalidCertificate(reason)) = &result else { return result };
-        // Dates are checked before these conditions, and fail with other errors.
-        let is_harmless = match reason {
-            CertificateError::Other(reason) => reason.to_string().contains("CaUsedAsEndEntity"),
-            CertificateError::NotValidForName | NotValidForNameContext { .. } => true,
-            _ => false,
-        };
-        if !is_harmless || !known.contains(certificate) {
+        if !is_harmless_if_known(reason) || !known.contains(certificate) {
             return result;
         }
+
         if !has_common_name(certificate, &name.to_str()) {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         }
@@ -260,16 +251,37 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Whether a certificate without alternative names has `name` as its common name, as after `openssl req -subj /CN=host1`.
+fn verify_pin(certificate: &CertificateDer<'_>, pins: &[Pin]) -> Result<ServerCertVerified, Error> {
+    let key = ParsedCertificate::try_from(certificate)?.subject_public_key_info();
+    if !pins.contains(&Pin::of(&key)) {
+        return Err(CertificateError::ApplicationVerificationFailure.into());
+    }
+    Ok(ServerCertVerified::assertion())
+}
+
+/// Whether a certificate from `openssl req -x509` fails with this error. Dates are checked before these
+/// conditions, and fail with other errors.
+fn is_harmless_if_known(error: &CertificateError) -> bool {
+    match error {
+        CertificateError::Other(OtherError(cause)) => {
+            matches!(cause.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
+        }
+        CertificateError::NotValidForName | NotValidForNameContext { .. } => true,
+        _ => false,
+    }
+}
+
+/// Whether a certificate without alternative names has `name` as its common name, as after
+/// `openssl req -subj /CN=host1`.
 fn has_common_name(certificate: &[u8], name: &str) -> bool {
-    let find = |identifier: &[u8]| certificate.windows(identifier.len()).rposition(|part| part == identifier);
-    let Some(start) = find(COMMON_NAME).filter(|_| find(ALTERNATIVE_NAMES).is_none()) else { return false };
-    let [_, length, rest @ ..] = &certificate[start + COMMON_NAME.len()..] else { return false };
-    rest.get(..usize::from(*length)).is_some_and(|text| text.eq_ignore_ascii_case(name.as_bytes()))
+    let Some(certificate) = Certificate::parse(certificate) else { return false };
+    certificate.legacy_host_name().is_some_and(|host| host.eq_ignore_ascii_case(name.as_bytes()))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::secrets::Secret;
     use crate::secrets::certificate::{authority_pem, pem, pin, server_certificate};
@@ -292,7 +304,10 @@ mod tests {
             certificate.not_after = rcgen::date_time_ymd(last_year, 1, 1);
             certificate.self_signed(&key).unwrap().der().clone()
         };
-        let (own, old, unnamed) = (make(4096, &["host1"]), make(2001, &["host1"]), make(4096, &[]));
+        let own = make(4096, &["host1"]);
+        let old = make(2001, &["host1"]);
+        let unnamed = make(4096, &[]);
+
         let is_trusted = |known: &CertificateDer<'static>, shown: &CertificateDer<'static>, name: &str| {
             let trusting = Verifier::of_certificates(vec![known.clone()]).unwrap();
             let name = ServerName::try_from(name.to_owned()).unwrap();
@@ -311,21 +326,23 @@ mod tests {
         let make = |first_year, last_year| {
             let key = rcgen::KeyPair::generate().unwrap();
             let mut certificate = rcgen::CertificateParams::new(vec!["host1".into()]).unwrap();
-            (certificate.not_before, certificate.not_after) =
-                (rcgen::date_time_ymd(first_year, 1, 1), rcgen::date_time_ymd(last_year, 1, 1));
+            certificate.not_before = rcgen::date_time_ymd(first_year, 1, 1);
+            certificate.not_after = rcgen::date_time_ymd(last_year, 1, 1);
             certificate.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
             pem("CERTIFICATE", certificate.self_signed(&key).unwrap().der())
         };
         let chain = make(2001, 2036) + &make(2011, 2031);
         // `date -u -d 2011-01-01 +%s`, and of 2031.
-        let (begins, ends) = (1_293_840_000, 1_924_992_000);
-        assert_eq!(validity(chain.as_bytes()), Validity { begins, ends });
+        assert_eq!(validity(chain.as_bytes()), Validity { begins: 1_293_840_000, ends: 1_924_992_000 });
+        assert_eq!(validity(make(2031, 2011).as_bytes()), Validity { begins: 0, ends: 0 });
     }
 
-    /// The key is the only thing checked in a pinned certificate, so without this check any server could pose as a node.
+    /// The key is the only thing checked in a pinned certificate, so without this check any server could pose
+    /// as a node.
     #[test]
     fn only_the_pinned_key_is_trusted() {
-        let [cluster, stranger] = [Secret::random(), Secret::random()];
+        let cluster = Secret::random();
+        let stranger = Secret::random();
         let pinned = Verifier::Pins(vec![pin(&cluster)]);
         let is_trusted = |secret| {
             let (certificate, _) = server_certificate(secret, vec!["host1".into()]);
@@ -339,7 +356,8 @@ mod tests {
     /// A client that trusts the CA accepts each name of a node, at any time.
     #[test]
     fn the_ca_covers_only_its_own_cluster() {
-        let [cluster, stranger] = [Secret::random(), Secret::random()];
+        let cluster = Secret::random();
+        let stranger = Secret::random();
         let mut authorities = RootCertStore::empty();
         let authority = CertificateDer::from_pem_slice(authority_pem(&cluster).as_bytes()).unwrap();
         authorities.add(authority).unwrap();

@@ -32,8 +32,8 @@ impl Token {
         Token::new(secret.derive("root token 1"))
     }
 
-    /// The token that proves possession of the secret. It counts as root, cannot be removed, and is never written to a
-    /// file.
+    /// The token that proves possession of the secret. It counts as root, cannot be removed, and is never
+    /// written to a file.
     #[must_use]
     pub fn of_secret(secret: &Secret) -> Token {
         Token::new(secret.derive("secret token 1"))
@@ -45,8 +45,10 @@ impl Token {
 
     /// Parses a client's token. `None` if it cannot be sent in a header.
     pub(super) fn parse(text: &str) -> Option<Token> {
-        let is_sound = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
-        is_sound.then(|| Token(text.to_owned()))
+        if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return None;
+        }
+        Some(Token(text.to_owned()))
     }
 
     /// The text that clients send.

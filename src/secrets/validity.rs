@@ -24,7 +24,9 @@ impl Validity {
         if second < self.begins {
             return Some("is not valid yet, so clients refuse it: check the clock of this host");
         }
-        (second > self.ends)
-            .then_some("has expired, so clients refuse it: put a new one into certificate_file")
+        if second > self.ends {
+            return Some("has expired, so clients refuse it: put a new one into certificate_file");
+        }
+        None
     }
 }

@@ -47,7 +47,7 @@ const CORE_WORDS_BANNED: &[&str] = &[
     "entropy",
 ];
 /// Packages for keys and certificates: one module decides how they are used.
-const SECRETS_PACKAGES: &[&str] = &["hkdf", "sha2", "rustls", "rcgen", "p256"];
+const SECRETS_PACKAGES: &[&str] = &["hkdf", "sha2", "rustls", "rcgen", "p256", "der", "webpki"];
 /// Names that fit any file, and so say nothing about one.
 const VAGUE_NAMES: &[&str] = &["util", "utils", "helper", "helpers", "common", "misc", "manager", "stuff"];
 
