@@ -1,28 +1,35 @@
 //! Logging to standard error that never blocks the node.
 //!
-//! The event loop is a single thread, so a blocking write to a full pipe or a paused terminal would take the node out of
-//! its cluster. A line is therefore written only if it fits at once. Otherwise it is dropped, and the number of dropped
-//! lines is reported when writing works again.
+//! The event loop is a single thread, so a blocking write to a full pipe or a paused terminal would take the
+//! node out of its cluster. A line is therefore written only if it fits at once. Otherwise it is dropped, and
+//! the number of dropped lines is reported when writing works again.
 //!
 //! Each log statement is rate-limited, so that a lasting problem cannot fill the disk.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::panic::PanicHookInfo;
 use std::sync::{LazyLock, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use env_logger::Builder;
-use log::{Level, LevelFilter};
+use env_logger::fmt::Formatter;
+use log::{Level, LevelFilter, Record};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::limits::MEMBERS_MAX;
 use crate::util::text::for_terminal;
 
-/// Longest log line, in bytes with its newline. Linux writes this much to a pipe atomically (`PIPE_BUF`, pipe(7)).
+/// Longest log line, in bytes with its newline. Linux writes this much to a pipe atomically (`PIPE_BUF`,
+/// pipe(7)).
 pub const LOG_LINE_BYTES_MAX: usize = 4096;
-/// Most lines per minute from one log statement, so that a lasting problem cannot fill the disk. Debug lines are exempt.
+/// Most lines per minute from one log statement, so that a lasting problem cannot fill the disk. Debug lines
+/// are exempt.
 pub const LOG_LINES_PER_MINUTE_MAX: u32 = 20;
 /// Milliseconds that the final error message waits for standard error to accept it.
 pub const FINAL_MESSAGE_MS_MAX: u64 = 1_000;
@@ -38,12 +45,10 @@ pub fn parse_level(text: &str) -> Result<Builder, String> {
     let mut builder = Builder::new();
     builder.filter_level(LevelFilter::Info);
     for item in text.split(',').map(str::trim) {
-        let (part, level) =
-            item.split_once('=').map_or((None, item), |(part, level)| (Some(part.trim()), level));
-        let level = level.trim().parse().ok().filter(|_| part != Some("")).ok_or_else(|| {
+        let Some((part, level)) = parse_item(item) else {
             let advice = "use off, error, warn, info or debug, and for one module as in info,raft=debug";
-            format!("log level {item:?} is unknown; {advice}")
-        })?;
+            return Err(format!("log level {item:?} is unknown; {advice}"));
+        };
         let Some(part) = part else {
             builder.filter_level(level);
             continue;
@@ -55,8 +60,21 @@ pub fn parse_level(text: &str) -> Result<Builder, String> {
     Ok(builder)
 }
 
-/// The modules that a name in `--log-level` selects. Filters written for version 0.1.0 expect the whole server under `net`.
-/// Only folders are mapped: the names of single files are internal, and may change.
+/// Parses `level` or `part=level`.
+fn parse_item(item: &str) -> Option<(Option<&str>, LevelFilter)> {
+    let Some((part, level)) = item.split_once('=') else {
+        return Some((None, item.parse().ok()?));
+    };
+
+    let part = part.trim();
+    if part.is_empty() {
+        return None;
+    }
+    Some((Some(part), level.trim().parse().ok()?))
+}
+
+/// The modules that a name in `--log-level` selects. Filters written for version 0.1.0 expect the whole
+/// server under `net`. Only folders are mapped: the names of single files are internal, and may change.
 fn modules_of(part: &str) -> Vec<String> {
     match part.strip_prefix("net::") {
         Some(rest) => vec![part.to_owned(), rest.replace("event_loop", "server"), format!("server::{rest}")],
@@ -68,8 +86,8 @@ fn modules_of(part: &str) -> Vec<String> {
 /// Pairs of a formatted node ID and the identity that replaces it in log lines.
 static NAMES: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
 
-/// Sets the identities that replace node IDs in log lines. Recent older pairs are kept, because late lines may mention
-/// former members.
+/// Sets the identities that replace node IDs in log lines. Recent older pairs are kept, because late lines
+/// may mention former members.
 pub fn set_names(names: Vec<(String, String)>) {
     let mut known = NAMES.write().unwrap_or_else(PoisonError::into_inner);
     known.retain(|old| !names.contains(old));
@@ -82,46 +100,71 @@ pub fn set_names(names: Vec<(String, String)>) {
 /// # Panics
 /// If logging was already started.
 pub fn start(mut builder: Builder) {
-    let (start, quota) = (Instant::now(), Mutex::new(LineQuota::default()));
+    let started = Instant::now();
+    let quota = Mutex::new(LineQuota::default());
     builder
         .format(move |line, record| {
-            // Debug and trace lines are not limited: an operator who enables them wants all of them.
-            let site = record.file_static().zip(record.line()).filter(|_| record.level() <= Level::Info);
-            let permit = |site| quota.lock().expect("no thread panics here").permit(start.elapsed(), site);
-            let Some(end) = site.map_or(Some(""), permit) else { return Ok(()) };
-            let target = record.target().strip_prefix("keva::").unwrap_or(record.target());
-            write!(line, "{}", priority(record.level()))?;
-            if !*IS_JOURNAL {
-                write!(line, "{} ", line.timestamp_millis())?;
+            let Some(site) = limited_site(record) else { return write_record(line, record, "") };
+            let permit = quota.lock().expect("no thread panics here").permit(started.elapsed(), site);
+            match permit {
+                Some(end) => write_record(line, record, end),
+                None => Ok(()),
             }
-            writeln!(line, "{:<5} {target}: {}{end}", record.level(), readable(record.args().to_string()))
         })
         .target(env_logger::Target::Pipe(Box::new(LineWriter::new(standard_error()))))
         .try_init()
         .expect("the program starts logging once");
-    std::panic::set_hook(Box::new(move |panic| {
-        // The default hook would block on a full pipe, and a blocked process looks alive to its peers.
-        let mut writer = LineWriter::new(standard_error());
-        let reason = readable(panic.to_string().replace(":\n", ": "));
-        writer.put(message(Level::Error, &format!("keva stops: {reason}")).as_bytes());
-        let backtrace = std::backtrace::Backtrace::capture();
-        if backtrace.status() == std::backtrace::BacktraceStatus::Captured {
-            backtrace.to_string().lines().for_each(|line| writer.put(message(Level::Error, line).as_bytes()));
+
+    // The default hook would block on a full pipe, and a blocked process looks alive to its peers.
+    std::panic::set_hook(Box::new(write_panic));
+}
+
+/// The statement that made this record, if its lines are rate-limited.
+fn limited_site(record: &Record<'_>) -> Option<Site> {
+    // An operator who enables debug or trace lines wants all of them.
+    if record.level() > Level::Info {
+        return None;
+    }
+    Some((record.file_static()?, record.line()?))
+}
+
+/// Formats a record as one line, with `end` after its message.
+fn write_record(line: &mut Formatter, record: &Record<'_>, end: &str) -> io::Result<()> {
+    write!(line, "{}", priority(record.level()))?;
+    if !*IS_JOURNAL {
+        write!(line, "{} ", line.timestamp_millis())?;
+    }
+
+    let target = record.target().strip_prefix("keva::").unwrap_or(record.target());
+    let names = NAMES.read().unwrap_or_else(PoisonError::into_inner);
+    let text = one_line(&with_names(&names, *record.args()));
+    writeln!(line, "{:<5} {target}: {text}{end}", record.level())
+}
+
+fn write_panic(panic: &PanicHookInfo<'_>) {
+    // A hook gets the message as finished text, so only here must the IDs be searched for.
+    let mut reason = panic.to_string().replace(":\n", ": ");
+    for (id, name) in NAMES.read().unwrap_or_else(PoisonError::into_inner).iter() {
+        reason = reason.replace(id, name);
+    }
+
+    let mut writer = LineWriter::new(standard_error());
+    writer.put(message(Level::Error, &format!("keva stops: {}", one_line(&reason))).as_bytes());
+
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        for line in backtrace.to_string().lines() {
+            writer.put(message(Level::Error, line).as_bytes());
         }
-    }));
+    }
 }
 
-/// A message as one line, with identities instead of node IDs.
-fn readable(text: String) -> String {
-    one_line(&with_names(&NAMES.read().unwrap_or_else(PoisonError::into_inner), text))
-}
-
-/// Whether standard error is the systemd journal, which adds its own timestamps. `JOURNAL_STREAM` then holds its device and
-/// inode.
+/// Whether standard error is the systemd journal, which adds its own timestamps. `JOURNAL_STREAM` then holds
+/// its device and inode.
 static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
-    let stream = std::env::var("JOURNAL_STREAM");
-    let own = rustix::fs::fstat(io::stderr()).map(|stat| format!("{}:{}", stat.st_dev, stat.st_ino));
-    own.is_ok_and(|own| stream.as_ref() == Ok(&own))
+    let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
+    let Ok(own) = rustix::fs::fstat(io::stderr()) else { return false };
+    journal == format!("{}:{}", own.st_dev, own.st_ino)
 });
 
 /// The prefix from which the journal takes the priority of a line: sd-daemon(3). Empty for any other output.
@@ -147,32 +190,57 @@ pub fn write_warning(text: &str) {
     let _ = io::stderr().write_all(message(Level::Warn, text).as_bytes());
 }
 
-/// Replaces node IDs with identities. The protocol layers know only the IDs.
-fn with_names(names: &[(String, String)], text: String) -> String {
-    names.iter().fold(text, |text, (number, name)| text.replace(number, name))
+/// Formats a message, with the node's name for each argument that is a node ID. The protocol layers know only
+/// the IDs. They must pass an ID to the log as an argument: one inside a finished string stays as it is.
+fn with_names(names: &[(String, String)], message: fmt::Arguments<'_>) -> String {
+    let mut writer = NameWriter { names, text: String::new() };
+    fmt::write(&mut writer, message).expect("writing to a String cannot fail");
+    writer.text
 }
 
-/// The rate limit: for each log statement (file and line), the start of its current minute and its lines since then.
+/// Receives a message piece by piece while it is formatted.
+struct NameWriter<'a> {
+    names: &'a [(String, String)],
+    text: String,
+}
+
+impl fmt::Write for NameWriter<'_> {
+    fn write_str(&mut self, piece: &str) -> fmt::Result {
+        match self.names.iter().find(|(id, _)| id == piece) {
+            Some((_, name)) => self.text.push_str(name),
+            None => self.text.push_str(piece),
+        }
+        Ok(())
+    }
+}
+
+/// The file and line of a log statement.
+type Site = (&'static str, u32);
+
+/// The rate limit: for each log statement, the start of its current minute and its lines since then.
 #[derive(Default)]
-struct LineQuota(BTreeMap<(&'static str, u32), (Duration, u32)>);
+struct LineQuota(BTreeMap<Site, (Duration, u32)>);
 
 impl LineQuota {
     /// Counts a line from `site`. Returns the text to append to it, or `None` if it must be dropped.
-    fn permit(&mut self, now: Duration, site: (&'static str, u32)) -> Option<&'static str> {
+    fn permit(&mut self, now: Duration, site: Site) -> Option<&'static str> {
         let (since, lines) = self.0.entry(site).or_insert((now, 0));
         if now.saturating_sub(*since) >= Duration::from_secs(60) {
-            (*since, *lines) = (now, 0);
+            *since = now;
+            *lines = 0;
         }
+
         *lines = lines.saturating_add(1);
         match *lines {
+            ..LOG_LINES_PER_MINUTE_MAX => Some(""),
             LOG_LINES_PER_MINUTE_MAX => Some(" (more lines like this one are left out for up to a minute)"),
-            lines => (lines < LOG_LINES_PER_MINUTE_MAX).then_some(""),
+            _ => None,
         }
     }
 }
 
-/// Writes the program's final message. It waits briefly for a slow reader. If the reader is stuck, only the exit code
-/// remains.
+/// Writes the program's final message. It waits briefly for a slow reader. If the reader is stuck, only the
+/// exit code remains.
 pub fn write_final_message(text: &str) {
     let mut writer = LineWriter::new(standard_error());
     writer.timeout = Duration::from_millis(FINAL_MESSAGE_MS_MAX);
@@ -245,9 +313,10 @@ impl<F: AsFd> Write for LineWriter<F> {
 
 /// Standard error, through a non-blocking descriptor if possible.
 ///
-/// `O_NONBLOCK` belongs to the open file description, which other processes share, so it must not be set on standard error
-/// itself. A pipe or terminal is reopened instead. That is safe even if another process fills it between the poll and the
-/// write. Files do not need this, and sockets accept a line when poll reports them writable.
+/// `O_NONBLOCK` belongs to the open file description, which other processes share, so it must not be set on
+/// standard error itself. A pipe or terminal is reopened instead. That is safe even if another process fills
+/// it between the poll and the write. Files do not need this, and sockets accept a line when poll reports
+/// them writable.
 fn standard_error() -> Box<dyn AsFd + Send> {
     let shared = io::stderr();
     let kind = rustix::fs::fstat(&shared).map(|stat| FileType::from_raw_mode(stat.st_mode));
@@ -263,12 +332,19 @@ fn standard_error() -> Box<dyn AsFd + Send> {
 
 /// Escapes control characters, so that client input cannot forge a log line or control a terminal.
 fn one_line(text: &str) -> String {
-    let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
-    if text.contains(char::is_control) { text.chars().map(escape).collect() } else { text.to_owned() }
+    let mut line = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() {
+            line.extend(character.escape_default());
+        } else {
+            line.push(character);
+        }
+    }
+    line
 }
 
 /// Shortens a line to `LOG_LINE_BYTES_MAX` bytes, at a character boundary.
-fn clip(line: &[u8]) -> std::borrow::Cow<'_, [u8]> {
+fn clip(line: &[u8]) -> Cow<'_, [u8]> {
     if line.len() <= LOG_LINE_BYTES_MAX {
         return line.into();
     }
@@ -405,9 +481,14 @@ mod tests {
 
     #[test]
     fn nodes_have_names() {
-        let names = [("n3b29".into(), "host1".into()), ("n77aa".into(), "host2".into())];
-        let text = with_names(&names, "n3b29 sent a message from n77aa to n3b29".into());
-        assert_eq!(text, "host1 sent a message from host2 to host1");
+        let names: [(String, String); 2] =
+            [("n3b29".into(), "host1".into()), ("n77aa".into(), "host2".into())];
+        let from = names[0].0.as_str();
+        let to = names[1].0.as_str();
+        assert_eq!(with_names(&names, format_args!("from {from} to {to}")), "from host1 to host2");
+
+        let key = format!("backups/{from}");
+        assert_eq!(with_names(&names, format_args!("{key} from {from}")), "backups/n3b29 from host1");
     }
 
     #[test]
@@ -417,9 +498,8 @@ mod tests {
             log::Log::enabled(&logger, &log::Metadata::builder().target(target).level(level).build())
         };
         assert!(says("debug", "keva::raft", Level::Debug));
-        assert!(
-            !says("raft=debug", "keva::net", Level::Debug) && says("raft=debug", "keva::net", Level::Info)
-        );
+        assert!(!says("raft=debug", "keva::net", Level::Debug));
+        assert!(says("raft=debug", "keva::net", Level::Info));
         for (target, level, is_said) in [
             ("keva::raft::raft", Level::Debug, true),
             ("keva::kv", Level::Warn, true),

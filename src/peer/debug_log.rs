@@ -1,10 +1,12 @@
 //! Formats a message for the debug log, without clients' values.
 
+use std::fmt::{self, Display};
+
 use crate::raft::message::{Envelope, Message};
 
 /// One line for an envelope. Forwarded payloads and snapshot chunks contain clients' data, so only their size
 /// is shown.
-pub(super) fn summary(envelope: &Envelope) -> String {
+pub(super) fn summary(envelope: &Envelope) -> impl Display {
     let Envelope { from, to, term, message } = envelope;
     let message = match message {
         Message::Forward { payloads } => {
@@ -16,7 +18,8 @@ pub(super) fn summary(envelope: &Envelope) -> String {
         }
         other => format!("{other:?}"),
     };
-    format!("{from} to {to} in term {term}: {message}")
+    // The log formats the IDs, and writes names for them.
+    fmt::from_fn(move |f| write!(f, "{from} to {to} in term {term}: {message}"))
 }
 
 #[cfg(test)]
@@ -29,11 +32,11 @@ mod tests {
     fn payloads_are_not_shown() {
         let message = Message::Forward { payloads: vec![b"secret".to_vec(), b"more".to_vec()] };
         let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: Term(3), message };
-        assert_eq!(summary(&envelope), "n1 to n2 in term 3: Forward { 2 payloads, 10 bytes }");
+        assert_eq!(summary(&envelope).to_string(), "n1 to n2 in term 3: Forward { 2 payloads, 10 bytes }");
 
         let snapshot = SnapshotMeta::default();
         let message = Message::InstallSnapshot { snapshot, offset: 7, chunk: vec![123; 9] };
-        let shown = summary(&Envelope { message, ..envelope });
+        let shown = summary(&Envelope { message, ..envelope }).to_string();
         assert!(shown.contains("9 bytes from 7 on") && !shown.contains("123"), "{shown}");
     }
 }

@@ -322,8 +322,11 @@ impl Peers {
     fn handle_envelope(&mut self, now: Millis, peer: NodeId, envelope: Envelope) -> Result<(), LinkError> {
         if envelope.from != peer || envelope.to != self.identity.own.id {
             return Err(LinkError::RefusedHere(format!(
-                "{peer} sent a message from {} to {} on its own link to {}",
-                envelope.from, envelope.to, self.identity.own.id
+                "{} sent a message from {} to {} on its own link to {}",
+                self.name_of(peer),
+                self.name_of(envelope.from),
+                self.name_of(envelope.to),
+                self.identity.own.name
             )));
         }
 
@@ -412,6 +415,17 @@ impl Peers {
 
     pub(super) fn is_up(&self, peer: &Peer) -> bool {
         peer.outgoing_link().and_then(|key| self.links.get(key)).is_some_and(Link::is_up)
+    }
+
+    /// A node's name for a message, or its ID if the node is unknown.
+    fn name_of(&self, id: NodeId) -> String {
+        if id == self.identity.own.id {
+            return self.identity.own.name.clone();
+        }
+        match self.peers.iter().find(|peer| peer.id == id) {
+            Some(peer) => peer.name.clone(),
+            None => id.to_string(),
+        }
     }
 
     pub(super) fn find_peer(&mut self, id: NodeId) -> Option<&mut Peer> {

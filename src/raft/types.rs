@@ -145,7 +145,9 @@ impl EntryId {
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Small IDs belong to tests. Random IDs are easier to read in hexadecimal.
-        if self.0 < 1000 { write!(f, "n{}", self.0) } else { write!(f, "n{:016x}", self.0) }
+        let text = if self.0 < 1000 { format!("n{}", self.0) } else { format!("n{:016x}", self.0) };
+        // In one piece, so that the log can write the node's name in its place.
+        f.write_str(&text)
     }
 }
 
@@ -183,6 +185,22 @@ impl fmt::Display for EntryId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Otherwise the log would show IDs instead of names.
+    #[test]
+    fn an_id_is_written_in_one_piece() {
+        struct Pieces(Vec<String>);
+        impl fmt::Write for Pieces {
+            fn write_str(&mut self, piece: &str) -> fmt::Result {
+                self.0.push(piece.to_owned());
+                Ok(())
+            }
+        }
+
+        let mut pieces = Pieces(Vec::new());
+        fmt::write(&mut pieces, format_args!("{}", NodeId(0xabcd))).unwrap();
+        assert_eq!(pieces.0, ["n000000000000abcd"]);
+    }
 
     /// A lower incarnation, or the same incarnation with another process number, reveals a rollback.
     #[test]
