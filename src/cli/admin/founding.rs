@@ -1,5 +1,5 @@
-//! Waits for a cluster that is being founded. `keva access add` or `keva restore` is the first command after the nodes were
-//! started, and a founding takes as long as the default timeout.
+//! Waits for a cluster that is being founded. `keva access add` or `keva restore` is the first command after
+//! the nodes were started, and a founding takes as long as the default timeout.
 
 use std::io::{IsTerminal as _, stderr};
 use std::thread;

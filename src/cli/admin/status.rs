@@ -1,7 +1,7 @@
 //! `keva status`.
 //!
-//! Every node knows the leader, but only the leader knows how far each follower has replicated. So the command also asks
-//! the leader, if it is reachable.
+//! Every node knows the leader, but only the leader knows how far each follower has replicated. So the
+//! command also asks the leader, if it is reachable.
 
 use std::time::Duration;
 
@@ -21,11 +21,11 @@ use crate::config::host_and_port;
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The second readiness check gets this fraction of `--timeout`, and at least [`READY_TIMEOUT`].
 const READY_TIMEOUT_DIVISOR: u32 = 3;
-/// A node's view gets this fraction of `--timeout`, and at least [`READY_TIMEOUT`]. It needs neither the disk nor other nodes,
-/// and monitoring must learn soon that a node hangs.
+/// A node's view gets this fraction of `--timeout`, and at least [`READY_TIMEOUT`]. It needs neither the disk
+/// nor other nodes, and monitoring must learn soon that a node hangs.
 const VIEW_TIMEOUT_DIVISOR: u32 = 5;
-/// The leader gets this time for its view, and [`ROUND_TRIPS`] times what the first node took. Its address may be unreachable
-/// from this host, and its view only adds details.
+/// The leader gets this time for its view, and [`ROUND_TRIPS`] times what the first node took. Its address
+/// may be unreachable from this host, and its view only adds details.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The round trips of a request on a new connection, with one to spare.
 const ROUND_TRIPS: u32 = 4;
@@ -116,8 +116,9 @@ impl ClusterJson {
         missing
     }
 
-    /// Without codes, two sentences about the same problem look different if their durations differ. So the other
-    /// node's problems are added only if it has more than the leader: then it surely knows something else.
+    /// Without codes, two sentences about the same problem look different if their durations differ. So the
+    /// other node's problems are added only if it has more than the leader: then it surely knows something
+    /// else.
     fn missing_texts(&self, others: &[String]) -> Vec<String> {
         if others.len() <= self.problems.len() {
             return Vec::new();
@@ -171,7 +172,8 @@ struct Report {
 }
 
 impl Report {
-    /// Asks a second time, with more patience, if the check fails in a cluster that seems to work. It may only be slow.
+    /// Asks a second time, with more patience, if the check fails in a cluster that seems to work. It may
+    /// only be slow.
     fn fetch(client: &mut Client, deadline: BootTime) -> Result<Report, Failure> {
         let second_ready_timeout = READY_TIMEOUT.max(client.timeout / READY_TIMEOUT_DIVISOR);
         let view_timeout = READY_TIMEOUT.max(client.timeout / VIEW_TIMEOUT_DIVISOR);
@@ -252,7 +254,8 @@ fn explain(failure: Failure, cluster: &ClusterJson) -> Failure {
     ))
 }
 
-/// Fetches one node's view of the cluster, parsed and as raw JSON. Any node that runs can answer, so each is asked once.
+/// Fetches one node's view of the cluster, parsed and as raw JSON. Any node that runs can answer, so each is
+/// asked once.
 pub(crate) fn fetch_cluster(client: &mut Client) -> Result<(ClusterJson, Vec<u8>), Failure> {
     client.is_single_round = true;
     let reply = client.execute(&Request::get("/v1/cluster"))?;

@@ -1,32 +1,32 @@
-//! A directory of backups, as `keva backup --keep` writes it: their names, their order, and which of them stay.
+//! A directory of backups, as `keva backup --keep` writes it: their names, their order, and which of them
+//! stay.
 //!
-//! A name is `keva-000042-2026-03-01T031700Z.backup`. The number gives the order: it is one more than the highest in the
-//! directory. The date is only for people, because clocks jump. Revisions give no order either: they start again in a new
-//! cluster.
+//! A name is `keva-000042-2026-03-01T031700Z.backup`. The number gives the order: it is one more than the
+//! highest in the directory. The date is only for people, because clocks jump. Revisions give no order
+//! either: they start again in a new cluster.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use jiff::civil::{DateTime, datetime};
 
 use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
 use crate::cli::process::progress::Progress;
 
-/// The file that becomes the next backup. With one name for all runs, killed runs leave at most one file, and its lock
-/// keeps two runs from choosing the same number.
+/// The file that becomes the next backup. With one name for all runs, killed runs leave at most one file, and
+/// its lock keeps two runs from choosing the same number.
 pub(crate) const TEMP_NAME: &str = "keva-backup.part";
 /// The date in a name. Each 0 stands for a digit.
 const DATE_SHAPE: &str = "0000-00-00T000000Z";
-const MONTHS: [&str; 12] =
-    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-/// The last second of the year 9999.
-const SECONDS_MAX: u64 = 253_402_300_799;
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
-/// A backup counts as much smaller if it has less than half of the keys or bytes, and has lost at least this much. In a
-/// tiny cluster, a lock that comes and goes would otherwise cause warnings.
+/// A backup counts as much smaller if it has less than half of the keys or bytes, and has lost at least this
+/// much. In a tiny cluster, a lock that comes and goes would otherwise cause warnings.
 const LOST_KEYS_MIN: u64 = 4;
 const LOST_BYTES_MIN: u64 = 64 << 10;
 
@@ -99,7 +99,7 @@ impl Difference {
 
 /// The path for a new backup. The caller holds the lock of [`TEMP_NAME`].
 pub(crate) fn next_path(directory: &Path) -> Result<PathBuf, Failure> {
-    let highest = numbered(directory)?.first().map_or(0, |(number, _)| *number);
+    let highest = highest_number(directory)?.unwrap_or(0);
     let number = highest.checked_add(1).ok_or_else(|| {
         Failure::failed(format!("no number follows {highest}; rename that backup in {}", directory.display()))
     })?;
@@ -111,13 +111,13 @@ pub(crate) fn is_first(path: &Path) -> bool {
     number_of(path) == Some(1)
 }
 
-/// Removes old backups after `new` was synced, and returns their paths. Backups after `new` belong to a later run, and are
-/// left to it.
+/// Removes old backups after `new` was synced, and returns their paths. Backups after `new` belong to a later
+/// run, and are left to it.
 pub(crate) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<Vec<PathBuf>, Failure> {
     let paths: Vec<PathBuf> = backups(directory)?.into_iter().skip_while(|path| path != new).collect();
     let summaries = verify_all(&paths);
     let Some(Some(newest)) = summaries.first() else {
-        if numbered(directory)?.first().map(|(number, _)| *number) > number_of(new) {
+        if highest_number(directory)? > number_of(new) {
             // A later run has finished meanwhile, and may have removed it.
             return Ok(Vec::new());
         }
@@ -130,7 +130,8 @@ pub(crate) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<
         let newer = count_newer(&summaries, index, newest);
         if newer == 1 || newer >= keep.get() {
             warn(&format!(
-                "the new backup {} {}. {} That file stays, whatever --keep says; remove it if you do not need it",
+                "the new backup {} {}. {} That file stays, whatever --keep says; remove it if you do not \
+                 need it",
                 difference.comparison(),
                 paths[index].display(),
                 difference.question()
@@ -142,7 +143,10 @@ pub(crate) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<
     let surplus: Vec<PathBuf> = surplus.into_iter().map(|index| paths[index].clone()).collect();
     // One file that cannot be removed must not make the others pile up.
     let results: Vec<_> = surplus.iter().rev().map(|path| remove(path)).collect();
-    results.into_iter().collect::<Result<(), _>>().map(|()| surplus)
+    for result in results {
+        result?;
+    }
+    Ok(surplus)
 }
 
 /// The newest backup that is intact. Says which one that is, and which ones were skipped.
@@ -186,8 +190,8 @@ fn warn_of_alternatives(newest: Summary, older: &[PathBuf]) {
     }
 }
 
-/// The backups that no newer one can replace, each with its position and its difference from the newest. `summaries` has
-/// the newest backup first, and `None` for a damaged one.
+/// The backups that no newer one can replace, each with its position and its difference from the newest.
+/// `summaries` has the newest backup first, and `None` for a damaged one.
 fn irreplaceable(summaries: &[Option<Summary>]) -> Vec<(usize, Difference)> {
     let Some(Some(newest)) = summaries.first() else { return Vec::new() };
     let mut found = Vec::new();
@@ -229,23 +233,28 @@ fn remove(path: &Path) -> Result<(), Failure> {
 /// Reads all these backups, and warns of those that are not intact.
 fn verify_all(paths: &[PathBuf]) -> Vec<Option<Summary>> {
     let mut progress = Progress::start("checking backups");
-    let check = |(done, path): (u64, &PathBuf)| {
+    let mut summaries = Vec::new();
+    for (done, path) in (0..).zip(paths) {
         progress.report(done, paths.len() as u64);
-        let report = |error: &io::Error| {
-            if error.kind() != ErrorKind::NotFound {
-                warn(&format!("{} does not count as a backup: {error}", path.display()));
-            }
-        };
-        verify(path, Progress::default()).inspect_err(report).ok()
-    };
-    (0..).zip(paths).map(check).collect()
+        let result = verify(path, Progress::default());
+        if let Err(error) = &result
+            && error.kind() != ErrorKind::NotFound
+        {
+            warn(&format!("{} does not count as a backup: {error}", path.display()));
+        }
+        summaries.push(result.ok());
+    }
+    summaries
 }
 
 fn verify(path: &Path, progress: Progress) -> io::Result<Summary> {
-    let ((mut snapshot, summary), mut line) = (open(path)?, Vec::new());
+    let (mut snapshot, summary) = open(path)?;
     snapshot.progress = progress;
+
+    let mut line = Vec::new();
     while snapshot.read_line(&mut line).map_err(io::Error::other)? != Line::Last {}
-    snapshot.check_end().map(|()| summary).map_err(io::Error::other)
+    snapshot.check_end().map_err(io::Error::other)?;
+    Ok(summary)
 }
 
 /// Opens a backup, and reads its first line.
@@ -260,10 +269,15 @@ fn open(path: &Path) -> io::Result<(SnapshotFile<BufReader<File>>, Summary)> {
     Ok((snapshot, summary))
 }
 
-/// The backups, newest first. Keva makes no links or directories, so those are the user's, whatever their names.
+/// The backups, newest first. Keva makes no links or directories, so those are the user's, whatever their
+/// names.
 fn backups(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     let paths = numbered(directory)?.into_iter().map(|(_, path)| path);
-    Ok(paths.filter(|path| path.symlink_metadata().is_ok_and(|it| it.is_file())).collect())
+    Ok(paths.filter(|path| path.symlink_metadata().is_ok_and(|metadata| metadata.is_file())).collect())
+}
+
+fn highest_number(directory: &Path) -> Result<Option<u64>, Failure> {
+    Ok(numbered(directory)?.first().map(|(number, _)| *number))
 }
 
 /// Everything that is named like a backup, highest number first.
@@ -272,32 +286,46 @@ fn numbered(directory: &Path) -> Result<Vec<(u64, PathBuf)>, Failure> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).map_err(failure)? {
         let path = entry.map_err(failure)?.path();
-        found.extend(number_of(&path).map(|number| (number, path)));
+        if let Some(number) = number_of(&path) {
+            found.push((number, path));
+        }
     }
-    found.sort_by(|a, b| b.cmp(a));
+
+    found.sort();
+    found.reverse();
     Ok(found)
 }
 
 /// The name has no colons, because FAT and SMB refuse them.
 fn name(number: u64, time: SystemTime) -> String {
-    let seconds = time.duration_since(UNIX_EPOCH).map_or(0, |it| it.as_secs().min(SECONDS_MAX));
-    // As in "Sun, 06 Nov 1994 08:49:37 GMT".
-    let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds));
-    let month = 1 + MONTHS.iter().position(|month| *month == &date[8..11]).expect("HTTP has these months");
-    let (year, day, time) = (&date[12..16], &date[5..7], date[17..25].replace(':', ""));
-    format!("keva-{number:06}-{year}-{month:02}-{day}T{time}Z.backup")
+    // Any clock gives a date from 1970 to 9999.
+    let date = EPOCH.saturating_add(time.duration_since(UNIX_EPOCH).unwrap_or_default());
+    format!(
+        "keva-{number:06}-{}T{:02}{:02}{:02}Z.backup",
+        date.date(),
+        date.hour(),
+        date.minute(),
+        date.second()
+    )
 }
 
 /// The number in a file's name, if [`name`] can have made it.
 fn number_of(path: &Path) -> Option<u64> {
     let name = path.file_name()?.to_str()?;
     let (digits, date) = name.strip_prefix("keva-")?.strip_suffix(".backup")?.split_once('-')?;
-    let is_date = date.replace(|it: char| it.is_ascii_digit(), "0") == DATE_SHAPE;
-    digits.parse().ok().filter(|number| is_date && format!("{number:06}") == digits)
+    let number: u64 = digits.parse().ok()?;
+
+    let shape = date.replace(|character: char| character.is_ascii_digit(), "0");
+    if shape != DATE_SHAPE || format!("{number:06}") != digits {
+        return None;
+    }
+    Some(number)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const DAMAGED: Option<Summary> = None;
@@ -357,7 +385,8 @@ mod tests {
             (1, UNIX_EPOCH - seconds(5), "keva-000001-1970-01-01T000000Z.backup"),
             (1_000_000, UNIX_EPOCH + seconds(1 << 40), "keva-1000000-9999-12-31T235959Z.backup"),
         ] {
-            assert_eq!((name(number, time).as_str(), number_of(expected.as_ref())), (expected, Some(number)));
+            assert_eq!(name(number, time), expected);
+            assert_eq!(number_of(expected.as_ref()), Some(number));
         }
     }
 

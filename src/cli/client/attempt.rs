@@ -1,5 +1,5 @@
-//! Attempts that wait for a node's reply. The client cannot tell a slow node from one that hangs, so it keeps waiting for
-//! one node while it asks the next.
+//! Attempts that wait for a node's reply. The client cannot tell a slow node from one that hangs, so it keeps
+//! waiting for one node while it asks the next.
 
 use std::io::{self, ErrorKind, Read as _};
 use std::time::Duration;
@@ -51,7 +51,8 @@ pub(crate) struct OpenAttempt {
 }
 
 impl OpenAttempt {
-    /// Reads the reply of an attempt that has ended. With `is_stream`, the body of a successful reply is left unread.
+    /// Reads the reply of an attempt that has ended. With `is_stream`, the body of a successful reply is left
+    /// unread.
     pub(crate) fn receive(&mut self, is_stream: bool) -> io::Result<Reply> {
         if !self.connection.has_input() {
             return Err(ErrorKind::WouldBlock.into());
@@ -70,7 +71,8 @@ impl OpenAttempt {
     }
 }
 
-/// Takes an attempt whose reply has begun or whose time is up. Without one, waits a moment, but not beyond `until`.
+/// Takes an attempt whose reply has begun or whose time is up. Without one, waits a moment, but not beyond
+/// `until`.
 pub(crate) fn take_ended(open: &mut Vec<OpenAttempt>, until: Option<BootTime>) -> Option<OpenAttempt> {
     let time = until.map_or(LOOK_INTERVAL, BootTime::time_left).min(LOOK_INTERVAL);
     let mut sockets: Vec<PollFd<'_>> =

@@ -1,4 +1,5 @@
-//! A blocking HTTP/1.1 connection to a node (RFC 9112). It sends requests, parses response heads and streams bodies.
+//! A blocking HTTP/1.1 connection to a node (RFC 9112). It sends requests, parses response heads and streams
+//! bodies.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write as _};
 use std::net::TcpStream;
@@ -41,11 +42,11 @@ impl ReplyHead {
         if !matches!(response.parse(bytes), Ok(httparse::Status::Complete(_))) {
             return Err(malformed("the server does not speak HTTP; is this the user_port?"));
         }
-        let own = |header: &httparse::Header<'_>| {
+        let to_owned = |header: &httparse::Header<'_>| {
             (header.name.to_ascii_lowercase(), String::from_utf8_lossy(header.value).into_owned())
         };
         let status = response.code.expect("a complete head has a status");
-        Ok(ReplyHead { status, headers: response.headers.iter().map(own).collect() })
+        Ok(ReplyHead { status, headers: response.headers.iter().map(to_owned).collect() })
     }
 }
 
@@ -88,14 +89,17 @@ impl Connection {
         self.stream.get_ref().tcp()
     }
 
-    /// Whether the node has sent something, or the connection has ended. It does not wait. A readable socket does not tell
-    /// this, because TLS has messages of its own.
+    /// Whether the node has sent something, or the connection has ended. It does not wait. A readable socket
+    /// does not tell this, because TLS has messages of its own.
     pub(crate) fn has_input(&mut self) -> bool {
         if self.tcp().set_nonblocking(true).is_err() {
             return true;
         }
         let is_silent = self.stream.fill_buf().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-        self.tcp().set_nonblocking(false).is_err() || !is_silent
+        if self.tcp().set_nonblocking(false).is_err() {
+            return true;
+        }
+        !is_silent
     }
 
     /// Whether another request can be sent.
@@ -108,8 +112,8 @@ impl Connection {
         self.tcp().set_read_timeout(Some(silence))
     }
 
-    /// Sends a request and reads the response head. `time` is the timeout that the node is given. `silence` is the socket
-    /// timeout.
+    /// Sends a request and reads the response head. `time` is the timeout that the node is given. `silence`
+    /// is the socket timeout.
     pub(crate) fn exchange(
         &mut self,
         endpoint: &Endpoint,
@@ -135,7 +139,8 @@ impl Connection {
         let stream = self.stream.get_mut();
         match stream.write_all(&bytes).and_then(|()| stream.flush()) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Err(error),
-            // A node that refuses a large body replies early and stops reading. Any other error shows again in the read.
+            // A node that refuses a large body replies early and stops reading. Any other error shows again
+            // in the read.
             _ => Ok(()),
         }
     }
@@ -147,7 +152,8 @@ impl Connection {
         Ok(head)
     }
 
-    /// Sends a small request `count` times before it reads the replies. Returns their bodies, whatever their status.
+    /// Sends a small request `count` times before it reads the replies. Returns their bodies, whatever their
+    /// status.
     pub(crate) fn pipeline(
         &mut self,
         endpoint: &Endpoint,
@@ -169,7 +175,8 @@ impl Connection {
         Ok(bodies)
     }
 
-    /// Reads the head of the final response. A proxy may send interim responses first (RFC 9110, section 15.2).
+    /// Reads the head of the final response. A proxy may send interim responses first (RFC 9110, section
+    /// 15.2).
     fn read_head(&mut self) -> io::Result<ReplyHead> {
         for _ in 0..=INTERIM_HEADS_MAX {
             let mut bytes = Vec::new();
@@ -228,6 +235,7 @@ impl Read for Connection {
         if space == 0 {
             return Ok(0);
         }
+
         let count = self.stream.read(&mut out[..space])?;
         if count == 0 {
             return Err(ended());
@@ -306,8 +314,8 @@ pub(crate) mod fake_node {
     }
 
     impl FakeNode {
-        /// On each connection, reads one request without a body, sends the next response and closes. Stops listening after
-        /// the last response.
+        /// On each connection, reads one request without a body, sends the next response and closes. Stops
+        /// listening after the last response.
         pub(in crate::cli) fn start(answers: &[&str]) -> FakeNode {
             let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
             let address = listener.local_addr().expect("it listens").to_string();
@@ -350,7 +358,8 @@ pub(crate) mod fake_node {
     }
 
     fn read_head(stream: &mut TcpStream) -> String {
-        let (mut bytes, mut buffer) = (Vec::new(), [0; 4096]);
+        let mut bytes = Vec::new();
+        let mut buffer = [0; 4096];
         while !bytes.ends_with(b"\r\n\r\n") {
             match stream.read(&mut buffer) {
                 Ok(0) | Err(_) => break,
@@ -372,10 +381,10 @@ mod tests {
         let time = Duration::from_secs(30);
         let mut connection = Connection::open(&node.endpoint(), time).map_err(|error| error.to_string())?;
         let mut body = String::new();
-        connection
-            .exchange(&node.endpoint(), &Request::get("/"), time, time)
-            .and_then(|head| connection.read_to_string(&mut body).map(|_| (head.status, body)))
-            .map_err(|error| error.to_string())
+        let head = connection.exchange(&node.endpoint(), &Request::get("/"), time, time);
+        let head = head.map_err(|error| error.to_string())?;
+        connection.read_to_string(&mut body).map_err(|error| error.to_string())?;
+        Ok((head.status, body))
     }
 
     #[test]

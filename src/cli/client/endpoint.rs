@@ -44,11 +44,11 @@ pub(crate) struct Endpoint {
     /// A host name or an IP address, without IPv6 brackets.
     host: String,
     port: u16,
-    /// The scheme that the user gave. `None`: use TLS if there is a token, even on this host, where another user could
-    /// listen on the port of a stopped node.
+    /// The scheme that the user gave. `None`: use TLS if there is a token, even on this host, where another
+    /// user could listen on the port of a stopped node.
     is_encrypted: Option<bool>,
-    /// The client's token and the nodes' pinned keys. Without pins, the node's certificate must be signed by a CA that the
-    /// system trusts or that is in the file `SSL_CERT_FILE`.
+    /// The client's token and the nodes' pinned keys. Without pins, the node's certificate must be signed by
+    /// a CA that the system trusts or that is in the file `SSL_CERT_FILE`.
     pub(crate) access: Option<AccessFile>,
     /// Which of the host's addresses is tried next.
     pub(crate) address_index: usize,
@@ -59,17 +59,20 @@ pub(crate) struct Endpoint {
 impl Endpoint {
     /// Parses `host`, `host:port`, `http://host:port` or `https://host:port`. IPv6 addresses need brackets.
     pub(crate) fn parse(text: &str, access: Option<AccessFile>) -> Result<Endpoint, Failure> {
-        let advice = "write host:port, with commas between several";
-        let refuse = || Failure::usage(format!("\"{text}\" is not a valid endpoint; {advice}"));
-        let address = text.trim();
-        let encrypted = address.strip_prefix("https://");
-        if cfg!(not(feature = "tls")) && encrypted.is_some() {
-            return Err(Failure::usage(format!("{address}: keva was built without TLS; use http://")));
+        let url = text.trim();
+        let (is_encrypted, address) = match url.split_once("://") {
+            Some(("https", address)) => (Some(true), address),
+            Some(("http", address)) => (Some(false), address),
+            _ => (None, url),
+        };
+        if cfg!(not(feature = "tls")) && is_encrypted == Some(true) {
+            return Err(Failure::usage(format!("{url}: keva was built without TLS; use http://")));
         }
-        let plain = address.strip_prefix("http://");
-        let is_encrypted = encrypted.map(|_| true).or(plain.map(|_| false));
-        let address = encrypted.or(plain).unwrap_or(address).trim_end_matches('/');
-        let (host, port) = parse_host_and_port(address, USER_PORT_DEFAULT).ok_or_else(refuse)?;
+
+        let Some((host, port)) = parse_host_and_port(address.trim_end_matches('/'), USER_PORT_DEFAULT) else {
+            let advice = "write host:port, with commas between several";
+            return Err(Failure::usage(format!("\"{text}\" is not a valid endpoint; {advice}")));
+        };
         Ok(Endpoint { host, port, is_encrypted, access, address_index: 0, known: Arc::default() })
     }
 
@@ -87,7 +90,10 @@ impl Endpoint {
         self.look_up(timeout)?;
         let mut result = self.connect_to(self.address_index, timeout);
         for step in 1..self.address_count() {
-            result = result.or_else(|_| self.connect_to(self.address_index + step, timeout));
+            if result.is_ok() {
+                break;
+            }
+            result = self.connect_to(self.address_index + step, timeout);
         }
         result
     }
@@ -107,18 +113,26 @@ impl Endpoint {
         #[cfg(feature = "tls")]
         if self.is_encrypted.unwrap_or(self.access.is_some()) {
             stream.set_read_timeout(Some(timeout))?;
-            let pins = self.access.as_ref().map_or(&[][..], |access| &access.pins);
+            let pins = match &self.access {
+                Some(access) => access.pins.as_slice(),
+                None => &[],
+            };
             return Ok(Box::new(tls::connect(stream, &self.host, pins)?));
         }
         Ok(Box::new(stream))
     }
 
-    /// Another node, with the same credentials and scheme. Exception: `http://` for a local node does not carry over to a
-    /// remote node.
+    /// Another node, with the same credentials and scheme. Exception: `http://` for a local node does not
+    /// carry over to a remote node.
     pub(crate) fn for_node(&self, address: &str) -> Result<Endpoint, Failure> {
-        let other = Endpoint::parse(address, self.access.clone())?;
-        let is_encrypted = self.is_encrypted.filter(|it| *it || !self.is_local() || other.is_local());
-        Ok(Endpoint { is_encrypted, ..other })
+        let mut other = Endpoint::parse(address, self.access.clone())?;
+        let leaves_host = self.is_local() && !other.is_local();
+        if self.is_encrypted == Some(false) && leaves_host {
+            other.is_encrypted = None;
+        } else {
+            other.is_encrypted = self.is_encrypted;
+        }
+        Ok(other)
     }
 
     /// How many nodes the endpoint stands for: one for each known address, and at least one.
@@ -130,10 +144,12 @@ impl Endpoint {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Resolves the host name. If the lookup fails or times out, the previous result is used. A late result is kept for the
-    /// next attempt.
+    /// Resolves the host name. If the lookup fails or times out, the previous result is used. A late result
+    /// is kept for the next attempt.
     pub(crate) fn look_up(&self, timeout: Duration) -> io::Result<()> {
-        let (host, port, known) = (self.host.clone(), self.port, Arc::clone(&self.known));
+        let host = self.host.clone();
+        let port = self.port;
+        let known = Arc::clone(&self.known);
         let (sender, reply) = channel();
         thread::Builder::new().spawn(move || {
             let found = (host.as_str(), port).to_socket_addrs().map(|found| {
@@ -142,6 +158,7 @@ impl Endpoint {
             // The caller may have stopped waiting.
             let _ = sender.send(found);
         })?;
+
         let late = || io::Error::new(ErrorKind::TimedOut, "the lookup of the host name timed out");
         let found = reply.recv_timeout(timeout).unwrap_or_else(|_| Err(late()));
         if self.addresses().is_empty() { found } else { Ok(()) }

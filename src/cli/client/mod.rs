@@ -8,8 +8,8 @@
 //!  any other reply                 ──> final
 //! ```
 //!
-//! After all nodes have failed, the client pauses briefly and starts again, until its timeout. Each address of a host name
-//! counts as a node.
+//! After all nodes have failed, the client pauses briefly and starts again, until its timeout. Each address
+//! of a host name counts as a node.
 
 pub(crate) mod attempt;
 pub(crate) mod connection;
@@ -32,7 +32,7 @@ use crate::cli::client::endpoint::{ENDPOINT_DEFAULT, Endpoint};
 use crate::cli::client::reply::{Reply, UNAUTHORIZED};
 use crate::cli::client::request::{Request, in_millis};
 use crate::cli::client::retry::RetryState;
-use crate::cli::client::wait_notice::WaitNotice;
+use crate::cli::client::wait_notice::{PendingNotice, WaitNotice};
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
@@ -44,7 +44,8 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The same pause while all nodes refuse the token, and the client waits for a new access file.
 const TOKEN_PAUSE: Duration = Duration::from_millis(500);
-/// A connection that was idle for longer is not reused: a router may have dropped its state, so no reply would come.
+/// A connection that was idle for longer is not reused: a router may have dropped its state, so no reply
+/// would come.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// A timeout that is never reached.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -68,7 +69,8 @@ pub(crate) struct ClientOptions {
 
 impl ClientOptions {
     pub(crate) fn read_access_file(&self) -> Result<Option<AccessFile>, Failure> {
-        self.access_file.as_deref().map(AccessFile::read).transpose().map_err(Failure::usage)
+        let Some(path) = &self.access_file else { return Ok(None) };
+        AccessFile::read(path).map(Some).map_err(Failure::usage)
     }
 }
 
@@ -116,6 +118,31 @@ struct Exchange<'a> {
     token_refused_at: Option<BootTime>,
 }
 
+impl<'a> Exchange<'a> {
+    fn new(request: &'a Request, retry: RetryState) -> Exchange<'a> {
+        Exchange {
+            request,
+            retry,
+            open: Vec::new(),
+            latest: None,
+            next_at: BootTime::default(),
+            has_begun: false,
+            moves_on: false,
+            token_refused_at: None,
+        }
+    }
+
+    /// Whether attempts still wait for their replies.
+    fn has_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// Puts the most useful error so far into the notice for the user.
+    fn report_error(&self, notice: &PendingNotice) {
+        notice.on_error(self.retry.reason_endpoint(), self.retry.reason(self.has_open()));
+    }
+}
+
 impl Client {
     pub(crate) fn new(options: &ClientOptions) -> Result<Client, Failure> {
         let client = Client::with_access(options, options.read_access_file()?.as_ref())?;
@@ -125,9 +152,9 @@ impl Client {
     }
 
     /// A client that uses `file` instead of the access file in the options.
-    pub(crate) fn with_access(access: &ClientOptions, file: Option<&AccessFile>) -> Result<Client, Failure> {
-        let endpoint = |text: &String| Endpoint::parse(text, file.cloned());
-        Ok(Client::at(access.endpoint.iter().map(endpoint).collect::<Result<_, _>>()?, access.timeout))
+    pub(crate) fn with_access(options: &ClientOptions, file: Option<&AccessFile>) -> Result<Client, Failure> {
+        let endpoints = options.endpoint.iter().map(|text| Endpoint::parse(text, file.cloned()));
+        Ok(Client::at(endpoints.collect::<Result<_, _>>()?, options.timeout))
     }
 
     fn at(endpoints: Vec<Endpoint>, timeout: Duration) -> Client {
@@ -186,8 +213,8 @@ impl Client {
         thread::sleep(PAUSE);
     }
 
-    /// Closes the connection before a long pause. If the node closed it during the next request, that request's outcome
-    /// would be unknown.
+    /// Closes the connection before a long pause. If the node closed it during the next request, that
+    /// request's outcome would be unknown.
     pub(crate) fn disconnect(&mut self) {
         self.connection = None;
     }
@@ -241,13 +268,14 @@ impl Client {
         request: &Request,
         silence: Duration,
     ) -> Result<(ReplyHead, Connection), Failure> {
-        match self.ask(request, true, &|| false)? {
-            (Reply { head, .. }, Some(connection)) if head.status == 200 => {
-                connection.set_silence(silence).map_err(Failure::failed)?;
-                Ok((head, connection))
-            }
-            (reply, _) => Err(reply.into_failure()),
+        let (reply, connection) = self.ask(request, true, &|| false)?;
+        if reply.head.status == 200
+            && let Some(connection) = connection
+        {
+            connection.set_silence(silence).map_err(Failure::failed)?;
+            return Ok((reply.head, connection));
         }
+        Err(reply.into_failure())
     }
 
     /// The node to try next.
@@ -280,24 +308,15 @@ impl Client {
         self.endpoints.iter().map(Endpoint::address_count).sum()
     }
 
-    /// The retry loop. Returns the first final reply, with its connection. With `is_stream`, the body of a successful reply
-    /// is left unread.
+    /// The retry loop. Returns the first final reply, with its connection. With `is_stream`, the body of a
+    /// successful reply is left unread.
     fn ask(
         &mut self,
         request: &Request,
         is_stream: bool,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<(Reply, Option<Connection>), Failure> {
-        let mut exchange = Exchange {
-            request,
-            retry: RetryState::new(request, self.timeout, self.retry_until),
-            open: Vec::new(),
-            latest: None,
-            next_at: BootTime::default(),
-            has_begun: false,
-            moves_on: false,
-            token_refused_at: None,
-        };
+        let mut exchange = Exchange::new(request, RetryState::new(request, self.timeout, self.retry_until));
         let waiting = self.notice.wait(request.wait);
         while !is_cancelled() {
             let next_at = self.next_attempt_at(&exchange);
@@ -309,16 +328,18 @@ impl Client {
                 let result = ended.receive(is_stream).map_err(AttemptError::Unknown);
                 if let Some(reply) = self.end_attempt(&mut exchange, ended.attempt, result) {
                     self.move_to(ended.attempt.node);
-                    self.was_accepted |= reply.head.status != UNAUTHORIZED;
+                    if reply.head.status != UNAUTHORIZED {
+                        self.was_accepted = true;
+                    }
                     self.notice.on_reply();
                     return Ok((reply, Some(ended.connection)));
                 }
-                waiting.on_error(&exchange.retry.reason(!exchange.open.is_empty()));
+                exchange.report_error(&waiting);
             } else if self.next_attempt_at(&exchange).is_some_and(BootTime::has_passed) {
                 self.choose_node(&mut exchange);
                 waiting.on_attempt(self.endpoint());
                 if !self.begin_attempt(&mut exchange) {
-                    waiting.on_error(&exchange.retry.reason(!exchange.open.is_empty()));
+                    exchange.report_error(&waiting);
                 }
             }
             if self.is_refused(&mut exchange) {
@@ -333,7 +354,7 @@ impl Client {
         let Exchange { retry, next_at, .. } = exchange;
         let is_over = retry.end() <= BootTime::now().max(*next_at);
         let has_asked_all = self.is_single_round && retry.count >= self.node_count();
-        if exchange.has_begun && is_over || has_asked_all {
+        if (exchange.has_begun && is_over) || has_asked_all {
             return None;
         }
         Some(*next_at)
@@ -344,9 +365,10 @@ impl Client {
         if let Some(slow) = exchange.latest.take() {
             exchange.retry.on_slow(slow.node, slow.begun.elapsed().saturating_sub(exchange.request.wait));
         }
-        if std::mem::replace(&mut exchange.moves_on, true) {
+        if exchange.moves_on {
             self.move_on();
         }
+        exchange.moves_on = true;
     }
 
     /// Sends the request to the current node. Returns whether it was sent.
@@ -377,10 +399,10 @@ impl Client {
         let times = || exchange.retry.times(exchange.request, self.node_count());
         let mut connection = match reused {
             Some(connection) => connection,
-            None => endpoint
-                .look_up(times().connect.min(CONNECT_TIMEOUT))
-                .and_then(|()| Connection::open_current(endpoint, times().connect))
-                .map_err(AttemptError::NotSent)?,
+            None => {
+                endpoint.look_up(times().connect.min(CONNECT_TIMEOUT)).map_err(AttemptError::NotSent)?;
+                Connection::open_current(endpoint, times().connect).map_err(AttemptError::NotSent)?
+            }
         };
 
         let times = times();
@@ -400,15 +422,18 @@ impl Client {
         result: Result<Reply, AttemptError>,
     ) -> Option<Reply> {
         let endpoint = &self.endpoints[attempt.node.endpoint];
-        let (is_denied, is_broken) = match &result {
-            Ok(reply) => (reply.head.status == UNAUTHORIZED, false),
+        let is_denied = match &result {
+            Ok(reply) => reply.head.status == UNAUTHORIZED,
             // TLS reports a key that is not pinned as invalid data.
-            Err(AttemptError::NotSent(error)) => (error.kind() == ErrorKind::InvalidData, false),
-            Err(AttemptError::Unknown(error)) => (false, error.kind() != ErrorKind::WouldBlock),
+            Err(AttemptError::NotSent(error)) => error.kind() == ErrorKind::InvalidData,
+            Err(AttemptError::Unknown(_)) => false,
         };
+        let is_broken =
+            matches!(&result, Err(AttemptError::Unknown(error)) if error.kind() != ErrorKind::WouldBlock);
+
         match result {
             Ok(reply) => {
-                let has_open = !exchange.open.is_empty();
+                let has_open = exchange.has_open();
                 if let Some(reply) = exchange.retry.on_reply(attempt, endpoint, reply, has_open) {
                     return Some(reply);
                 }
@@ -421,18 +446,23 @@ impl Client {
             exchange.retry.forget_refusals();
         }
         if exchange.latest == Some(attempt) {
-            exchange.latest = None;
-            exchange.next_at = BootTime::now();
-            if has_new_access || attempt.is_reused && is_broken {
-                // The node is not at fault, so it gets another attempt.
-                exchange.moves_on = false;
-                exchange.retry.count -= 1;
-            } else if exchange.retry.count.is_multiple_of(self.node_count()) {
-                let pause = if exchange.token_refused_at.is_some() { TOKEN_PAUSE } else { PAUSE };
-                exchange.next_at = BootTime::now() + pause;
-            }
+            let is_node_blameless = has_new_access || (attempt.is_reused && is_broken);
+            self.plan_next_attempt(exchange, is_node_blameless);
         }
         None
+    }
+
+    /// Decides when and where the next attempt goes, after the latest one has failed.
+    fn plan_next_attempt(&self, exchange: &mut Exchange<'_>, repeats_node: bool) {
+        exchange.latest = None;
+        exchange.next_at = BootTime::now();
+        if repeats_node {
+            exchange.moves_on = false;
+            exchange.retry.count -= 1;
+        } else if exchange.retry.count.is_multiple_of(self.node_count()) {
+            let pause = if exchange.token_refused_at.is_some() { TOKEN_PAUSE } else { PAUSE };
+            exchange.next_at = BootTime::now() + pause;
+        }
     }
 
     /// Returns whether the access file has changed. One that cannot be read may just be being replaced.
@@ -447,10 +477,10 @@ impl Client {
         true
     }
 
-    /// Whether the nodes have refused the request. A token that has worked may have been replaced, and its new file gets
-    /// the timeout to arrive.
+    /// Whether the nodes have refused the request. A token that has worked may have been replaced, and its
+    /// new file gets the timeout to arrive.
     fn is_refused(&self, exchange: &mut Exchange<'_>) -> bool {
-        let refusal = exchange.retry.final_refusal(self.node_count(), !exchange.open.is_empty());
+        let refusal = exchange.retry.final_refusal(self.node_count(), exchange.has_open());
         let Some(refusal) = refusal else { return false };
         if refusal.head.status == UNAUTHORIZED && self.was_accepted && self.access_path.is_some() {
             return exchange.token_refused_at.get_or_insert_with(BootTime::now).elapsed() >= self.timeout;
@@ -460,13 +490,16 @@ impl Client {
 
     /// The result of a request that no node has done: their refusal, or else a failure.
     fn give_up(&mut self, exchange: &Exchange<'_>) -> Result<Reply, Failure> {
-        let has_open = !exchange.open.is_empty();
+        let has_open = exchange.has_open();
         if let Some(refusal) = exchange.retry.final_refusal(self.node_count(), has_open) {
             self.notice.on_reply();
             return Ok(refusal.clone());
         }
+
         self.move_on();
-        self.is_in_doubt |= exchange.retry.is_in_doubt(has_open);
+        if exchange.retry.is_in_doubt(has_open) {
+            self.is_in_doubt = true;
+        }
         Err(exchange.retry.failure(has_open))
     }
 }

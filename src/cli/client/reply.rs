@@ -8,7 +8,8 @@ use crate::cli::failure::Failure;
 /// Longest plain-text error body that is shown to the user, in bytes.
 const TEXT_BYTES_MAX: usize = 500;
 
-/// Error codes for an unknown path or parameter. A node of the same version knows all that these commands send.
+/// Error codes for an unknown path or parameter. A node of the same version knows all that these commands
+/// send.
 const UNKNOWN: [&str; 2] = ["no-such-path", "unknown-parameter"];
 /// Error codes that another node, or the same one a moment earlier, may not have given.
 const PASSING: [&str; 4] = ["is-needed", "nodes-too-old", "authentication-off", "unknown-parameter"];
@@ -39,10 +40,12 @@ impl Reply {
 
     /// Whether a conditional write was applied. Errors other than 412 are failures.
     pub(crate) fn condition_held(self) -> Result<bool, Failure> {
-        match self.head.status {
-            412 => Ok(false),
-            _ if self.is_success() => Ok(true),
-            _ => Err(self.into_failure()),
+        if self.is_success() {
+            Ok(true)
+        } else if self.head.status == 412 {
+            Ok(false)
+        } else {
+            Err(self.into_failure())
         }
     }
 
@@ -61,16 +64,24 @@ impl Reply {
 
     /// The error message for the user.
     pub(crate) fn reason(&self) -> String {
-        self.detail().unwrap_or_else(|| {
-            let text = self.plain_text().map_or(String::new(), |text| format!(": {text}"));
-            format!("the node answers with status {}{text}", self.head.status)
-        })
+        if let Some(detail) = self.detail() {
+            return detail;
+        }
+
+        let status = self.head.status;
+        match self.plain_text() {
+            Some(text) => format!("the node answers with status {status}: {text}"),
+            None => format!("the node answers with status {status}"),
+        }
     }
 
     /// The status and the error code, without the node's sentence about what was changed.
     pub(crate) fn short_reason(&self) -> String {
-        let code = self.code().map_or(String::new(), |code| format!(" ({})", code.escape_debug()));
-        format!("status {}{code}", self.head.status)
+        let status = self.head.status;
+        match self.code() {
+            Some(code) => format!("status {status} ({})", code.escape_debug()),
+            None => format!("status {status}"),
+        }
     }
 
     fn code(&self) -> Option<String> {
@@ -82,16 +93,22 @@ impl Reply {
         let problem: ProblemJson = serde_json::from_slice(&self.body).ok()?;
         // The server may not be a Keva node, so it must not send control characters to the terminal.
         let detail = problem.detail?.replace(char::is_control, " ");
-        let is_other = problem.code.is_some_and(|code| UNKNOWN.contains(&code.as_str()));
-        Some(if is_other { format!("{detail}; {OTHER_VERSION}") } else { detail })
+        let is_other_version = problem.code.is_some_and(|code| UNKNOWN.contains(&code.as_str()));
+        Some(if is_other_version { format!("{detail}; {OTHER_VERSION}") } else { detail })
     }
 
-    /// The body, if it is one printable line. Other programs send such errors, and so does a node on its `keva_port`.
+    /// The body, if it is one printable line. Other programs send such errors, and so does a node on its
+    /// `keva_port`.
     fn plain_text(&self) -> Option<&str> {
-        let is_plain = self.head.header("content-type").is_some_and(|kind| kind.starts_with("text/plain"));
-        let text = std::str::from_utf8(&self.body).ok().filter(|_| is_plain)?.trim();
-        let is_line = (1..=TEXT_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
-        is_line.then_some(text)
+        if !self.head.header("content-type")?.starts_with("text/plain") {
+            return None;
+        }
+
+        let text = str::from_utf8(&self.body).ok()?.trim();
+        if text.is_empty() || text.len() > TEXT_BYTES_MAX || text.contains(char::is_control) {
+            return None;
+        }
+        Some(text)
     }
 
     /// Classifies the reply for the retry loop.

@@ -12,7 +12,8 @@ pub(crate) const KEYS_PATH: &str = "/v1/storage/keys";
 /// The path for transactions.
 pub(crate) const TXN_PATH: &str = "/v1/storage/txn";
 
-/// A request that is safe to retry: it reads, has an idempotency key, or writes a key that no other client writes.
+/// A request that is safe to retry: it reads, has an idempotency key, or writes a key that no other client
+/// writes.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub(crate) struct Request {
@@ -42,29 +43,33 @@ impl Request {
         Request::new(method, path, body).header("Idempotency-Key", random_name())
     }
 
-    /// A request without an idempotency key. It may be applied twice or late, so a write must not touch keys that other
-    /// clients write.
+    /// A request without an idempotency key. It may be applied twice or late, so a write must not touch keys
+    /// that other clients write.
     pub(crate) fn new(method: &'static str, path: &str, body: Vec<u8>) -> Request {
         Request { method, path: path.to_owned(), body, ..Request::default() }
     }
 
-    pub(crate) fn header(self, name: &'static str, value: impl Into<String>) -> Request {
-        self.maybe_header(name, Some(value))
+    pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Request {
+        self.headers.push((name, value.into()));
+        self
     }
 
-    pub(crate) fn maybe_header(mut self, name: &'static str, value: Option<impl Into<String>>) -> Request {
-        self.headers.extend(value.map(|value| (name, value.into())));
-        self
+    pub(crate) fn maybe_header(self, name: &'static str, value: Option<impl Into<String>>) -> Request {
+        match value {
+            Some(value) => self.header(name, value),
+            None => self,
+        }
     }
 
     /// Adds a query parameter that has no value.
-    pub(crate) fn flag(self, name: &str) -> Request {
-        self.flag_if(name, true)
+    pub(crate) fn flag(mut self, name: &str) -> Request {
+        self.query.push_str(name);
+        self.query.push('&');
+        self
     }
 
-    pub(crate) fn flag_if(mut self, name: &str, is_set: bool) -> Request {
-        self.query.extend(is_set.then(|| format!("{name}&")));
-        self
+    pub(crate) fn flag_if(self, name: &str, is_set: bool) -> Request {
+        if is_set { self.flag(name) } else { self }
     }
 
     /// Adds a query parameter.
@@ -74,18 +79,24 @@ impl Request {
 
     /// Adds a query parameter if `value` is set.
     pub(crate) fn maybe_parameter(self, name: &str, value: Option<impl ToString>) -> Request {
-        value.into_iter().fold(self, |request, value| request.parameter(name, value))
+        match value {
+            Some(value) => self.parameter(name, value),
+            None => self,
+        }
     }
 
     /// Adds the `prefix` parameter, and warns if it looks like a pattern.
     pub(crate) fn prefix(self, prefix: Option<&String>) -> Request {
-        prefix.and_then(|prefix| pattern_hint(prefix)).iter().for_each(|hint| warn(hint));
-        self.maybe_parameter("prefix", prefix)
+        let Some(prefix) = prefix else { return self };
+        if let Some(hint) = pattern_hint(prefix) {
+            warn(&hint);
+        }
+        self.parameter("prefix", prefix)
     }
 
     /// With `is_stale`, the node may reply without asking the other nodes.
     pub(crate) fn consistency(self, is_stale: bool) -> Request {
-        self.maybe_parameter("consistency", is_stale.then_some("stale"))
+        if is_stale { self.parameter("consistency", "stale") } else { self }
     }
 
     /// The request target, with `time` as the node's timeout.

@@ -1,4 +1,5 @@
-//! The retry state of one request: the times of each attempt, which replies are final, and the error at the deadline.
+//! The retry state of one request: the times of each attempt, which replies are final, and the error at the
+//! deadline.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -23,8 +24,8 @@ const PATIENCE_MAX: Duration = Duration::from_secs(5);
 const BODY_BYTES_PER_SECOND: usize = 1 << 20;
 /// Most time for a reply to arrive after the node's timeout.
 const GRACE_MAX: Duration = Duration::from_secs(2);
-/// A write with an unknown outcome is not retried after this time, because the cluster may have forgotten its idempotency
-/// key.
+/// A write with an unknown outcome is not retried after this time, because the cluster may have forgotten its
+/// idempotency key.
 const RETRY_WINDOW: Duration = Duration::from_millis(IDEMPOTENCY_MS_MIN / 2);
 /// The status for a full disk.
 const FULL: u16 = 507;
@@ -71,7 +72,8 @@ struct Reason {
     usefulness: Usefulness,
     endpoint: String,
     text: String,
-    /// Replaces `text` after an unknown outcome. A reply may say that nothing was changed, but it knows only one attempt.
+    /// Replaces `text` after an unknown outcome. A reply may say that nothing was changed, but it knows only
+    /// one attempt.
     text_in_doubt: String,
 }
 
@@ -100,7 +102,8 @@ impl RetryState {
         RetryState { is_write: request.method != "GET", timeout, deadline, ..RetryState::default() }
     }
 
-    /// The times for the next attempt. The next of the `nodes` is asked after half of this one's share of the time.
+    /// The times for the next attempt. The next of the `nodes` is asked after half of this one's share of the
+    /// time.
     pub(crate) fn times(&self, request: &Request, nodes: usize) -> AttemptTimes {
         let left = self.deadline.time_left().min(self.timeout);
         let untried = u32::try_from(nodes - self.count % nodes).unwrap_or(u32::MAX);
@@ -125,15 +128,14 @@ impl RetryState {
 
     /// Records that an attempt may have taken effect, or may still do so.
     pub(crate) fn on_unknown(&mut self, attempt: Attempt) {
-        if self.is_write {
-            self.unknown_since =
-                Some(self.unknown_since.map_or(attempt.begun, |since| since.min(attempt.begun)));
+        if self.is_write && self.unknown_since.is_none_or(|since| attempt.begun < since) {
+            self.unknown_since = Some(attempt.begun);
         }
     }
 
     /// Whether a write may have taken effect. `has_open`: other attempts still wait for their replies.
     pub(crate) fn is_in_doubt(&self, has_open: bool) -> bool {
-        self.unknown_since.is_some() || self.is_write && has_open
+        self.unknown_since.is_some() || (self.is_write && has_open)
     }
 
     /// Records a reply. Returns it if it is final.
@@ -164,6 +166,7 @@ impl RetryState {
         };
         let endpoint = endpoint.to_string();
         self.reason = Reason { usefulness: Usefulness::Reply, endpoint, text: reply.reason(), text_in_doubt };
+
         let is_highest = self.refusal.as_ref().is_none_or(|refusal| refusal.head.status <= status);
         if verdict == Verdict::Refuses(status) && is_highest {
             self.refusal = Some(reply);
@@ -197,20 +200,22 @@ impl RetryState {
         self.refusal = None;
     }
 
-    /// The refusal, if none of the `nodes` can be expected to do better. A refusal says that nothing was changed, so it
-    /// settles nothing while a write is in doubt.
+    /// The refusal, if none of the `nodes` can be expected to do better. A refusal says that nothing was
+    /// changed, so it settles nothing while a write is in doubt.
     pub(crate) fn final_refusal(&self, nodes: usize, has_open: bool) -> Option<&Reply> {
         let refusal = self.refusal.as_ref()?;
         if self.is_in_doubt(has_open) || self.verdicts.len() < nodes {
             return None;
         }
+
         let count = |wanted: Verdict| self.verdicts.values().filter(|verdict| **verdict == wanted).count();
         // One node may be wrong about a token, or unable to tell. That must not hide what most nodes say.
         if refusal.head.status == UNAUTHORIZED && 2 * count(Verdict::Refuses(UNAUTHORIZED)) > nodes {
             return Some(refusal);
         }
-        // An unreachable node counts as refusing too. The exception is a full disk: that node may return with free space.
-        if count(Verdict::Undecided) > 0 || refusal.head.status == FULL && self.has_unreachable_endpoint() {
+        // An unreachable node counts as refusing too. The exception is a full disk: that node may return with
+        // free space.
+        if count(Verdict::Undecided) > 0 || (refusal.head.status == FULL && self.has_unreachable_endpoint()) {
             return None;
         }
         Some(refusal)
@@ -234,6 +239,11 @@ impl RetryState {
         }
     }
 
+    /// The endpoint that [`RetryState::reason`] is about.
+    pub(crate) fn reason_endpoint(&self) -> &str {
+        &self.reason.endpoint
+    }
+
     /// The most useful recent error, with its node.
     pub(crate) fn reason(&self, has_open: bool) -> String {
         let Reason { endpoint, text, text_in_doubt, .. } = &self.reason;
@@ -244,16 +254,19 @@ impl RetryState {
     }
 
     pub(crate) fn failure(&self, has_open: bool) -> Failure {
-        let (effect, advice) = match (self.is_write, self.is_in_doubt(has_open)) {
-            (false, _) => ("", ""),
-            (true, false) => ("; nothing was changed", ""),
-            (true, true) => ("; whether it was done is unknown", "; see keva status"),
+        let reason = self.reason(has_open);
+        let details = if self.is_in_doubt(has_open) {
+            format!("whether it was done is unknown; {reason}; see keva status")
+        } else if self.is_write {
+            format!("nothing was changed; {reason}")
+        } else {
+            reason
         };
+
         let is_default_down =
             self.reason.endpoint == ENDPOINT_DEFAULT && self.reason.usefulness == Usefulness::PortClosed;
         let hint = if is_default_down { "; set the nodes with --endpoint or KEVA_ENDPOINT" } else { "" };
-        let reason = self.reason(has_open);
-        Failure::failed(format!("no node completed the request in time{effect}; {reason}{advice}{hint}"))
+        Failure::failed(format!("no node completed the request in time; {details}{hint}"))
     }
 }
 
@@ -284,6 +297,8 @@ mod tests {
         let request = Request::write("POST", "/x", Vec::new());
         let retry = RetryState::new(&request, Duration::from_secs(40), BootTime::now() + ATTEMPT_MAX * 60);
         let times = retry.times(&request, 9);
-        assert_eq!((times.node.as_secs(), times.reply.as_secs(), times.patience.as_secs()), (38, 40, 2));
+        assert_eq!(times.node.as_secs(), 38);
+        assert_eq!(times.reply.as_secs(), 40);
+        assert_eq!(times.patience.as_secs(), 2);
     }
 }

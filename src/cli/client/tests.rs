@@ -101,8 +101,8 @@ fn a_refusal_by_all_nodes_is_final() {
     assert!(failure.to_string().contains("whether it was done is unknown"), "{failure}");
 }
 
-/// One unreachable node must not cause a large value to be sent repeatedly. But after 507, that node may return with
-/// free space.
+/// One unreachable node must not cause a large value to be sent repeatedly. But after 507, that node may
+/// return with free space.
 #[test]
 fn a_refusal_does_not_wait_for_a_node_that_is_gone() {
     for (status, end, gone) in [(413, 413, 0), (413, 413, 1), (413, 413, 2), (507, 200, 0), (507, 200, 1)] {
@@ -115,7 +115,8 @@ fn a_refusal_does_not_wait_for_a_node_that_is_gone() {
     }
 }
 
-/// An error that is not in Keva's format comes from another port or program. Its text may help to find the right port.
+/// An error that is not in Keva's format comes from another port or program. Its text may help to find the
+/// right port.
 #[test]
 fn a_wrong_port_is_skipped_and_reported() {
     let plain = |text: &str| {
@@ -247,7 +248,8 @@ fn a_conflict_of_the_moment_is_final_only_without_doubt() {
 /// The first node replies only when the second one has been asked.
 #[test]
 fn a_slow_node_is_still_heard_when_the_next_is_asked() {
-    let [slow, silent] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let slow = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     // With many endpoints, each has a short share of the time.
     let mut endpoints = vec![silent.local_addr().expect("it listens").to_string(); 200];
     endpoints[0] = slow.local_addr().expect("it listens").to_string();
@@ -291,7 +293,7 @@ fn each_address_of_a_name_is_a_node() {
 /// A router may have dropped the state of an idle connection.
 #[test]
 fn a_connection_that_was_idle_for_long_is_replaced() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = vec![listener.local_addr().expect("it listens").to_string()];
     let node = thread::spawn(move || {
         let mut streams = [(); 2].map(|()| {
@@ -314,7 +316,7 @@ fn a_connection_that_was_idle_for_long_is_replaced() {
 /// Even with a short timeout, a silent node leaves time for the other nodes.
 #[test]
 fn a_silent_node_does_not_take_all_the_time() {
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let node = FakeNode::start(&[DONE]);
     let endpoint = vec![silent.local_addr().expect("it listens").to_string(), node.address().to_owned()];
     let timeout = Duration::from_secs(4);

@@ -1,5 +1,5 @@
-//! Tells the user when no node has replied for a while. A terminal gets this notice. A script gets only the final error,
-//! unless the command retries without a limit.
+//! Tells the user when no node has replied for a while. A terminal gets this notice. A script gets only the
+//! final error, unless the command retries without a limit.
 
 use std::io::{IsTerminal as _, stderr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,15 +21,23 @@ pub(crate) struct WaitNotice {
     has_warned: Arc<AtomicBool>,
     /// Never print a notice, because another thread or process uses the terminal.
     pub(crate) is_off: bool,
-    /// Set for commands that retry without a limit: print the notice after this time even without a terminal, and report
-    /// when a node replies again.
+    /// Set for commands that retry without a limit: print the notice after this time even without a terminal,
+    /// and report when a node replies again.
     pub(crate) timeout: Option<Duration>,
 }
 
 /// The pending notice for one request. Dropping it cancels the notice.
 pub(crate) struct PendingNotice {
-    text: Arc<Mutex<String>>,
+    news: Arc<Mutex<News>>,
     _end: mpsc::Sender<()>,
+}
+
+/// What the notice would say now.
+#[derive(Default)]
+struct News {
+    /// The endpoint that `text` is about.
+    endpoint: String,
+    text: String,
 }
 
 impl WaitNotice {
@@ -42,35 +50,41 @@ impl WaitNotice {
 
     /// Starts the timer for one request. `time` is how long a healthy node may take.
     pub(crate) fn wait(&self, time: Duration) -> PendingNotice {
-        let (text, (end, ended)) = (Arc::<Mutex<String>>::default(), mpsc::channel());
+        let (end, ended) = mpsc::channel();
+        let pending = PendingNotice { news: Arc::default(), _end: end };
         let is_wanted = self.timeout.is_some() || stderr().is_terminal();
-        if is_wanted && !self.is_off && !self.has_warned.load(Ordering::SeqCst) {
-            let silence = self.timeout.unwrap_or(SILENCE_MAX);
-            let intro = if self.timeout.is_some() { "no node answers: " } else { "" };
-            let (text, has_warned) = (Arc::clone(&text), Arc::clone(&self.has_warned));
-            thread::spawn(move || {
-                if ended.recv_timeout(time + silence) == Err(RecvTimeoutError::Timeout) {
-                    has_warned.store(true, Ordering::SeqCst);
-                    let text = text.lock().unwrap_or_else(PoisonError::into_inner);
-                    warn(&format!("{intro}{text}; still trying"));
-                }
-            });
+        if !is_wanted || self.is_off || self.has_warned.load(Ordering::SeqCst) {
+            return pending;
         }
-        PendingNotice { text, _end: end }
+
+        let silence = self.timeout.unwrap_or(SILENCE_MAX);
+        let intro = if self.timeout.is_some() { "no node answers: " } else { "" };
+        let news = Arc::clone(&pending.news);
+        let has_warned = Arc::clone(&self.has_warned);
+        thread::spawn(move || {
+            if ended.recv_timeout(time + silence) == Err(RecvTimeoutError::Timeout) {
+                has_warned.store(true, Ordering::SeqCst);
+                let news = news.lock().unwrap_or_else(PoisonError::into_inner);
+                warn(&format!("{intro}{}; still trying", news.text));
+            }
+        });
+        pending
     }
 }
 
 impl PendingNotice {
     /// Records which node is being tried. An earlier error from the same node is more useful, and is kept.
     pub(crate) fn on_attempt(&self, endpoint: &Endpoint) {
-        let mut text = self.text.lock().unwrap_or_else(PoisonError::into_inner);
-        if !text.starts_with(&endpoint.to_string()) {
-            *text = format!("{endpoint} has not answered yet");
+        let endpoint = endpoint.to_string();
+        let mut news = self.news.lock().unwrap_or_else(PoisonError::into_inner);
+        if news.endpoint != endpoint {
+            *news = News { text: format!("{endpoint} has not answered yet"), endpoint };
         }
     }
 
-    /// Records why the attempt failed.
-    pub(crate) fn on_error(&self, reason: &str) {
-        reason.clone_into(&mut self.text.lock().unwrap_or_else(PoisonError::into_inner));
+    /// Records why an attempt at `endpoint` failed.
+    pub(crate) fn on_error(&self, endpoint: &str, reason: String) {
+        let mut news = self.news.lock().unwrap_or_else(PoisonError::into_inner);
+        *news = News { endpoint: endpoint.to_owned(), text: reason };
     }
 }
