@@ -5,9 +5,14 @@ use std::{env, fs};
 
 use pulldown_cmark::{Event, HeadingLevel, Options, Parser, Tag, TagEnd, html};
 
+/// The terminal's codes that start and end bold text.
+const BOLD: &str = "\x1b[1m";
+const PLAIN: &str = "\x1b[0m";
+
 fn main() -> std::io::Result<()> {
     println!("cargo:rerun-if-changed=src/build.rs\ncargo:rerun-if-changed=src/help");
     println!("cargo:rustc-env=KEVA_VERSION={}", version().as_deref().unwrap_or(env!("CARGO_PKG_VERSION")));
+
     let out = env::var("OUT_DIR").expect("Cargo sets it");
     for file in fs::read_dir("src/help")? {
         let path = file?.path();
@@ -22,8 +27,8 @@ fn main() -> std::io::Result<()> {
     Ok(())
 }
 
-/// The version that `KEVA_VERSION` names or `version.sh` prints. Debug builds have a fixed one: they would otherwise be
-/// compiled again after each commit.
+/// The version that `KEVA_VERSION` names or `version.sh` prints. Debug builds have a fixed one: they would
+/// otherwise be compiled again after each commit.
 fn version() -> Option<String> {
     if !env::var("PROFILE").is_ok_and(|profile| profile == "release") {
         return Some(String::from(concat!(env!("CARGO_PKG_VERSION"), "+debug")));
@@ -31,17 +36,27 @@ fn version() -> Option<String> {
     println!("cargo:rerun-if-env-changed=KEVA_VERSION\ncargo:rerun-if-env-changed=SOURCE_DATE_EPOCH");
     // Each commit adds a line to this file.
     let log = output(Command::new("git").args(["--git-dir=.git", "rev-parse", "--git-path", "logs/HEAD"]));
-    let log = log.filter(|path| fs::exists(path).is_ok_and(|exists| exists));
-    for path in ["Cargo.lock", "Cargo.toml", "src"].into_iter().chain(log.as_deref()) {
+    if let Some(log) = log
+        && fs::exists(&log).is_ok_and(|exists| exists)
+    {
+        println!("cargo:rerun-if-changed={log}");
+    }
+    for path in ["Cargo.lock", "Cargo.toml", "src"] {
         println!("cargo:rerun-if-changed={path}");
     }
-    let named = env::var("KEVA_VERSION").ok().filter(|version| !version.is_empty());
-    named.or_else(|| output(Command::new("sh").arg("src/version.sh")))
+
+    match env::var("KEVA_VERSION") {
+        Ok(version) if !version.is_empty() => Some(version),
+        _ => output(Command::new("sh").arg("src/version.sh")),
+    }
 }
 
 /// The output of a command, if it runs and succeeds.
 fn output(command: &mut Command) -> Option<String> {
-    let output = command.output().ok().filter(|output| output.status.success())?;
+    let output = command.output().ok()?;
+    if !output.status.success() {
+        return None;
+    }
     Some(String::from_utf8(output.stdout).ok()?.trim_end().into())
 }
 
@@ -52,19 +67,18 @@ fn topic_link(url: &str) -> Option<(&str, &str)> {
 
 /// A page as HTML, with a list of contents after its title.
 fn to_html(events: &[Event<'_>]) -> String {
-    let (mut events, mut contents) = (events.to_vec(), String::new());
-    for at in 0..events.len() {
-        let (event, rest) = events[at..].split_first_mut().expect("the index is in range");
+    let mut events = events.to_vec();
+    let mut contents = String::new();
+    for position in 0..events.len() {
+        let (event, rest) = events[position..].split_first_mut().expect("the index is in range");
         match event {
             Event::Start(Tag::Heading { level, id, .. }) => {
-                let title =
-                    || rest.iter().take_while(|it| !matches!(it, Event::End(TagEnd::Heading(_)))).cloned();
-                // The same anchor as on GitHub, so that links work in both places.
-                let mut anchor = to_cells(&title().collect::<Vec<_>>()).to_lowercase().replace(' ', "-");
-                anchor.retain(|char| char.is_alphanumeric() || "-_".contains(char));
+                let end = rest.iter().position(|event| matches!(event, Event::End(TagEnd::Heading(_))));
+                let title = &rest[..end.expect("every heading ends")];
+                let anchor = anchor(title);
                 if *level == HeadingLevel::H2 {
                     contents += &format!("<li><a href=\"#{anchor}\">");
-                    html::push_html(&mut contents, title());
+                    html::push_html(&mut contents, title.iter().cloned());
                     contents += "</a></li>\n";
                 }
                 *id = Some(anchor.into());
@@ -77,51 +91,127 @@ fn to_html(events: &[Event<'_>]) -> String {
             _ => {}
         }
     }
+
     let mut page = String::from("<article id=\"help\">\n");
     html::push_html(&mut page, events.into_iter());
     page.replacen("</h1>", &format!("</h1>\n<nav aria-label=\"Contents\"><ul>\n{contents}</ul></nav>"), 1)
         + "</article>"
 }
 
-/// A page without Markdown marks, in the form that `help::for_terminal` lays out. Each line is a row of cells, and each
-/// cell ends with a tab: a paragraph is one cell, a list item is a marker and a text. Lines of code have no tabs.
+/// The same anchor for a heading as on GitHub, so that links work in both places.
+fn anchor(title: &[Event<'_>]) -> String {
+    let mut anchor = to_cells(title).to_lowercase().replace(' ', "-");
+    anchor.retain(|character| character.is_alphanumeric() || matches!(character, '-' | '_'));
+    anchor
+}
+
+/// A page without Markdown marks, in the form that `help::for_terminal` lays out. Each line is a row of
+/// cells, and each cell ends with a tab: a paragraph is one cell, a list item is a marker and a text. Lines
+/// of code have no tabs.
 fn to_cells(events: &[Event<'_>]) -> String {
-    // `lists` holds the next number of each open list, or `None` for bullets.
-    let (mut out, mut lists, mut link, mut is_code) = (String::new(), Vec::new(), "", false);
+    let mut cells = CellWriter::default();
     for event in events {
-        let is_block_start = matches!(event, Event::Start(Tag::List(_) | Tag::CodeBlock(_)));
-        // The text of an item in a tight list has no paragraph that would end it.
-        if (is_block_start || *event == Event::End(TagEnd::Item)) && !out.ends_with('\n') {
-            out += "\t\n";
-        }
         match event {
-            Event::Text(text) if is_code => {
-                out.extend(text.lines().map(|it| format!("  {}\n", it.replace('\t', "  "))));
-            }
-            Event::Text(text) | Event::Code(text) | Event::InlineHtml(text) => out += text,
-            Event::SoftBreak | Event::HardBreak => out += " ",
-            Event::Start(Tag::Heading { .. } | Tag::TableHead) => out += "\x1b[1m",
-            Event::End(TagEnd::Heading(_)) => out += "\x1b[0m\t\n\n",
-            Event::End(TagEnd::TableHead) => out = format!("{}\x1b[0m\t\n", &out[..out.len() - 1]),
-            Event::End(TagEnd::TableCell) => out += "\t",
-            Event::End(TagEnd::TableRow | TagEnd::Table) => out += "\n",
-            Event::Start(Tag::Paragraph) if out.ends_with('\n') => out += &"  \t".repeat(lists.len()),
-            Event::End(TagEnd::Paragraph) => out += "\t\n\n",
-            Event::Start(Tag::CodeBlock(_)) => is_code = true,
-            Event::End(TagEnd::CodeBlock) => (is_code, out) = (false, out + "\n"),
-            Event::Start(Tag::List(first)) => lists.push(*first),
-            Event::End(TagEnd::List(_)) if lists.pop().is_some() && lists.is_empty() => out += "\n",
-            Event::Start(Tag::Item) if let Some((number, outer)) = lists.split_last_mut() => {
-                out += &(" \t".repeat(outer.len()) + &number.map_or("-\t".into(), |it| format!("{it}.\t")));
-                *number = number.map(|it| it + 1);
-            }
-            Event::Start(Tag::Link { dest_url, .. }) => link = dest_url,
-            Event::End(TagEnd::Link) if !link.starts_with('#') => {
-                let target = topic_link(link).map_or(link.into(), |(topic, _)| format!("keva help {topic}"));
-                out.extend((!out.ends_with(&target)).then(|| format!(" ({target})")));
-            }
+            Event::Start(tag) => cells.start(tag),
+            Event::End(tag) => cells.end(*tag),
+            Event::Text(code) if cells.is_code => cells.code(code),
+            Event::Text(text) | Event::Code(text) | Event::InlineHtml(text) => cells.text += text,
+            Event::SoftBreak | Event::HardBreak => cells.text += " ",
             _ => {}
         }
     }
-    out.replace("\n\n\n", "\n\n")
+    cells.text.replace("\n\n\n", "\n\n")
+}
+
+/// The state of [`to_cells`].
+#[derive(Default)]
+struct CellWriter<'a> {
+    text: String,
+    /// The next number of each open list, or `None` for bullets.
+    lists: Vec<Option<u64>>,
+    /// The target of the latest link.
+    link: &'a str,
+    is_code: bool,
+}
+
+impl<'a> CellWriter<'a> {
+    fn start(&mut self, tag: &'a Tag<'_>) {
+        match tag {
+            Tag::Heading { .. } | Tag::TableHead => self.text += BOLD,
+            Tag::Paragraph if self.text.ends_with('\n') => self.text += &"  \t".repeat(self.lists.len()),
+            Tag::CodeBlock(_) => {
+                self.end_open_row();
+                self.is_code = true;
+            }
+            Tag::List(first) => {
+                self.end_open_row();
+                self.lists.push(*first);
+            }
+            Tag::Item => self.start_item(),
+            Tag::Link { dest_url, .. } => self.link = dest_url,
+            _ => {}
+        }
+    }
+
+    fn end(&mut self, tag: TagEnd) {
+        match tag {
+            TagEnd::Heading(_) => self.text += &format!("{PLAIN}\t\n\n"),
+            TagEnd::TableHead => {
+                // The style must end inside the last cell, before its tab.
+                self.text.pop();
+                self.text += &format!("{PLAIN}\t\n");
+            }
+            TagEnd::TableCell => self.text += "\t",
+            TagEnd::TableRow | TagEnd::Table => self.text += "\n",
+            TagEnd::Paragraph => self.text += "\t\n\n",
+            TagEnd::CodeBlock => {
+                self.is_code = false;
+                self.text += "\n";
+            }
+            TagEnd::List(_) => {
+                self.lists.pop();
+                if self.lists.is_empty() {
+                    self.text += "\n";
+                }
+            }
+            TagEnd::Item => self.end_open_row(),
+            TagEnd::Link if !self.link.starts_with('#') => self.name_link_target(),
+            _ => {}
+        }
+    }
+
+    fn code(&mut self, code: &str) {
+        for line in code.lines() {
+            self.text += &format!("  {}\n", line.replace('\t', "  "));
+        }
+    }
+
+    /// The text of an item in a tight list has no paragraph that would end it.
+    fn end_open_row(&mut self) {
+        if !self.text.ends_with('\n') {
+            self.text += "\t\n";
+        }
+    }
+
+    fn start_item(&mut self) {
+        let (number, outer) = self.lists.split_last_mut().expect("an item is in a list");
+        self.text += &" \t".repeat(outer.len());
+        if let Some(number) = number {
+            self.text += &format!("{number}.\t");
+            *number += 1;
+        } else {
+            self.text += "-\t";
+        }
+    }
+
+    /// Appends where the link leads, unless its text says that already.
+    fn name_link_target(&mut self) {
+        let target = match topic_link(self.link) {
+            Some((topic, _)) => format!("keva help {topic}"),
+            None => self.link.to_owned(),
+        };
+        if !self.text.ends_with(&target) {
+            self.text += &format!(" ({target})");
+        }
+    }
 }

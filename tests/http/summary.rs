@@ -1,4 +1,5 @@
-//! The summary of a cluster: whether it works, what the next failure would do, and which problems need attention.
+//! The summary of a cluster: whether it works, what the next failure would do, and which problems need
+//! attention.
 
 use keva::api::{Member, NodeView, StatusPage, describe, render_ready};
 use keva::peer::PeerLinkStatus;
@@ -12,7 +13,8 @@ use keva::util::time::Millis;
 use crate::pages::{LINK, json, status, text, view_of};
 use support::http::{node, view};
 
-/// A node that is out of space accepts no writes. A node is never advised to create a cluster beside one that refuses it.
+/// A node that is out of space accepts no writes. A node is never advised to create a cluster beside one that
+/// refuses it.
 #[test]
 fn what_is_wrong_is_in_the_summary() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
@@ -138,8 +140,8 @@ fn the_other_problems_have_codes() {
     let rejected = ReplicaStatus { join_error: Some(JoinError::NameInUse), ..status.clone() };
     assert_problem(&view_of(&rejected, &nodes, LINK), "cannot-join", Some("a"));
 
-    let follower = ReplicaStatus { id: NodeId(2), leader_is_full: true, ..status.clone() };
-    assert_problem(&view_of(&follower, &nodes, LINK), "leader-disk-full", Some("a"));
+    let follower = ReplicaStatus { leader: Some(NodeId(2)), leader_is_full: true, ..status.clone() };
+    assert_problem(&view_of(&follower, &nodes, LINK), "leader-disk-full", Some("b"));
     let certificate = Some(Validity { begins: 10, ends: 20 });
     assert_problem(
         &NodeView { certificate, second: 21, ..healthy.clone() },

@@ -84,8 +84,8 @@ pub fn render_ready(verbose: bool, reply: &Reply, view: &NodeView<'_>) -> Respon
     Response { revision: Some(reply.revision), ..Response::new(Status::OK, TEXT, text) }
 }
 
-/// A rolling restart or replacement must wait until this node votes, so a learner is not ready. The exception is a
-/// cluster with one voter: there, the learner gets its vote only together with a third node.
+/// A rolling restart or replacement must wait until this node votes, so a learner is not ready. The exception
+/// is a cluster with one voter: there, the learner gets its vote only together with a third node.
 fn awaits_vote(view: &NodeView<'_>) -> bool {
     view.status.member_status == MemberStatus::Learner && view.voters().count() > 1
 }

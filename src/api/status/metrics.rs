@@ -1,9 +1,9 @@
 //! `GET /metrics`: the node's metrics in the Prometheus text format, version 0.0.4
 //! (<https://prometheus.io/docs/instrumenting/exposition_formats/>).
 //!
-//! Names follow the Prometheus conventions: the prefix `keva_`, base units (seconds, bytes), and the suffix `_total`
-//! for counters. Standard process metrics have the prefix `process_`. A published name never changes its meaning. To
-//! add a metric, see [`crate::metrics`].
+//! Names follow the Prometheus conventions: the prefix `keva_`, base units (seconds, bytes), and the suffix
+//! `_total` for counters. Standard process metrics have the prefix `process_`. A published name never changes
+//! its meaning. To add a metric, see [`crate::metrics`].
 
 use std::fmt::{Display, Write as _};
 use std::time::Duration;

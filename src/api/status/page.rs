@@ -1,7 +1,7 @@
 //! The pages for people: `GET /` and `GET /help`.
 //!
-//! The HTML of `/` contains the cluster's status. Its script refreshes that status, shows and edits keys, and changes
-//! the cluster, all through the API with the user's rights.
+//! The HTML of `/` contains the cluster's status. Its script refreshes that status, shows and edits keys, and
+//! changes the cluster, all through the API with the user's rights.
 
 use std::sync::LazyLock;
 
@@ -28,7 +28,8 @@ const SCRIPT: &str = concat!(
     include_str!("../page/members.js"),
     include_str!("../page/help.js")
 );
-/// Forbids external resources, form submission and framing. Only the style and script above are allowed, by SHA-256.
+/// Forbids external resources, form submission and framing. Only the style and script above are allowed, by
+/// SHA-256.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let style = sha256_base64(STYLE.as_bytes());
     let script = sha256_base64(SCRIPT.as_bytes());
@@ -80,7 +81,8 @@ pub(crate) fn help_topic(topic: &str, is_html: bool) -> Option<Response> {
     Some(page(&format!("help {topic}"), help::html(topic)?))
 }
 
-/// The status page for a client with these rights. `is_anonymous`: the client may get more rights by logging in.
+/// The status page for a client with these rights. `is_anonymous`: the client may get more rights by logging
+/// in.
 pub(crate) fn html(view: &NodeView<'_>, rights: &Rights, is_anonymous: bool) -> Response {
     let rights = json!({ "read": rights.read, "write": rights.write, "anonymous": is_anonymous }).to_string();
     let main = format!(
@@ -101,7 +103,8 @@ fn node_text(view: &NodeView<'_>) -> String {
     format!("role: {role}, term {term}\nentries: {commit_index} committed, {applied_index} applied\n{health}")
 }
 
-/// The cluster's status as HTML. It always has the same parts, so that a refresh leaves the table and its buttons in place.
+/// The cluster's status as HTML. It always has the same parts, so that a refresh leaves the table and its
+/// buttons in place.
 fn cluster(view: &NodeView<'_>) -> String {
     let Summary { text, failures_tolerated, is_degraded, problems, .. } = Summary::of(view);
     let class = if failures_tolerated.is_none() {
@@ -137,7 +140,8 @@ fn cluster(view: &NodeView<'_>) -> String {
 fn figures(status: &ReplicaStatus) -> String {
     let memory = memory(status);
     format!(
-        "<dl id=\"figures\"><div><dt>Keys</dt><dd>{}</dd></div><div><dt>Size of the data</dt><dd>{}</dd></div>\
+        "<dl id=\"figures\"><div><dt>Keys</dt><dd>{}</dd></div>\
+         <div><dt>Size of the data</dt><dd>{}</dd></div>\
          <div><dt>Memory of this node</dt><dd>{memory}</dd></div></dl>\n",
         status.keys,
         size(status.data_bytes)

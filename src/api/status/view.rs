@@ -20,8 +20,8 @@ pub struct NodeView<'a> {
     pub status: ReplicaStatus,
     /// All members, including this node, in display order.
     pub members: Vec<Member<'a>>,
-    /// The names or addresses of the nodes that this node is configured to contact, each with the reason if the
-    /// connection was refused by either side.
+    /// The names or addresses of the nodes that this node is configured to contact, each with the reason if
+    /// the connection was refused by either side.
     pub named: Vec<(&'a str, Option<&'a str>)>,
     /// Nodes of other clusters that began with the same data as this one.
     pub relatives: Vec<&'a str>,
@@ -122,16 +122,16 @@ pub struct Member<'a> {
     pub(crate) votes: bool,
     /// The public name for `status` and `is_lost`.
     pub(crate) state: &'static str,
-    /// This node knows its own role and the leader. While there is a leader, other connected members are shown as
-    /// followers. `None` for a member that is not connected.
+    /// This node knows its own role and the leader. While there is a leader, other connected members are
+    /// shown as followers. `None` for a member that is not connected.
     pub(crate) role: Option<&'static str>,
     pub(crate) address: &'a str,
     pub(crate) keva_port: u16,
     pub(crate) user_port: u16,
     /// Whether this node is connected to the member, or is the member.
     pub(crate) connected: bool,
-    /// The highest index known to be replicated on the member. The leader knows it for all members; other nodes know
-    /// only their own last index.
+    /// The highest index known to be replicated on the member. The leader knows it for all members; other
+    /// nodes know only their own last index.
     pub(crate) r#match: Option<u64>,
     pub(crate) lag: Option<u64>,
     pub(crate) last_contact_ms: Option<u64>,
@@ -166,7 +166,8 @@ impl<'a> Member<'a> {
         let is_lost = node.votes && members.iter().any(|other| !other.votes && other.name == node.name);
 
         let is_own = node.id == status.id;
-        // During bootstrap, connections close after the handshake, so a node that has been met counts as connected.
+        // During bootstrap, connections close after the handshake, so a node that has been met counts as
+        // connected.
         let is_met = !status.awaits.is_empty() && !status.awaits.contains(&node.name);
         let connected = is_own || is_met || link.is_some_and(|link| link.is_connected);
 
