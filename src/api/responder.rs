@@ -10,7 +10,7 @@ use crate::http::problem::Problem;
 use crate::http::response::Response;
 use crate::raft::members::Member;
 use crate::raft::types::Index;
-use crate::replica::io::{Item, NotApplied, Outcome, Reply, Request, Store};
+use crate::replica::io::{Item, NotApplied, Outcome, Reply, Request, Store, Tokens};
 use crate::util::time::LogicalTime;
 
 /// The end of a request. The connection writes a [`Problem`] in the request's [`ErrorForm`].
@@ -34,8 +34,8 @@ pub trait NodeState {
     /// Whether the members are in the log.
     fn has_cluster(&self) -> bool;
 
-    /// The applied state.
-    fn store(&self) -> &Store;
+    /// The tokens that the cluster stores.
+    fn tokens(&self) -> &Tokens;
 
     /// The tokens that this node accepts.
     fn access(&self) -> &Access;
@@ -66,11 +66,17 @@ pub trait Responder: Debug {
         false
     }
 
-    /// Completes or refuses the request by the node's state, right before it is submitted.
+    /// Completes or refuses the request by the node's state, right before it is submitted. Its rights are
+    /// checked afterwards.
     ///
     /// # Errors
     /// The request makes no sense in this state. It had no effect.
-    fn resolve(&mut self, _request: &mut Request, _node: &dyn NodeState) -> Result<(), Problem> {
+    fn resolve(
+        &mut self,
+        _request: &mut Request,
+        _store: &Store,
+        _node: &dyn NodeState,
+    ) -> Result<(), Problem> {
         Ok(())
     }
 }

@@ -26,7 +26,7 @@ use crate::util::time::LogicalTime;
 /// The size of the fixed header, in bytes.
 const HEADER_BYTES: usize = 34;
 const TIME: std::ops::Range<usize> = 24..32;
-/// Marks the time field as a deadline. The mark is needed because a former leader that runs the first release
+/// Marks the time field as a deadline. The mark is needed because a former leader that runs Keva 0.1.0
 /// forwards its writes with their old proposal time. That release accepts times up to [`COUNTER_MAX`], which
 /// includes this bit.
 const IS_DEADLINE: u64 = 1 << 62;

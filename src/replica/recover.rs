@@ -63,7 +63,7 @@ pub fn look(storage: &impl Storage) -> Result<RemainingData, StorageError> {
     })
 }
 
-/// The cluster that the data belongs to. `None` if the files do not say, as those of the first format.
+/// The cluster that the data belongs to. `None` if the files do not say, as those of format version 1.
 #[must_use]
 pub fn cluster_of(storage: &impl Storage) -> Option<ClusterId> {
     members_of(storage).ok().map(|configuration| configuration.cluster)

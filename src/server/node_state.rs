@@ -2,7 +2,7 @@
 
 use crate::api::{Access, Member, NodeState, NodeView};
 use crate::raft::members;
-use crate::replica::io::{NodeStorage, Store};
+use crate::replica::io::{NodeStorage, Tokens};
 use crate::server::node::Node;
 use crate::util::time::LogicalTime;
 
@@ -23,8 +23,8 @@ impl<S: NodeStorage> NodeState for Node<S> {
         self.replica.membership().is_some()
     }
 
-    fn store(&self) -> &Store {
-        self.replica.store()
+    fn tokens(&self) -> &Tokens {
+        self.replica.store().tokens()
     }
 
     fn access(&self) -> &Access {

@@ -40,7 +40,7 @@ impl<S: NodeStorage> Node<S> {
     fn resolve(&self, action: &mut Action) -> Result<(), Problem> {
         match action {
             Action::Submit(Submission { request, delivery: Delivery::Once(responder), .. }) => {
-                responder.resolve(request, self)
+                responder.resolve(request, self.replica.store(), self)
             }
             _ => Ok(()),
         }

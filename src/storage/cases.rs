@@ -34,6 +34,10 @@ pub(crate) enum Decision {
     Damaged,
 }
 
+/// The names of the normal cases, which a start does not report.
+pub(crate) const BOTH_SLOTS: &str = "both slots";
+pub(crate) const SOUND_SNAPSHOT: &str = "sound";
+
 const YES: Option<bool> = Some(true);
 const NO: Option<bool> = Some(false);
 const ANY: Option<bool> = None;
@@ -73,7 +77,7 @@ pub(crate) const DIRECTORY_CASES: [Case<4, DirectoryDecision>; 8] = [
 /// Facts: the first slot is intact; the second slot is intact; the second is newer. The decision is the slot
 /// to use.
 pub(crate) const HARD_STATE_CASES: [Case<3, Option<usize>>; 5] = [
-    row("both slots", [YES, YES, NO], Some(0)),
+    row(BOTH_SLOTS, [YES, YES, NO], Some(0)),
     row("first is stale", [YES, YES, YES], Some(1)),
     row("first slot only", [YES, NO, ANY], Some(0)),
     row("second slot only", [NO, YES, ANY], Some(1)),
@@ -108,7 +112,7 @@ pub(crate) const TAIL_CASES: [Case<4, Decision>; 5] = [
 /// A snapshot is replaced only by one that was verified. Its file and the log after it are removed only when
 /// the new one is durable. So if the log does not reach back, the newest snapshot was intact once.
 pub(crate) const SNAPSHOT_CASES: [Case<2, Decision>; 3] = [
-    row("sound", [YES, ANY], Decision::Keep),
+    row(SOUND_SNAPSHOT, [YES, ANY], Decision::Keep),
     row("newest damaged", [NO, YES], Decision::GiveUp),
     row("snapshot lost", [NO, NO], Decision::Damaged),
 ];

@@ -3,7 +3,7 @@
 use crate::limits::{LOG_MARGIN_BYTES, SEGMENT_BYTES};
 use crate::raft::storage::StorageError;
 use crate::raft::types::{EntryId, Incarnation, NodeId, ProcessId};
-use crate::storage::cases::{DIRECTORY_CASES, DirectoryDecision, find_case};
+use crate::storage::cases::{BOTH_SLOTS, DIRECTORY_CASES, DirectoryDecision, find_case};
 use crate::storage::disk::directory::{Directory, damaged};
 use crate::storage::disk::stamp::{RESTORE_ADVICE, with_advice};
 use crate::storage::disk::write_behind::{OpenFile, WriteBehind};
@@ -255,7 +255,7 @@ impl<D: Directory> Startup<D> {
         }
 
         let (file, case) = HardStateFile::open(&self.directory)?;
-        if case != "both slots" {
+        if case != BOTH_SLOTS {
             self.report.hard_state = Some(case);
         }
         Ok(Some(file))

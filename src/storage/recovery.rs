@@ -6,7 +6,7 @@ use std::fmt;
 
 use crate::raft::storage::StorageError;
 use crate::raft::types::{EntryId, Index, NodeId};
-use crate::storage::cases::{Decision, LOG_CASES, SNAPSHOT_CASES, TAIL_CASES, find_case};
+use crate::storage::cases::{Decision, LOG_CASES, SNAPSHOT_CASES, SOUND_SNAPSHOT, TAIL_CASES, find_case};
 use crate::storage::disk::directory::{Directory, damaged};
 use crate::storage::disk::write_behind::{OpenFile, WriteBehind};
 use crate::storage::hard_state::DurableMark;
@@ -389,7 +389,7 @@ pub(crate) fn find_snapshot<D: Directory>(
     }
 
     report.snapshot = snapshot;
-    if case.name != "sound" {
+    if case.name != SOUND_SNAPSHOT {
         report.snapshot_case = Some(case.name);
     }
     report.removed.extend(lasts.into_iter().filter(|other| *other != last).map(snapshot_name));

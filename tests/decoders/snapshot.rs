@@ -72,7 +72,7 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
     match bounded(bytes.len(), 24, RESERVED_BYTES_MAX + 4096, || Store::restore(&bytes)) {
         Ok(mut store) => {
             let written = snapshot(&mut store);
-            // The first version is accepted, too. It differs only in its number.
+            // Snapshot version 1 is accepted, too. It differs only in its number.
             bytes[VERSION].copy_from_slice(&written[VERSION]);
             assert_eq!(written, bytes);
             true

@@ -124,7 +124,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "limits",
         ],
     ),
-    ("cli", &["config", "secrets", "logging", "util", "limits"]),
+    ("cli", &["api::tools::live_keys", "config", "secrets", "logging", "util", "limits"]),
     (
         "stopped",
         &[

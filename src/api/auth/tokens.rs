@@ -18,7 +18,7 @@ use crate::http::response::{JSON, Response};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Write};
 use crate::limits::TOKEN_PREFIX_BYTES_MAX;
-use crate::replica::io::{Reply, Request, StoredToken, TokenChange, Tokens};
+use crate::replica::io::{Reply, Request, Store, StoredToken, TokenChange, Tokens};
 use crate::secrets::TokenHash;
 
 /// Longest body of a request that stores a token, in bytes. The longest rights fit even if JSON escapes every
@@ -59,7 +59,7 @@ struct ListResponder;
 
 impl Responder for ListResponder {
     fn respond(&self, _reply: Reply, node: &dyn NodeState) -> Answer {
-        Ok(render_tokens(node.access(), node.store().tokens()))
+        Ok(render_tokens(node.access(), node.tokens()))
     }
 }
 
@@ -122,11 +122,16 @@ impl Responder for ChangeResponder {
         true
     }
 
-    fn resolve(&mut self, request: &mut Request, node: &dyn NodeState) -> Result<(), Problem> {
+    fn resolve(
+        &mut self,
+        request: &mut Request,
+        _store: &Store,
+        node: &dyn NodeState,
+    ) -> Result<(), Problem> {
         let Request::Write(Write { command: Command::Token(change), .. }) = request else {
             unreachable!("{request:?} changes no token");
         };
-        check_token_change(node.access(), node.store().tokens(), change)
+        check_token_change(node.access(), node.tokens(), change)
     }
 }
 

@@ -6,5 +6,4 @@ pub(crate) mod key;
 pub(crate) mod listing;
 pub(crate) mod transaction;
 pub mod transaction_json;
-pub(crate) mod waiting;
 pub(crate) mod write;

@@ -1,8 +1,8 @@
 //! `GET /readyz`, and the health of a node as text: its vote, disk space, snapshot and log.
 
 use crate::api::failure::outcome_unknown;
-use crate::api::keys::waiting;
 use crate::api::status::view::NodeView;
+use crate::api::status::waiting;
 use crate::http::problem::Problem;
 use crate::http::response::{Response, TEXT};
 use crate::http::status::Status;

@@ -8,3 +8,4 @@ pub(crate) mod problems;
 pub(crate) mod routes;
 pub(crate) mod summary;
 pub(crate) mod view;
+mod waiting;

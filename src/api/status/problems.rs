@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::api::keys::waiting;
 use crate::api::status::view::{Member, NodeView};
+use crate::api::status::waiting;
 use crate::config::host_and_port;
 use crate::http::problem::Problem;
 use crate::http::status::Status;

@@ -16,7 +16,7 @@ use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
-use crate::replica::io::{NotApplied, Outcome, Reply, Request};
+use crate::replica::io::{NotApplied, Outcome, Reply, Request, Store};
 
 /// Default timeout of a readiness check, in milliseconds. Probes give up after one second or more.
 pub const READY_TIMEOUT_MS_DEFAULT: u64 = 900;
@@ -192,7 +192,12 @@ impl Responder for Transfer {
     }
 
     /// The replica knows its peers by ID.
-    fn resolve(&mut self, request: &mut Request, node: &dyn NodeState) -> Result<(), Problem> {
+    fn resolve(
+        &mut self,
+        request: &mut Request,
+        _store: &Store,
+        node: &dyn NodeState,
+    ) -> Result<(), Problem> {
         let Some(name) = &self.to else { return Ok(()) };
         if let Some(member) = node.members().iter().find(|member| member.name == *name) {
             *request = Request::TransferLeader { to: Some(member.id) };

@@ -1,8 +1,8 @@
 //! The cluster's status in words: whether it works, and how many failures it would survive.
 
-use crate::api::keys::waiting;
 use crate::api::status::problems::{ClusterProblem, problems};
 use crate::api::status::view::NodeView;
+use crate::api::status::waiting;
 use crate::replica::io::{MemberStatus, RoleName};
 
 /// The status as one node sees it. The leader has the most complete view.

@@ -4,6 +4,8 @@
 //! of `Tool`. A route builds ordinary requests, so rights, tokens, timeouts and limits apply to it like to
 //! any other. `cargo fmt` does not find these files: run `rustfmt src/api/tools/*.rs`.
 
+pub(crate) mod live_keys;
+
 use crate::api::action::Routed;
 use crate::api::request::HttpRequest;
 use crate::api::request::target::Target;

@@ -28,7 +28,9 @@ use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Operation, Requirement, Transaction, Write};
-use crate::replica::io::{Applied, Consistency, OperationResult, Outcome, Reply, Request, TransactionResult};
+use crate::replica::io::{
+    Applied, Consistency, OperationResult, Outcome, Reply, Request, Store, TransactionResult,
+};
 use crate::secrets::TokenHash;
 
 /// Longest name of a Terraform state, in bytes. Its keys must fit in
@@ -262,14 +264,18 @@ impl Responder for Change {
     /// Turns a request for `NAME/lock` into one for NAME's lock, unless that address is in use for a state of
     /// its own. The store may be outdated before the command is applied, so the command checks that the
     /// address has no lock of its own.
-    fn resolve(&mut self, request: &mut Request, node: &dyn NodeState) -> Result<(), Problem> {
+    fn resolve(
+        &mut self,
+        request: &mut Request,
+        store: &Store,
+        _node: &dyn NodeState,
+    ) -> Result<(), Problem> {
         let Some(parent) = self.parent.take() else { return Ok(()) };
         let Request::Write(Write { command: Command::Transaction(transaction), idempotency_key }) = request
         else {
             unreachable!("{request:?} is not of `route_change`");
         };
 
-        let store = node.store();
         let own_lock = format!("{}lock", self.prefix);
         // An earlier release stored a lock that was sent to this address as a state.
         let state = store.get(&format!("{}state", self.prefix));

@@ -1,69 +1,21 @@
 //! The keys that a restore must not write into a cluster that is in use.
 //!
 //! Locks, leader keys and heartbeats describe the present. Their old values would hand a lock to a former
-//! holder, or make a standby of a database believe that it has all commits. [`TOOLS`] is all that a restore
-//! knows of single tools.
+//! holder, or make a standby of a database believe that it has all commits. [`LIVE_KEYS`] is all that a
+//! restore knows of single tools.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::api::tools::live_keys::{Directories, LIVE_KEYS, Locks, ToolKeys};
 use crate::cli::admin::founding::fetch_after_founding;
 use crate::cli::client::Client;
 use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::failure::Failure;
 use crate::cli::keys::list::each_page;
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
-
-/// The tools whose keys need more care than a look at their time to live.
-static TOOLS: [Tool; 2] = [
-    Tool {
-        keys: ToolKeys::Locks(Locks { prefix: "terraform/", names: &["lock", "lock-id"] }),
-        summary: "the locks of Terraform",
-        reason: "it is a lock of Terraform",
-    },
-    Tool {
-        keys: ToolKeys::Directories(Directories {
-            default_prefix: "service/",
-            members: "members/",
-            member_fields: &["conn_url", "api_url"],
-        }),
-        summary: "the directory of a running Patroni",
-        reason: "Patroni is running there. To restore them, stop Patroni on all hosts first",
-    },
-];
-
-/// What a restore knows of one tool.
-struct Tool {
-    keys: ToolKeys,
-    /// Names these keys in `keva restore --help`.
-    summary: &'static str,
-    /// Ends the warning that says which keys were skipped.
-    reason: &'static str,
-}
-
-/// The keys of a tool that describe the present.
-enum ToolKeys {
-    Locks(Locks),
-    Directories(Directories),
-}
-
-/// Keys that are always skipped: the prefix, any path, a slash, and one of the names.
-struct Locks {
-    prefix: &'static str,
-    names: &'static [&'static str],
-}
-
-/// Directories that are skipped while they have a live member.
-struct Directories {
-    /// A directory with this prefix belongs to the tool.
-    default_prefix: &'static str,
-    /// The part of a directory in which each member keeps a key alive.
-    members: &'static str,
-    /// Other programs have members too. Those of this tool publish JSON with one of these fields.
-    member_fields: &'static [&'static str],
-}
 
 /// Why a key of the backup is not written.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -102,7 +54,7 @@ impl InUse {
         }
 
         let mut live_directories = BTreeMap::new();
-        for tool in &TOOLS {
+        for tool in &LIVE_KEYS {
             if let ToolKeys::Directories(directories) = &tool.keys {
                 for directory in directories.find_live(client, prefix)? {
                     live_directories.insert(directory, tool.reason);
@@ -140,7 +92,7 @@ impl InUse {
 
     /// Why this key is never written, whether or not it exists now.
     pub(crate) fn reason_to_skip(&self, key: &str) -> Option<Skip> {
-        for tool in &TOOLS {
+        for tool in &LIVE_KEYS {
             if let ToolKeys::Locks(locks) = &tool.keys
                 && locks.contains(key)
             {
@@ -212,7 +164,7 @@ impl Directories {
 
 /// Lists the keys of tools that a restore skips, for its help.
 pub(crate) fn skipped_tool_keys() -> String {
-    let summaries: Vec<&str> = TOOLS.iter().map(|tool| tool.summary).collect();
+    let summaries: Vec<&str> = LIVE_KEYS.iter().map(|tool| tool.summary).collect();
     summaries.join(", ")
 }
 

@@ -1,0 +1,51 @@
+//! The keys of tools that describe the present, such as locks. `keva restore` does not write them into a
+//! cluster that is in use. Most tools need no entry: a time to live protects their keys.
+
+/// The tools whose keys need more care than a look at their time to live.
+pub(crate) static LIVE_KEYS: [Tool; 2] = [
+    Tool {
+        keys: ToolKeys::Locks(Locks { prefix: "terraform/", names: &["lock", "lock-id"] }),
+        summary: "the locks of Terraform",
+        reason: "it is a lock of Terraform",
+    },
+    Tool {
+        keys: ToolKeys::Directories(Directories {
+            default_prefix: "service/",
+            members: "members/",
+            member_fields: &["conn_url", "api_url"],
+        }),
+        summary: "the directory of a running Patroni",
+        reason: "Patroni is running there. To restore them, stop Patroni on all hosts first",
+    },
+];
+
+/// What a restore knows of one tool.
+pub(crate) struct Tool {
+    pub(crate) keys: ToolKeys,
+    /// Names these keys in `keva restore --help`.
+    pub(crate) summary: &'static str,
+    /// Ends the warning that says which keys were skipped.
+    pub(crate) reason: &'static str,
+}
+
+/// The keys of a tool that describe the present.
+pub(crate) enum ToolKeys {
+    Locks(Locks),
+    Directories(Directories),
+}
+
+/// Keys that are always skipped: the prefix, any path, a slash, and one of the names.
+pub(crate) struct Locks {
+    pub(crate) prefix: &'static str,
+    pub(crate) names: &'static [&'static str],
+}
+
+/// Directories that are skipped while they have a live member.
+pub(crate) struct Directories {
+    /// A directory with this prefix belongs to the tool.
+    pub(crate) default_prefix: &'static str,
+    /// The part of a directory in which each member keeps a key alive.
+    pub(crate) members: &'static str,
+    /// Other programs have members too. Those of this tool publish JSON with one of these fields.
+    pub(crate) member_fields: &'static [&'static str],
+}
