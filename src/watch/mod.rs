@@ -22,12 +22,14 @@
 //!
 //! Not supported: previous values in events, and filters other than key ranges.
 
+mod drain;
 pub(crate) mod event;
 mod finder;
 mod hub;
 pub(crate) mod serving;
 mod watcher;
 
+pub use drain::DrainNotice;
 pub use event::Format;
 pub use hub::{Hub, Outlets};
 pub use watcher::{Subscription, WaitFor, WaitOutcome, WatchKind};

@@ -12,7 +12,7 @@ use keva::limits::WATCH_BUFFER_BYTES_MAX;
 use keva::raft::types::{Incarnation, Index, NodeId};
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::{LogicalTime, Millis};
-use keva::watch::{self, Hub, Outlets, Subscription, WaitOutcome};
+use keva::watch::{self, DrainNotice, Hub, Outlets, Subscription, WaitOutcome};
 
 use crate::reader::Reader;
 
@@ -84,8 +84,7 @@ impl Truth {
 pub(crate) struct Pipe {
     pub(crate) unsent: Vec<u8>,
     pub(crate) is_open: bool,
-    /// The hub must be told when the pipe has space again.
-    pub(crate) is_full: bool,
+    drain_notice: DrainNotice,
     pub(crate) is_closed: bool,
     pub(crate) events: usize,
 }
@@ -104,7 +103,7 @@ impl Outlets for Pipes {
         let before = pipe.unsent.len();
         pipe.unsent.extend_from_slice(event);
         pipe.events += 1;
-        pipe.is_full = true;
+        pipe.drain_notice.on_queued();
         assert!(before == 0 || pipe.unsent.len() <= WATCH_BUFFER_BYTES_MAX, "the buffer is bounded");
     }
 
@@ -203,7 +202,7 @@ impl World {
 
     pub(crate) fn watch(&mut self, range: KeyRange, reader: &mut Reader) -> Ticket {
         let id = self.new_id();
-        self.pipes.0.insert(id, Pipe { is_open: true, is_full: true, ..Pipe::default() });
+        self.pipes.0.insert(id, Pipe { is_open: true, ..Pipe::default() });
         let applied = self.store.applied_index();
         let since = reader.resume.map(Index);
         let is_kept = since.is_none_or(|since| since.0 > 0 && self.history.number_after(since).is_some());
@@ -229,9 +228,7 @@ impl World {
         let pipe = self.pipes.0.get_mut(&id).expect("a pipe");
         let count = count.min(pipe.unsent.len());
         let bytes: Vec<u8> = pipe.unsent.drain(..count).collect();
-        // As in `keva::server`.
-        if pipe.is_open && pipe.is_full && pipe.unsent.len() <= WATCH_BUFFER_BYTES_MAX / 2 {
-            pipe.is_full = !pipe.unsent.is_empty();
+        if pipe.is_open && pipe.drain_notice.take(pipe.unsent.len()) {
             self.hub.drained(id);
         }
         reader.read(&bytes, &self.truth);

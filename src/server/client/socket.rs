@@ -7,11 +7,12 @@ use std::sync::Arc;
 use crate::api::Answer;
 use crate::api::action::Effect;
 use crate::http::status::Status;
-use crate::limits::{CLIENT_WRITE_BYTES_PER_TURN_MAX, WATCH_BUFFER_BYTES_MAX};
+use crate::limits::CLIENT_WRITE_BYTES_PER_TURN_MAX;
 use crate::net::socket::{Readiness, Socket};
 use crate::replica::io::Ticket;
 use crate::server::client::{Call, CallId, ClientConnection};
 use crate::util::time::Millis;
+use crate::watch::DrainNotice;
 
 /// Moves bytes between a socket and its [`ClientConnection`], and orders the connection's requests.
 ///
@@ -51,9 +52,7 @@ pub(crate) struct ClientSocket {
 #[derive(Clone, Copy, Debug)]
 struct Stream {
     ticket: Ticket,
-    /// The watch or backup that fills this stream must be told when the buffer has space. Set when the stream
-    /// starts and whenever data is queued, even if the buffer is not really full.
-    is_full: bool,
+    drain_notice: DrainNotice,
 }
 
 impl ClientSocket {
@@ -204,7 +203,7 @@ impl ClientSocket {
     /// The last request is answered with a stream. A stream may be idle for hours, so the memory for requests
     /// is freed.
     pub(crate) fn begin_stream(&mut self, ticket: Ticket) {
-        self.stream = Some(Stream { ticket, is_full: true });
+        self.stream = Some(Stream { ticket, drain_notice: DrainNotice::default() });
         self.calls = VecDeque::new();
         self.tickets.shrink_to_fit();
     }
@@ -231,19 +230,14 @@ impl ClientSocket {
     /// Adds a piece to the stream.
     pub(crate) fn send_piece(&mut self, now: Millis, piece: &Arc<[u8]>) {
         self.connection.send_piece(now, piece);
-        self.stream.as_mut().expect("only a stream takes pieces").is_full = true;
+        self.stream.as_mut().expect("only a stream takes pieces").drain_notice.on_queued();
     }
 
-    /// The stream's ticket, if its buffer has drained to half of the limit. It is reported again until the
-    /// buffer is empty, because the next event may be too long for the free space.
+    /// The stream's ticket, if its writer must be told that the buffer has space.
     pub(crate) fn drained_stream(&mut self) -> Option<Ticket> {
         let unsent = self.connection.stream_unsent_bytes()?;
         let stream = self.stream.as_mut()?;
-        if !stream.is_full || unsent > WATCH_BUFFER_BYTES_MAX / 2 {
-            return None;
-        }
-        stream.is_full = unsent > 0;
-        Some(stream.ticket)
+        if stream.drain_notice.take(unsent) { Some(stream.ticket) } else { None }
     }
 }
 
