@@ -44,7 +44,8 @@ pub trait NodeState {
     fn view(&self) -> NodeView<'_>;
 }
 
-/// Answers one request. Most responders need only [`Responder::respond`].
+/// Answers one request. Most responders need only [`Responder::respond`]. The server calls the other methods
+/// only for [`Delivery::Once`](crate::api::action::Delivery::Once).
 pub trait Responder: Debug {
     /// The response to a request that the replica has carried out. It is never called with the reply to
     /// another kind of request.
@@ -61,7 +62,8 @@ pub trait Responder: Debug {
         Err(failure(&reply.outcome, node))
     }
 
-    /// Whether [`Responder::resolve`] needs an up-to-date state. The change then waits for a read barrier.
+    /// Whether [`Responder::resolve`] needs an up-to-date state. A change then waits for a read barrier; a
+    /// read never does.
     fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
         false
     }

@@ -23,12 +23,14 @@ pub struct Problem {
     pub allow: Option<&'static str>,
     /// `Keva-Revision`, if the error is a fact about the keys at that revision.
     pub revision: Option<Index>,
+    /// `ETag`, with the 412 of a write: the key's revision.
+    pub etag: Option<Index>,
 }
 
 impl Problem {
     /// A problem without an `Allow`.
     pub fn new(status: Status, code: &'static str, detail: impl Into<Cow<'static, str>>) -> Problem {
-        Problem { status, code, detail: detail.into(), allow: None, revision: None }
+        Problem { status, code, detail: detail.into(), allow: None, revision: None, etag: None }
     }
 
     /// A 400.
@@ -58,6 +60,7 @@ impl Problem {
         Response {
             allow: self.allow,
             revision: self.revision,
+            etag: self.etag,
             ..Response::new(self.status, PROBLEM_JSON, body)
         }
     }

@@ -24,6 +24,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::api::Grant;
 use crate::api::action::{Action, Delivery, Denial, Effect, Submission};
 use crate::api::failure::{outcome_withheld, tokens_unconfirmed};
 use crate::api::responder::failure;
@@ -31,6 +32,7 @@ use crate::http::problem::Problem;
 use crate::http::status::Status;
 use crate::limits::TOKENS_TRUSTED_MS;
 use crate::replica::io::{Applied, NodeStorage, NotApplied, Outcome, Reply, Request, TOKENS_LEVEL, Ticket};
+use crate::server::client::clients::PendingRequest;
 use crate::server::node::Node;
 use crate::util::time::Millis;
 use crate::watch::Outlets;
@@ -68,7 +70,7 @@ impl<S: NodeStorage> Node<S> {
         }
 
         let pending = &self.clients.waiting[&ticket];
-        let is_in_doubt = pending.revocable.is_some() && !self.trusts_tokens();
+        let is_in_doubt = pending.revocable().is_some() && !self.trusts_tokens();
         let may_be_revoked = is_in_doubt && self.stores_tokens();
         let needs_barrier = match action {
             Action::Submit(submission) if action.effect() != Effect::None => {
@@ -117,7 +119,7 @@ impl<S: NodeStorage> Node<S> {
         if !access.asks_for_tokens() || matches!(action, Action::Deny(_)) {
             return Ok(());
         }
-        match &self.clients.waiting[&ticket].revocable {
+        match &self.clients.waiting[&ticket].grant {
             Some(grant) => access.check(grant, action),
             None => Ok(()),
         }
@@ -125,7 +127,7 @@ impl<S: NodeStorage> Node<S> {
 
     /// Refuses a request that its connection had allowed.
     pub(super) fn deny(&mut self, ticket: Ticket, problem: Problem) {
-        let token = self.clients.waiting[&ticket].revocable.as_ref().and_then(|grant| grant.token());
+        let token = self.clients.waiting[&ticket].revocable().and_then(Grant::token);
         match self.context.access.refusal(token, problem) {
             Action::Answer(answer) => self.respond(ticket, answer),
             denial => self.admit(ticket, denial),
@@ -167,7 +169,7 @@ impl<S: NodeStorage> Node<S> {
     }
 
     fn check_undiminished(&self, ticket: Ticket) -> Result<(), Problem> {
-        match self.clients.waiting.get(&ticket).and_then(|pending| pending.revocable.as_ref()) {
+        match self.clients.waiting.get(&ticket).and_then(PendingRequest::revocable) {
             Some(grant) => self.context.access.check_undiminished(grant),
             None => Ok(()),
         }

@@ -52,8 +52,11 @@ proptest! {
             let held = client.connection.memory_bytes() - input.len().min(32 << 10);
             prop_assert!(held <= UNSENT_BYTES_MAX + (PIPELINED_REQUESTS_MAX + 2) * (length + 300) + (128 << 10));
         }
-        let bodies: Vec<String> = parse(&taken, |_| false).iter().map(|answer| answer.text().trim_end().into()).collect();
-        let expected: Vec<String> = (0..count).map(|i| i.to_string()).collect();
+        let padding = " ".repeat(length);
+        let answers = parse(&taken, |_| false);
+        let bodies: Vec<_> = answers.iter().map(|answer| answer.body.strip_suffix(padding.as_bytes())).collect();
+        let keys: Vec<String> = (0..count).map(|i| i.to_string()).collect();
+        let expected: Vec<_> = keys.iter().map(|key| Some(key.as_bytes())).collect();
         prop_assert_eq!(bodies, expected);
     }
 }

@@ -1,7 +1,7 @@
 //! The status pages (first page, health, readiness, cluster), and requests to transfer leadership or remove a member.
 
 use keva::api::{
-    Member, NodeView, StatusPage, describe, health_text, no_such_node, render_ready, render_remove,
+    Action, Member, NodeView, StatusPage, describe, health_text, no_such_node, render_ready, render_remove,
     render_transfer,
 };
 use keva::config::Rights;
@@ -17,6 +17,7 @@ use keva::replica::io::{
 use keva::util::time::Millis;
 
 use support::http::{Client, node, reply, view};
+use support::http_connection::understood;
 
 const FIREFOX: &str = "Accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8\r\n";
 
@@ -350,7 +351,10 @@ fn readiness() {
 
 #[test]
 fn requests_to_transfer_leadership() {
-    let unknown = Client::new().tell("POST", "/v1/cluster/leader?to=h%C3%B6st&timeout=9s", "", "");
+    let target = "/v1/cluster/leader?to=h%C3%B6st&timeout=9s";
+    let Action::Submit(transfer) = understood("POST", target, "", "") else { panic!("{target}") };
+    assert_eq!(transfer.timeout_ms, Some(9_000));
+    let unknown = Client::new().tell("POST", target, "", "");
     assert_eq!(unknown.member("detail"), "no node is called \"h\u{f6}st\"; the nodes are host1, host2");
     for (query, subject) in
         [("?to=host2", "host2 cannot"), ("", "no other node can"), ("?to=", "no other node can")]

@@ -1,12 +1,14 @@
 //! The requests of Terraform and Patroni, as tables of requests and responses.
 
+use keva::api::Action;
 use keva::config::Rights;
-use keva::replica::io::{NotApplied, Outcome};
+use keva::replica::io::{NotApplied, Outcome, Request};
 use keva::secrets::Token;
 use serde_json::json;
 
 use crate::rights;
 use support::http::{Answer, Client, VALUE_BYTES_MAX, request};
+use support::http_connection::understood;
 
 /// The method and target, the body, the expected status, and a part of the expected response body.
 type Row<'a> = (&'a str, &'a str, u16, &'a str);
@@ -188,6 +190,7 @@ fn what_is_too_large_names_the_setting() {
     let rows = [
         ("POST /v1/terraform/home", &*most, 200, ""),
         ("PUT /v2/keys/k", &form, 413, "max_value_size"),
+        ("DELETE /v2/keys/k", &over, 404, r#""errorCode":100"#),
         ("POST /v1/terraform/home", &over, 413, "max_value_size"),
     ];
     play(&mut Client::new(), "", &rows);
@@ -248,6 +251,8 @@ fn patronis_wait_ends_with_a_change_from_its_index_on() {
     client.tell("PUT", "/v2/keys/k", "", "value=a");
     for (change, expected) in [("PUT", r#""action":"set""#), ("DELETE", r#""action":"delete""#)] {
         let target = format!("/v2/keys/k?wait=true&waitIndex={}", client.revision() + 1);
+        let Action::Submit(wait) = understood("GET", &target, "", "") else { panic!("{target}") };
+        assert!(matches!(wait.request, Request::Read { .. }) && !wait.request.is_stale());
         let waiting = client.pipe.clone();
         client.feed(request("GET", &target, "", ""));
         let head = String::from_utf8(std::mem::take(&mut client.sent)).unwrap();

@@ -46,10 +46,12 @@ impl Responder for WriteResponder {
             Applied::Deleted(count) => Response::new(Status::OK, JSON, format!("{{\"deleted\":{count}}}")),
             Applied::Transaction(result) => transaction_done(&result, revision),
             Applied::ConditionFailed { current } => {
-                Response { etag: current, ..precondition_failed(condition_text(precondition, current)) }
+                let problem = precondition_failed(condition_text(precondition, current));
+                return Err(Problem { etag: current, ..problem.at(revision) });
             }
             Applied::RequirementFailed { position, current } => {
-                precondition_failed(requirement_text(precondition, position, current))
+                let problem = precondition_failed(requirement_text(precondition, position, current));
+                return Err(problem.at(revision));
             }
             Applied::Refused(refusal) => return Err(refused(&refusal).at(revision)),
             Applied::KeyReused => return Err(key_reused().at(revision)),
@@ -97,8 +99,8 @@ fn write_result(result: &OperationResult, revision: Index, out: &mut Vec<u8>) {
     out.push(b'}');
 }
 
-fn precondition_failed(detail: String) -> Response {
-    Problem::new(Status::PRECONDITION_FAILED, "precondition-failed", detail).to_response()
+fn precondition_failed(detail: String) -> Problem {
+    Problem::new(Status::PRECONDITION_FAILED, "precondition-failed", detail)
 }
 
 fn condition_text(precondition: Option<&Precondition>, current: Option<Index>) -> String {

@@ -76,7 +76,7 @@ pub(crate) fn leader(view: &NodeView<'_>) -> Response {
     }
 }
 
-/// The response to a request whose action was [`crate::api::Action::TransferLeader`].
+/// The response to a request to transfer leadership.
 ///
 /// # Panics
 /// If the outcome belongs to another kind of request.

@@ -72,7 +72,7 @@ pub(super) fn route(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Rou
     match head.method {
         "GET" => read(head, key, &query, is_recursive).map(Routed::Ready),
         "PUT" => put(request, key, &query),
-        _ => delete(key, &query, is_recursive).map(Routed::Ready),
+        _ => delete(request, key, &query, is_recursive),
     }
 }
 
@@ -169,19 +169,28 @@ fn requirements(query: &Query<'_>) -> Result<Vec<Requirement>, Problem> {
     Ok(requirements)
 }
 
-fn delete(key: String, query: &Query<'_>, is_recursive: bool) -> Result<Action, Problem> {
+fn delete(
+    request: &HttpRequest<'_>,
+    key: String,
+    query: &Query<'_>,
+    is_recursive: bool,
+) -> Result<Routed, Problem> {
     let mut requirements = requirements(query)?;
-    if is_recursive && !requirements.is_empty() {
-        return Err(unsupported("a recursive deletion with a condition"));
+    let change = Change { key: key.clone(), value: None, is_new: false };
+    if is_recursive {
+        if !requirements.is_empty() {
+            return Err(unsupported("a recursive deletion with a condition"));
+        }
+        let command = Command::DeletePrefix { prefix: format!("{key}/") };
+        return Ok(Action::once(Request::Write(command.into()), query.timeout_ms()?, change).into());
     }
-    let command = if is_recursive {
-        Command::DeletePrefix { prefix: format!("{key}/") }
-    } else {
-        requirements.push(Requirement::Exists);
-        transaction(requirements, Operation::Delete { key: key.clone() })
-    };
-    let change = Change { key, value: None, is_new: false };
-    Ok(Action::once(Request::Write(command.into()), query.timeout_ms()?, change))
+
+    requirements.push(Requirement::Exists);
+    let command = transaction(requirements, Operation::Delete { key });
+    let action = Action::once(Request::Write(command.into()), query.timeout_ms()?, change);
+    request.grant.check(&action)?;
+    // A body means nothing here, but it may be as long as that of a `PUT`.
+    Ok(Routed::needs_body(body_bytes_max(request.value_bytes_max), |_| Ok(action)))
 }
 
 fn put(request: &HttpRequest<'_>, key: String, query: &Query<'_>) -> Result<Routed, Problem> {

@@ -81,8 +81,8 @@ pub struct PendingRequest {
     pub effect: Effect,
     /// What becomes of the replica's reply. `None`: the replica was not asked, or the stream has started.
     pub delivery: Option<Delivery>,
-    /// See [`Call::revocable`].
-    pub(crate) revocable: Option<Rc<Grant>>,
+    /// See [`Call::grant`].
+    pub(crate) grant: Option<Rc<Grant>>,
 }
 
 /// The order in which connections are closed for new ones: see [`Clients::close_least_valuable`].
@@ -91,6 +91,13 @@ enum ClosingRank {
     Unauthenticated,
     Idle,
     NewUnauthenticated,
+}
+
+impl PendingRequest {
+    /// The client's rights, if a change to the stored tokens can end them.
+    pub(crate) fn revocable(&self) -> Option<&Grant> {
+        self.grant.as_deref().filter(|grant| grant.is_revocable())
+    }
 }
 
 impl Clients {
@@ -256,7 +263,7 @@ impl Clients {
     pub fn take_call(&mut self) -> Option<(Ticket, Action)> {
         while let Some(key) = self.with_calls.pop_front() {
             let Some(client) = self.table.get_mut(key) else { continue };
-            let Some((read_at, Call { id: call, action, revocable })) = client.take_call() else { continue };
+            let Some((read_at, Call { id: call, action, grant })) = client.take_call() else { continue };
 
             let ticket = Ticket(self.next_ticket);
             self.next_ticket += 1;
@@ -271,7 +278,7 @@ impl Clients {
                 standstill_ms: self.standstill.standstill_ms(read_at),
                 effect: action.effect(),
                 delivery: None,
-                revocable,
+                grant,
             };
             self.waiting.insert(ticket, pending);
             return Some((ticket, action));

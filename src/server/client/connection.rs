@@ -26,8 +26,8 @@ pub struct Call {
     pub id: CallId,
     /// What to do.
     pub action: Action,
-    /// The client's rights, if a change to the stored tokens can end them.
-    pub revocable: Option<Rc<Grant>>,
+    /// The client's rights when the head was read. `None`: the request is refused for its head.
+    pub grant: Option<Rc<Grant>>,
 }
 
 /// One client's connection without its socket: it takes bytes and returns bytes.
@@ -164,7 +164,7 @@ impl ClientConnection {
 
     /// Returns the request if the node must execute it. Otherwise answers it here.
     fn take_request(&mut self, request: Incoming) -> Option<Call> {
-        let Incoming { action, revocable, form } = request;
+        let Incoming { action, grant, form } = request;
         let ResponseForm { mut persistence, is_head, error_form } = form;
         if let ConnectionStage::Stopping { grace_until } = &mut self.stage {
             *grace_until = None;
@@ -182,7 +182,7 @@ impl ClientConnection {
         let answer = match action {
             Action::Answer(answer) => answer,
             _ if self.is_surplus && !options.is_probe => Err(too_many_connections()),
-            action => return Some(Call { id, action, revocable }),
+            action => return Some(Call { id, action, grant }),
         };
         self.outbox.answer(id, answer, &self.context.responses);
         None

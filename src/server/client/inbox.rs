@@ -26,8 +26,8 @@ pub const DRAIN_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct Incoming {
     pub(crate) action: Action,
-    /// The client's rights, if a change to the stored tokens can end them.
-    pub(crate) revocable: Option<Rc<Grant>>,
+    /// The client's rights when the head was read. `None`: the request is refused for its head.
+    pub(crate) grant: Option<Rc<Grant>>,
     pub(crate) form: ResponseForm,
 }
 
@@ -179,7 +179,7 @@ impl Inbox {
     fn end_with(&mut self, refusal: Action, form: ResponseForm) -> Incoming {
         self.end();
         let form = ResponseForm { persistence: Persistence::Close, ..form };
-        Incoming { action: refusal, revocable: None, form }
+        Incoming { action: refusal, grant: None, form }
     }
 
     /// Stops reading requests, and discards an incomplete one.
@@ -323,7 +323,7 @@ impl Inbox {
             let pace = Pace::new(now);
             self.partial =
                 Some(PartialRequest { accepted: None, form, decoder, pace, expects_continue: false });
-            return Incoming { action: refusal, revocable: None, form };
+            return Incoming { action: refusal, grant: None, form };
         }
         self.end_with(refusal, form)
     }
@@ -344,8 +344,7 @@ impl Inbox {
 
         let action = complete(routed, decoder.into_bytes(), &context.access, &grant)
             .unwrap_or_else(|problem| context.access.refusal(grant.token(), problem));
-        let revocable = if grant.is_revocable() { Some(grant) } else { None };
-        Ok(Some(Incoming { action, revocable, form }))
+        Ok(Some(Incoming { action, grant: Some(grant), form }))
     }
 }
 
