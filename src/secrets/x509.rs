@@ -49,7 +49,9 @@ impl<'a> Certificate<'a> {
         let mut name = None;
         for attributes in children(self.subject)? {
             for attribute in children(attributes)? {
-                let [id, value] = children(attribute)?[..] else { return None };
+                // `der` does not know every type of string that other attributes may have.
+                let Some(parts) = children(attribute) else { continue };
+                let [id, value] = parts[..] else { return None };
                 if id.decode_as() == Ok(COMMON_NAME) {
                     name = Some(value.value());
                 }
@@ -95,7 +97,7 @@ fn seconds(time: AnyRef<'_>) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, DistinguishedName, DnType, Issuer, KeyPair, date_time_ymd};
+    use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, Issuer, KeyPair, date_time_ymd};
 
     use super::*;
 
@@ -128,6 +130,17 @@ mod tests {
 
         let without_name = signed(&named(DnType::OrganizationName, "host1"));
         assert_eq!(Certificate::parse(&without_name).unwrap().legacy_host_name(), None);
+    }
+
+    #[test]
+    fn an_attribute_of_a_rare_type_does_not_hide_the_host_name() {
+        let mut certificate = named(DnType::CommonName, "host1");
+        let rare = DnValue::UniversalString("home".try_into().unwrap());
+        certificate.distinguished_name.push(DnType::OrganizationName, rare);
+        assert_eq!(
+            Certificate::parse(&signed(&certificate)).unwrap().legacy_host_name(),
+            Some(&b"host1"[..])
+        );
     }
 
     #[test]

@@ -101,34 +101,28 @@ impl ClusterJson {
 
     /// The problems of the `first` node that are missing in this view, which is the leader's.
     fn missing_problems(&self, first: &ClusterJson) -> Vec<String> {
-        let (Some(known), Some(others)) = (&self.problem_details, &first.problem_details) else {
-            return self.missing_texts(&first.problems);
-        };
-
+        let known = self.details();
         let mut missing = Vec::new();
-        for problem in others {
+        for problem in first.details() {
             // What the first node has learned from the leader is older than this view.
             let is_outdated = JUDGED_BY_LEADER.contains(&problem.code.as_str());
-            if !is_outdated && !known.iter().any(|known| known.is_same(problem)) {
-                missing.push(problem.text.clone());
+            if !is_outdated && !known.iter().any(|known| known.is_same(&problem)) {
+                missing.push(problem.text);
             }
         }
         missing
     }
 
-    /// Without codes, two sentences about the same problem look different if their durations differ. So the
-    /// other node's problems are added only if it has more than the leader: then it surely knows something
-    /// else.
-    fn missing_texts(&self, others: &[String]) -> Vec<String> {
-        if others.len() <= self.problems.len() {
-            return Vec::new();
+    fn details(&self) -> Vec<ProblemJson> {
+        match &self.problem_details {
+            Some(details) => details.clone(),
+            None => self.problems.iter().map(|text| ProblemJson::of_older_node(text)).collect(),
         }
-        others.iter().filter(|text| !self.problems.contains(text)).cloned().collect()
     }
 }
 
 /// One problem. The code stays a string, because later versions add codes.
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, Clone, Debug)]
 struct ProblemJson {
     code: String,
     node: Option<String>,
@@ -136,6 +130,26 @@ struct ProblemJson {
 }
 
 impl ProblemJson {
+    /// The releases without codes send only sentences. Those can no longer change, so they can be recognized.
+    fn of_older_node(text: &str) -> ProblemJson {
+        const PHRASES: [(&str, &str); 5] = [
+            (" is down, or cut off", NODE_DOWN),
+            (" the leader for ", "node-silent"),
+            (" catch up on ", "node-behind"),
+            (" hangs, ", "disk-hangs"),
+            (" vote yet", "no-vote-yet"),
+        ];
+        let mut problem = ProblemJson { code: String::new(), node: None, text: text.to_owned() };
+        for (phrase, code) in PHRASES {
+            let Some((subject, _)) = text.split_once(phrase) else { continue };
+            code.clone_into(&mut problem.code);
+            if code == NODE_DOWN {
+                problem.node = Some(subject.to_owned());
+            }
+        }
+        problem
+    }
+
     /// Each node has its own measure of how long a member has been down.
     fn is_same(&self, other: &ProblemJson) -> bool {
         if self.code == NODE_DOWN && other.code == NODE_DOWN {
@@ -402,16 +416,22 @@ mod tests {
     }
 
     #[test]
-    fn without_codes_only_a_longer_list_is_added() {
-        let down = ("node-down", "a", "a is down for 2 seconds");
-        let down_longer = ("node-down", "a", "a is down for 3 seconds");
-        let full = ("disk-full", "c", "the disk of c is full");
+    fn the_problems_of_older_nodes_are_merged_in_the_same_way() {
+        let of_leader = [
+            ("node-down", "a", "a is down, or cut off, for 2 seconds"),
+            ("certificate-invalid", "b", "the certificate of b has expired"),
+        ];
+        let of_first = [
+            ("node-down", "a", "a is down, or cut off, for 3 seconds"),
+            ("node-behind", "d", "d has to catch up on 9 entries"),
+            ("certificate-invalid", "c", "the certificate of c has expired"),
+        ];
 
-        for leader in [view(&[down]), older_view(&[down])] {
-            assert!(leader.missing_problems(&older_view(&[down_longer])).is_empty());
-            assert_eq!(leader.missing_problems(&older_view(&[down, full])), ["the disk of c is full"]);
+        for leader in [view(&of_leader), older_view(&of_leader)] {
+            for first in [view(&of_first), older_view(&of_first)] {
+                assert_eq!(leader.missing_problems(&first), ["the certificate of c has expired"]);
+            }
         }
-        assert_eq!(older_view(&[]).missing_problems(&view(&[full])), ["the disk of c is full"]);
     }
 
     #[test]
