@@ -13,7 +13,8 @@ usage() {
     cat <<'EOF'
 Usage: scripts/check.sh [OPTIONS] [STAGE...]
 
-Runs all tests, and lists those that fail at the end. A tier, or a list of stages, runs those checks instead.
+Runs the stage "tests": the quick tests first, then the slow ones. Lists those that fail at the end.
+A tier, or a list of stages, runs those checks instead. "scripts/check.sh units" runs only the quick tests.
 If this machine cannot run a check, a tier or the default run skips it with a warning. A stage that you name fails
 instead, except "tests".
 
@@ -32,10 +33,10 @@ Stages, in the order in which they run. Where a script is named, it has --help a
   quick:   format         rustfmt
            scripts        shellcheck, and the options of the scripts (tests/scripts.sh)
            lints          clippy
-           units          the tests that need neither a cluster nor a disk; "tests" includes them
+           units          the quick tests, which need neither a cluster nor a disk; "tests" includes them
   commit:  documentation  links in the documentation of the code
-           tests          all tests: units, Raft stories, real processes, the examples of README and help, short runs of
-                          the simulator and of chaos
+           tests          all that "cargo test" runs: units, Raft stories, real processes, the examples of README and
+                          help, short runs of the simulator and of chaos
            api            /v1/openapi.json: generated requests, and a generated client (api.sh)
            browser        the page at / in Chromium
            alerts         the rules for Prometheus, while nodes are killed
@@ -55,7 +56,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            package        a clean Debian installs the package and follows the instructions
            container      the container image, with the documented commands
            fresh          a Debian with only Rust runs the first commands of README.md on what is committed, as root and
-                          as a user with sudo; with --all, only as that user and without the tests
+                          as a user with sudo, and prints their times; with --all, only as that user and without the tests
 
 Speed is measured, not tested: see scripts/bench.sh.
 EOF
@@ -66,6 +67,11 @@ readonly LINTS=(format scripts lints)
 readonly COMMIT=("${LINTS[@]}" documentation tests api browser alerts doors upgrade)
 readonly NIGHT=("${COMMIT[@]}" simulator mutants states oracle chaos hosts patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release demo package container fresh)
+readonly CARGO_TEST=(cargo test --locked --no-fail-fast)
+# The test programs that take seconds, with the tests inside src.
+readonly QUICK_TESTS=(--lib --test=config --test=http --test=kv --test=layering --test=raft --test=watch)
+# The test programs that use real sockets and clocks, and wait much of the time.
+readonly WAITING_TESTS=(--test=chaos --test=peers --test=process)
 # Enough for the simulator to meet each of the rare events that it counts.
 readonly NIGHT_SEEDS=10000
 # Cases for each operation and kind of test: see scripts/api.sh.
@@ -146,16 +152,47 @@ check_documentation() {
 }
 
 check_units() {
-    cargo test --locked --lib --test raft --test kv --test http --test watch --test config --test layering
+    follow "${CARGO_TEST[@]}" "${QUICK_TESTS[@]}"
 }
 
-# Prints its progress, because some test programs take minutes.
 check_tests() {
-    local test_programs
+    local built test_programs name computing_tests=()
     cargo test --locked --no-run
-    test_programs=$(CARGO_TERM_COLOR=never CARGO_TERM_QUIET=false cargo test --locked --no-run 2>&1 | grep -c '^ *Executable ')
+
+    built=$(CARGO_TERM_COLOR=never CARGO_TERM_QUIET=false cargo test --locked --no-run 2>&1 | grep '^ *Executable ')
+    test_programs=$(wc -l <<<"$built")
+    sed -nE '/Executable unittests /d; s:.*/([^/]+)-[0-9a-f]+\)$:\1:p' <<<"$built" | while read -r name; do
+        if [[ " ${QUICK_TESTS[*]} ${WAITING_TESTS[*]} --test=simulation " != *" --test=$name "* ]]; then
+            computing_tests+=("--test=$name")
+        fi
+    done
+
+    follow run_tests "${computing_tests[@]}"
+}
+
+# run_tests COMPUTING_TEST...: the quick tests first. Then the simulator, the other computing tests and the waiting tests
+# run side by side.
+run_tests() {
+    local code=0
     # One more than there are processors: tests of whole clusters wait most of the time.
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) + 1))} follow cargo test --locked --no-fail-fast
+    local -x RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) + 1))}
+
+    "${CARGO_TEST[@]}" "${QUICK_TESTS[@]}" || code=$?
+    beside --test=simulation beside "$*" "${CARGO_TEST[@]}" "${WAITING_TESTS[@]}" || code=$?
+    return "$code"
+}
+
+# beside TESTS COMMAND...: runs tests while a command runs. They have the lowest priority, so that they delay no node of
+# the command. The pipe holds their output back until the command has ended.
+beside() {
+    local tests code=0
+    read -ra tests <<<"$1"
+
+    nice -n 19 "${CARGO_TEST[@]}" "${tests[@]}" 2>&1 | {
+        "${@:2}" </dev/null || code=$?
+        cat
+    } || code=$?
+    return "$code"
 }
 
 check_model() { scripts/model.sh --short; }
@@ -426,11 +463,12 @@ check_fresh() {
         return 0
     fi
     mapfile -d '' -t settings < <(env -0 | grep -z -i -E '^(CARGO_(HTTP|NET|REGISTR|SOURCE)[^=]*|[a-z]+_proxy)=')
-    local users=(newcomer) commands=('scripts/cluster.sh demo' 'cargo install --locked --git URL')
+    local users=(newcomer) commands=('scripts/cluster.sh demo')
     if [[ -z $all ]]; then
         users+=(root)
         commands+=(scripts/check.sh)
     fi
+    commands+=('cargo install --locked --git URL')
     for user in "${users[@]}"; do
         rm -rf -- "$root"
         cp -a --reflink=auto -- "$target/package/debian" "$root"

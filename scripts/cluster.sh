@@ -41,6 +41,8 @@ Options:
   --address ADDRESS    the loopback address of all nodes, 127.x.y.z [default: 127.0.0.1]
   --base-port PORT     the nodes take PORT, PORT+1, ... and clients PORT+10, PORT+11, ... [default: 8370]
   --wait-time SECONDS  the nodes' wait_time, the base of the election timeout [default: 1]
+  --release            build and run the optimized program, also for later restarts; that takes some minutes
+                       [default: a quick build, which is several times slower]
   --keep               down: keep data and logs; demo: keep the cluster running
   --no-install         when programs are missing, print the command that installs them instead of running it
   -h, --help           print this
@@ -79,15 +81,16 @@ enter_directory() {
     marker=$directory/cluster
 }
 
-# Sets `nodes`, `address`, `base_port` and `wait_time` to what the cluster was made with.
+# Sets `nodes`, `address`, `base_port`, `wait_time` and `release` to what the cluster was made with.
 load_cluster() {
-    local wanted_address=$address wanted_port=$base_port wanted_time=$wait_time
+    local wanted_address=$address wanted_port=$base_port wanted_time=$wait_time wanted_release=$release
     if [[ -d $directory ]]; then
         enter_directory
     fi
     marker=$directory/cluster
     [[ -f $marker ]] || die "no cluster in $directory; start one with 'up', or name its --dir"
-    read -r nodes address base_port wait_time <"$marker" || die "$marker is damaged; delete $directory"
+    read -r nodes address base_port wait_time release <"$marker" || die "$marker is damaged; delete $directory"
+    release=${wanted_release:-$release}
     [[ $nodes =~ ^[1-9]$ && $base_port =~ ^[0-9]+$ ]] || die "$marker is damaged; delete $directory"
     if [[ ${wanted_address:-$address} != "$address" || ${wanted_port:-$base_port} != "$base_port" ||
         ${wanted_time:-$wait_time} != "$wait_time" ]]; then
@@ -95,11 +98,15 @@ load_cluster() {
     fi
 }
 
+write_marker() {
+    printf '%s\n' "$nodes $address $base_port $wait_time${release:+ $release}" >"$marker"
+}
+
 create_cluster() {
     if [[ -n $(ls -A -- "$directory") ]]; then
         die "$directory is not empty and has no cluster; choose another --dir"
     fi
-    printf '%s %s %s %s\n' "$nodes" "$address" "$base_port" "$wait_time" >"$marker"
+    write_marker
     local node
     {
         printf "cluster = 'test-%s-%s'\n" "$address" "$base_port"
@@ -284,9 +291,19 @@ find_program() {
         keva=$(realpath -- "$KEVA_BIN")
         return
     fi
-    keva=$CARGO_TARGET_DIR/release/keva
-    [[ -e $keva ]] || printf 'Building Keva, which takes a few minutes\n' >&2
-    (cd -- "$ROOT" && cargo build --release --locked --bin keva) || die "the build failed"
+
+    # There are no examples. But with that option, cargo gives the dependencies the same features as for the tests,
+    # so that the tests can reuse this build.
+    local option=--examples duration='a minute or two'
+    keva=$CARGO_TARGET_DIR/debug/keva
+    if [[ -n $release ]]; then
+        option=--release
+        duration='a few minutes'
+        keva=$CARGO_TARGET_DIR/release/keva
+    fi
+
+    [[ -e $keva ]] || printf 'Building Keva, which takes %s\n' "$duration" >&2
+    (cd -- "$ROOT" && cargo build --locked --bin keva "$option") || die "the build failed"
 }
 
 command_up() {
@@ -313,7 +330,7 @@ command_up() {
         done
     done
     find_program
-    [[ -f $marker ]] || create_cluster
+    if [[ -f $marker ]]; then write_marker; else create_cluster; fi
     # From here on, a failure must leave no process behind. Logs stay.
     trap 'stop_nodes $(all_nodes)' EXIT
     trap 'exit 130' INT TERM
@@ -445,6 +462,7 @@ address=
 base_port=
 wait_time=
 keep=
+release=
 words=()
 while (($# > 0)); do
     case $1 in
@@ -459,6 +477,7 @@ while (($# > 0)); do
         shift
         ;;
     --keep) keep=1 ;;
+    --release) release=release ;;
     --no-install) install= ;;
     -h | --help)
         usage

@@ -12,11 +12,14 @@ newcomer() {
     runuser -u "$user" -- "$@" </dev/null
 }
 
-# Shows a command and how long it took.
+timings=()
+
+# Shows a command and how long it took, at once and again at the end.
 try() {
-    local TIMEFORMAT="-- $user: $*: %0R s, with %0U s of a processor"
+    local TIMEFORMAT="-- $user: $*: %0R s, with %0U s of a processor" started=$SECONDS
     printf '\n-- %s: %s\n' "$user" "$*"
     time newcomer "$@"
+    timings+=("$(printf '%4d s  %s' "$((SECONDS - started))" "$*")")
 }
 
 # Without permission to install, or without a terminal for the password, a script names the one command that installs all.
@@ -51,7 +54,9 @@ for line in "$@"; do
     read -ra words <<<"${line/% URL/ file:///srv/keva}"
     case $line in
     scripts/*) try "${words[@]}" ;;
-    *) (cd -- "$HOME" && try "${words[@]}") ;;
+    *) try env --chdir "$HOME" "${words[@]}" ;;
     esac
 done
 if [[ " $* " == *' cargo install '* ]]; then newcomer "$HOME/.cargo/bin/keva" --version; fi
+printf '\n-- %s has waited:\n' "$user"
+printf '%s\n' "${timings[@]}"

@@ -64,7 +64,7 @@ case_a_stage_that_cannot_run_fails_on_the_build_machine() {
 
 case_a_test_that_skips_itself_fails_on_the_build_machine() {
     commit_tier_is tests
-    stub_cargo "echo '  Executable a'; echo '!!!! SKIPPED some_test: it may not mount a tmpfs !!!!' >&2"
+    stub_cargo "echo '  Executable tests/a/main.rs (deps/a-1)'; echo '!!!! SKIPPED some_test: it may not mount a tmpfs !!!!' >&2"
     ends_with 1 .ci/run
     said 'a check could not run: some_test: it may not mount a tmpfs'
     ends_with 0 scripts/check.sh
@@ -108,7 +108,8 @@ case_tests_show_their_progress_and_name_the_failures() {
     if type -P mawk >/dev/null; then ln -s "$(type -P mawk)" bin/awk; fi
     stub_cargo "$(
         cat <<TEXT
-if [[ \$* == *--no-run* ]]; then echo '  Executable a'; exit; fi
+if [[ \$* == *--no-run* ]]; then echo '  Executable tests/kv/main.rs (deps/kv-1)'; exit; fi
+[[ \$* == *--test=kv* ]] || exit 0
 printf '%s\n' '     Running tests/kv/main.rs' 'test first ... ok'
 timeout $PATIENCE sh -c 'until grep -q "^test first" output; do sleep 0.1; done' || exit 9
 printf '%s\n' 'test keys::second ... FAILED' 'error: test failed, to rerun pass \`--test kv\`'
@@ -120,6 +121,50 @@ TEXT
     said '-- test program 1 of 1'
     grep -qx 'cargo test --locked --test kv -- --exact keys::second' output
     grep -qx 'cargo test --locked --test raft' output
+}
+
+# Each slow group ends only after another one has started. A program that check.sh does not know runs, too.
+case_quick_tests_run_first_and_slow_ones_side_by_side() {
+    local failing
+    stub_cargo "$(
+        cat <<TEXT
+if [[ \$* == *--no-run* ]]; then
+    echo '  Executable unittests src/lib.rs (deps/keva-1f)'
+    for name in kv process simulation storage unknown; do echo "  Executable tests/\$name/main.rs (deps/\$name-1f)"; done
+    exit
+fi
+case \$* in
+*--test=process*) other=storage ;;
+*--test=storage*) other=simulation ;;
+*--test=simulation*) other=process ;;
+*) other=kv ;;
+esac
+timeout $PATIENCE sh -c "until grep -q -e --test=\$other calls; do sleep 0.1; done" || exit 9
+[[ \$* != *--test=\$FAILING* ]] || exit 101
+TEXT
+    )"
+    FAILING=none ends_with 0 scripts/check.sh
+    [[ $(grep -m 1 -e --no-fail-fast calls) == *' --lib '*--test=kv* ]]
+    grep -qx 'test --locked --no-fail-fast --test=storage --test=unknown' calls
+
+    for failing in kv process simulation storage; do
+        : >calls
+        FAILING=$failing ends_with 101 scripts/check.sh
+        (($(grep -c -e --no-fail-fast calls) == 4))
+    done
+}
+
+case_a_cluster_runs_the_quick_build_unless_it_was_made_with_release() {
+    local cluster=(scripts/cluster.sh --dir cluster --address "127.$((RANDOM % 254 + 1)).$((RANDOM % 256)).1")
+    install -D /bin/false target/debug/keva
+    install -D /bin/false target/release/keva
+    ends_with 1 "${cluster[@]}" up 1
+    [[ $(tail -n 1 calls) == 'build --locked --bin keva --examples' ]]
+
+    ends_with 1 "${cluster[@]}" --release up 1
+    : >calls
+    ends_with 1 "${cluster[@]}" restart 1
+    [[ $(<calls) == 'build --locked --bin keva --release' ]]
 }
 
 # What the scripts of earlier releases took. This list only grows.

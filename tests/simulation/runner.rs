@@ -106,7 +106,10 @@ fn test() -> bool {
     let mut runs = corpus();
     let seeds = FIXED_SEEDS.chain(FIXED_SEEDS.step_by(4)).chain(start..start + 20);
     runs.extend(seeds.map(|seed| (seed, Overrides::default())));
-    let (is_good, hashes) = (AtomicBool::new(true), Mutex::new(BTreeMap::new()));
+
+    let is_good = AtomicBool::new(true);
+    let hashes = Mutex::new(BTreeMap::new());
+    let finished = AtomicU64::new(0);
     for_each(&runs, |(seed, overrides)| {
         let result = run_seed(*seed, overrides, false).and_then(|report| {
             let mut hashes = hashes.lock().expect("no thread panics here");
@@ -117,7 +120,13 @@ fn test() -> bool {
             tell(*seed, overrides, &error);
             is_good.store(false, Ordering::Relaxed);
         }
+
+        let count = finished.fetch_add(1, Ordering::Relaxed) + 1;
+        if count.is_multiple_of(10) {
+            println!("simulation: {count} of {} runs", runs.len());
+        }
     });
+
     let is_good = is_good.into_inner();
     println!("simulation: {}", if is_good { "ok" } else { "FAILED" });
     is_good
