@@ -406,8 +406,8 @@ impl Observer {
 
     fn end_read(&mut self, id: NodeId, context: ReadContext, index: Index) {
         let is_this = |(asker, name, _): &(NodeId, ReadContext, Index)| (*asker, *name) == (id, context);
-        let Some(place) = self.pending_reads.iter().position(is_this) else { return };
-        let (_, _, needed) = self.pending_reads.remove(place);
+        let Some(position) = self.pending_reads.iter().position(is_this) else { return };
+        let (_, _, needed) = self.pending_reads.remove(position);
         self.reads_done += 1;
         if index < needed {
             self.broken =

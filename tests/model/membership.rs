@@ -32,10 +32,10 @@ impl Cluster {
     /// - `Reconsider`: a leader writes the next configuration, if one is due while at most one node is silent, or when an
     ///   operator removes a node. With an `heir`, the leader loses power before its sync, and only the heir has the entry.
     pub(crate) fn changes(&self, state: &State, actions: &mut Vec<Action>) {
-        let lives = |id: &NodeId| Some(*id) != self.dead;
-        for node in state.nodes.iter().filter(|node| lives(&node.raft.id())) {
+        let is_alive = |id: &NodeId| Some(*id) != self.dead;
+        for node in state.nodes.iter().filter(|node| is_alive(&node.raft.id())) {
             let (leader, list) = (node.raft.id(), node.raft.configuration());
-            let others: Vec<NodeId> = list.voters().filter(|it| *it != leader && lives(it)).collect();
+            let others: Vec<NodeId> = list.voters().filter(|it| *it != leader && is_alive(it)).collect();
             let needed = majority(list.voters().count()) - usize::from(list.is_voter(leader));
             let voters = groups(&others).into_iter().filter(|voters| voters.len() == needed);
             let voters = voters.filter(|voters| self.may_elect(state, leader, voters));
@@ -43,7 +43,7 @@ impl Cluster {
             if !node.raft.is_leader() {
                 continue;
             }
-            let peers: Vec<NodeId> = node.raft.peers().map(|(peer, _)| peer).filter(lives).collect();
+            let peers: Vec<NodeId> = node.raft.peers().map(|(peer, _)| peer).filter(is_alive).collect();
             actions.extend(peers.iter().map(|peer| Action::Meet(leader, *peer)));
             if state.budget.lists == 0 {
                 continue;

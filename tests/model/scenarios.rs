@@ -167,10 +167,10 @@ struct Changes {
 fn changes(what: Changes) -> Cluster {
     let Changes { voters, copies, new, lists, second } = what;
     let all = (1..).zip((1..=voters as u64).chain([copies, new].concat()));
-    let member = |(id, place)| Member {
+    let member = |(id, host)| Member {
         id: NodeId(id),
         votes: id <= voters as u64,
-        ..members::member(NodeId(place), WAIT_TIME_MS)
+        ..members::member(NodeId(host), WAIT_TIME_MS)
     };
     let mut founders: Vec<Member> = all.map(member).collect();
     let newcomers = founders.split_off(voters + copies.len());

@@ -18,8 +18,8 @@ pub(crate) struct Wire {
 impl Wire {
     pub(crate) fn send(&mut self, envelope: Envelope) {
         let key = key(&envelope);
-        if let Err(place) = self.messages.binary_search_by_key(&key, |(key, _)| *key) {
-            self.messages.insert(place, (key, Arc::new(envelope)));
+        if let Err(position) = self.messages.binary_search_by_key(&key, |(key, _)| *key) {
+            self.messages.insert(position, (key, Arc::new(envelope)));
             self.hash = self.hash.wrapping_add(key);
         }
     }

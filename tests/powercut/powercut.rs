@@ -2,16 +2,16 @@
 //! Then the power is cut at hundreds of moments: what was flushed is there, what was not is there, lost or torn at
 //! random. The file system is mounted, the storage is opened, and every promise that was made before the cut must hold.
 //!
-//! A node has several lives (see `life`). Each begins with what a cut of the previous one left, so recovery is cut too.
+//! A node has several cycles (see `cycle`). Each begins with what a cut of the previous one left, so recovery is cut too.
 //!
 //! scripts/powercut.sh starts this, and cleans up whatever happens.
 
 mod content;
 mod cut;
+mod cycle;
 mod draft;
 mod image;
 mod inspect;
-mod life;
 mod mounts;
 mod node;
 mod note;
@@ -24,13 +24,13 @@ use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::cycle::{Cycle, Paths, Tally, make_file_system};
 use crate::image::Image;
-use crate::life::{Life, Places, Tally, make_file_system};
 use crate::recorder::Recorder;
 use crate::workload::Workload;
 
-/// Lives of a node before another one begins with an empty file system.
-const LIVES: u64 = 4;
+/// Cycles of a node before another one begins with an empty file system.
+const CYCLES: u64 = 4;
 
 #[derive(Parser)]
 #[command(about = "Power cuts on a real file system; use scripts/powercut.sh")]
@@ -58,7 +58,7 @@ struct RunArguments {
     /// How many images to inspect.
     #[arg(long)]
     images: u64,
-    /// The first life's number.
+    /// The first cycle's number.
     #[arg(long)]
     seed: u64,
 }
@@ -101,7 +101,7 @@ fn cut_power(arguments: &RunArguments) -> ExitCode {
         std::panic::set_hook(Box::new(|_| {}));
     }
     let mut tally = Tally::default();
-    let result = live_and_die(arguments, &mut tally);
+    let result = run_cycles(arguments, &mut tally);
     match (result, mutant) {
         (Ok(()), None) => {
             println!("{}", tally.summary());
@@ -127,24 +127,24 @@ fn cut_power(arguments: &RunArguments) -> ExitCode {
     }
 }
 
-fn live_and_die(arguments: &RunArguments, tally: &mut Tally) -> Result<(), String> {
-    let places = Places::make(&arguments.scratch)
+fn run_cycles(arguments: &RunArguments, tally: &mut Tally) -> Result<(), String> {
+    let paths = Paths::make(&arguments.scratch)
         .map_err(|error| format!("cannot make directories in {}: {error}", arguments.scratch.display()))?;
-    let recorder = Recorder::mount(&places.fuse())?;
-    let mut disk = make_file_system(&places, &Image::empty())?;
+    let recorder = Recorder::mount(&paths.fuse())?;
+    let mut disk = make_file_system(&paths, &Image::empty())?;
     let mut seed = arguments.seed;
     while tally.images < arguments.images {
-        let life = Life {
-            places: &places,
+        let cycle = Cycle {
+            paths: &paths,
             recorder: &recorder,
             seed,
             images: arguments.images - tally.images,
             keep: &arguments.keep,
         };
-        disk = life.live(disk, tally)?;
+        disk = cycle.run(disk, tally)?;
         seed += 1;
-        if tally.lives.is_multiple_of(LIVES) {
-            disk = make_file_system(&places, &disk.image)?;
+        if tally.cycles.is_multiple_of(CYCLES) {
+            disk = make_file_system(&paths, &disk.image)?;
         }
     }
     Ok(())
@@ -154,9 +154,9 @@ impl Tally {
     fn summary(&self) -> String {
         let mean = self.inspecting.as_secs_f64() * 1000.0 / self.images.max(1) as f64;
         format!(
-            "{} images of {} lives kept every promise; {mean:.0} ms per image; {} writes, {} flushes, {} snapshots of \
+            "{} images of {} cycles kept every promise; {mean:.0} ms per image; {} writes, {} flushes, {} snapshots of \
              the log and {} from a leader recorded",
-            self.images, self.lives, self.writes, self.flushes, self.log_snapshots, self.installed_snapshots
+            self.images, self.cycles, self.writes, self.flushes, self.log_snapshots, self.installed_snapshots
         )
     }
 }

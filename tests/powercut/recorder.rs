@@ -169,10 +169,10 @@ impl Filesystem for Disk {
     ) {
         let mut recording = self.0.lock().expect("no holder panics");
         let offset = offset as usize;
-        let Some(place) = recording.bytes.get_mut(offset..offset + bytes.len()) else {
+        let Some(range) = recording.bytes.get_mut(offset..offset + bytes.len()) else {
             return reply.error(Errno::ENOSPC);
         };
-        place.copy_from_slice(bytes);
+        range.copy_from_slice(bytes);
         recording.events.push(Event::Write { offset, bytes: bytes.to_vec() });
         reply.written(bytes.len() as u32);
     }

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
+use support::caller::Caller;
 use support::cluster::{Cluster, ClusterOptions, report, wait_until};
 use support::disks::{SMALL_FILES, get, put, wait_said, write_some};
 use support::http_client::HttpClient;
 use support::http_message::Answer;
-use support::place::Place;
 use support::workload::{Acknowledged, assert_all_there};
 
 /// A small file system in memory, unmounted when dropped.
@@ -196,8 +196,8 @@ fn deletions_free_space_on_a_full_follower() {
         written += usize::from(put(&mut client, &format!("big/{written}"), &value).status == 200);
         assert!(written < 200, "the disk of host1 does not become full");
     }
-    let place = Place::new(&cluster, "deletions");
-    place.check(&["delete", "--prefix", "big/"], 0, &format!("{written}\n"), "");
+    let caller = Caller::new(&cluster, "deletions");
+    caller.check(&["delete", "--prefix", "big/"], 0, &format!("{written}\n"), "");
     assert_eq!(put(&mut client, "last", "small").status, 200);
     let last = "/v1/storage/key/last?consistency=stale";
     wait_until("host1 to catch up", || get(&mut full, last).text() == "small");

@@ -159,10 +159,10 @@ fn advice_for_a_line_works() {
         lines.splice(line - 1..line, slip.split('\n').map(str::to_owned));
         write(&path, lines.join("\n"));
         let message = keva(scratch.path(), CHECK_CONFIG).expect_err(slip);
-        let (place, advice) =
+        let (origin, advice) =
             message.trim_end().split_once("write ").unwrap_or_else(|| panic!("{slip}: {message}"));
         assert_eq!(advice, better, "{message}");
-        let number: usize = place.split(':').nth(2).and_then(|text| text.parse().ok()).expect("a line");
+        let number: usize = origin.split(':').nth(2).and_then(|text| text.parse().ok()).expect("a line");
         advice.clone_into(&mut lines[number - 1]);
         if line == 1 {
             lines.insert(0, "secret_file = 'keva.secret'".to_owned());

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::commands::Shell;
 use crate::program::write;
+use support::caller::Caller;
 use support::cluster::{Cluster, ClusterOptions, wait_for, wait_until};
-use support::place::Place;
 
 /// The command for `keva watch`: it saves the value, and reports an error if two instances run at once.
 const KEEP: &str = "mkdir busy || echo two at once >> errors; cat > new && mv new last; rmdir busy";
@@ -66,21 +66,21 @@ fn a_command_gets_the_last_value() {
 fn a_command_gets_each_value_once() {
     let options = ClusterOptions::new(1).settings("[limits]\nhistory_size = '64KiB'\n");
     let mut cluster = Cluster::start_with(&options);
-    let place = Place::new(&cluster, "each");
+    let caller = Caller::new(&cluster, "each");
     let put = |key: &str, value: &str| {
-        assert_eq!(place.ask("PUT", &format!("/v1/storage/key/{key}"), value).0, 200);
+        assert_eq!(caller.ask("PUT", &format!("/v1/storage/key/{key}"), value).0, 200);
     };
     put("k", "one,");
     let script = "cat >> got; echo x > begun; until test -e go; do sleep 0.01; done";
-    let _watch = place.start(&["watch", "k", "--", "sh", "-c", script]);
-    place.wait_file("begun");
+    let _watch = caller.start(&["watch", "k", "--", "sh", "-c", script]);
+    caller.wait_file("begun");
     cluster.node(0).kill();
     cluster.start_node(0);
     (0..3).for_each(|_| put("other", &"x".repeat(60_000)));
-    write(place.directory.join("go"), "");
-    wait_until("the watch is back", || place.ask("GET", "/metrics", "").1.contains("\nkeva_watchers 1\n"));
+    write(caller.directory.join("go"), "");
+    wait_until("the watch is back", || caller.ask("GET", "/metrics", "").1.contains("\nkeva_watchers 1\n"));
     put("k", "two,");
-    let got = || fs::read_to_string(place.directory.join("got")).ok();
+    let got = || fs::read_to_string(caller.directory.join("got")).ok();
     assert_eq!(wait_for("the next value", || got().filter(|got| got.contains("two"))), "one,two,");
 }
 
@@ -118,24 +118,24 @@ fn edits_apply_to_the_current_value() {
     shell.run(&["edit", "n", "--", "sh", "-c", script]);
     assert_eq!(shell.run(&["get", "n"]), "early\nlate\n");
     // `keva edit` does not wait for a background process that keeps running.
-    let place = Place::new(&cluster, "edits");
+    let caller = Caller::new(&cluster, "edits");
     let script = "echo new; (until test -e go; do sleep 0.01; done) 2> /dev/null &";
-    place.check(&["edit", "n", "--", "sh", "-c", script], 0, "", "");
-    write(place.directory.join("go"), "");
+    caller.check(&["edit", "n", "--", "sh", "-c", script], 0, "", "");
+    write(caller.directory.join("go"), "");
     assert_eq!(shell.run(&["get", "n"]), "new\n");
     // Another client always writes first.
     let overtaken = "\"$0\" put n \"$$\"; echo mine";
     let words = ["edit", "n", "--timeout", "3s", "--", "sh", "-c", overtaken, env!("CARGO_BIN_EXE_keva")];
-    place.check(&words, 1, "", "other clients keep changing the key");
+    caller.check(&words, 1, "", "other clients keep changing the key");
     // After a failure, the typed text is kept in a file. No file is left if the editor could not start.
-    let place = Place::new(&cluster, "drafts");
+    let caller = Caller::new(&cluster, "drafts");
     for (editor, files) in [("./missing", 0), ("echo typed > \"$1\"; false", 1)] {
-        let mut edit = place.keva(&["edit", "n"]);
-        let outcome = edit.env("VISUAL", editor).env("TMPDIR", &place.directory).output().expect("it runs");
+        let mut edit = caller.keva(&["edit", "n"]);
+        let outcome = edit.env("VISUAL", editor).env("TMPDIR", &caller.directory).output().expect("it runs");
         let errors = String::from_utf8_lossy(&outcome.stderr);
         assert!(errors.contains("nothing was written"), "{errors}");
         assert_eq!(errors.contains("; your text is in "), files == 1, "{errors}");
-        assert_eq!(fs::read_dir(&place.directory).expect("it is there").count(), files);
+        assert_eq!(fs::read_dir(&caller.directory).expect("it is there").count(), files);
     }
     // The line end that an editor adds is removed, unless the old value had one or was empty.
     for (old, saved, new) in [
@@ -146,7 +146,7 @@ fn edits_apply_to_the_current_value() {
         ("", "b\n", "b\n"),
     ] {
         shell.run(&["put", "n", old]);
-        let mut edit = place.keva(&["edit", "n"]);
+        let mut edit = caller.keva(&["edit", "n"]);
         let outcome =
             edit.env("VISUAL", "printf %s \"$SAVED\" >").env("SAVED", saved).output().expect("it runs");
         assert!(outcome.status.success(), "{outcome:?}");
@@ -159,11 +159,11 @@ fn edits_apply_to_the_current_value() {
 fn a_failed_job_is_released() {
     let (mut cluster, shell) = cluster();
     let script = "echo x > begun; until test -e go; do sleep 0.01; done; exit 7";
-    let place = Place::new(&cluster, "once");
-    let job = place.start(&["once", "job", "--until-success", "--timeout", "4m", "--", "sh", "-c", script]);
-    place.wait_file("begun");
+    let caller = Caller::new(&cluster, "once");
+    let job = caller.start(&["once", "job", "--until-success", "--timeout", "4m", "--", "sh", "-c", script]);
+    caller.wait_file("begun");
     cluster.kill_at_once(&[0, 1, 2]);
-    write(place.directory.join("go"), "");
+    write(caller.directory.join("go"), "");
     // This is longer than `keva once` would keep trying after a signal.
     thread::sleep(Duration::from_secs(6));
     (0..3).for_each(|node| cluster.node(node).start());

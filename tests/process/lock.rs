@@ -13,109 +13,92 @@ use rustix::process::Signal;
 
 use crate::program::write;
 use crate::signals::has_handlers;
+use support::caller::{Caller, Running, check_end, runs};
 use support::cluster::{Cluster, report, wait_until};
 use support::http_client::HttpClient;
 use support::http_message::take_answer;
-use support::place::{Place, Running, check_end, runs};
-
-type Check = fn(&Place);
 
 /// Short enough that a test can wait for a renewal, and long enough to survive a stall of the machine for some seconds.
 const TTL: &str = "15s";
 
-/// All checks that need healthy nodes run concurrently on one cluster.
-#[test]
-fn locks_and_jobs() {
+/// Three healthy nodes, which run until the cluster is dropped, and a client for them.
+fn start() -> (Cluster, Caller) {
     let cluster = Cluster::start(3);
-    let checks: &[(&str, Check)] = &[
-        ("only_one_has_the_lock", only_one_has_the_lock),
-        ("the_lock_passes_to_the_next_waiter", the_lock_passes_to_the_next_waiter),
-        ("exit_codes", exit_codes),
-        ("signals_are_passed_on", signals_are_passed_on),
-        ("helpers_are_left_alone", helpers_are_left_alone),
-        ("daemons_outlive_later_commands", daemons_outlive_later_commands),
-        ("ignored_signals_stay_ignored", ignored_signals_stay_ignored),
-        ("a_lost_lock_ends_the_command", a_lost_lock_ends_the_command),
-        ("the_value_fences", the_value_fences),
-        ("a_job_runs_once", a_job_runs_once),
-        ("the_latest_hold_wins", the_latest_hold_wins),
-        ("answers_may_be_lost", answers_may_be_lost),
-        ("a_job_that_never_started_leaves_no_key", a_job_that_never_started_leaves_no_key),
-        ("processes_that_cannot_be_killed_are_reported", processes_that_cannot_be_killed_are_reported),
-        ("bench_deletes_its_keys", bench_deletes_its_keys),
-    ];
-    thread::scope(|scope| {
-        for (name, check) in checks {
-            let place = Place::new(&cluster, name);
-            let named = thread::Builder::new().name((*name).to_owned());
-            named.spawn_scoped(scope, move || check(&place)).expect("a thread");
-        }
-    });
+    let caller = Caller::new(&cluster, "client");
+    (cluster, caller)
 }
 
-fn only_one_has_the_lock(place: &Place) {
+#[test]
+fn only_one_has_the_lock() {
+    let (_cluster, caller) = start();
     let script = "mkdir inside && sleep 0.05 && rmdir inside && echo x >> done";
     let all: Vec<Running> =
-        (0..8).map(|_| place.start(&["lock", "exclusion", "--", "sh", "-c", script])).collect();
+        (0..8).map(|_| caller.start(&["lock", "exclusion", "--", "sh", "-c", script])).collect();
     for child in all {
         check_end(child, 0, "", "");
     }
-    assert_eq!(place.file("done").as_deref(), Some("x\n".repeat(8).as_str()));
+    assert_eq!(caller.file("done").as_deref(), Some("x\n".repeat(8).as_str()));
 }
 
 /// The TTL is so long that the test would time out if a waiting command had to wait for the lock to expire.
-fn the_lock_passes_to_the_next_waiter(place: &Place) {
+#[test]
+fn the_lock_passes_to_the_next_waiter() {
+    let (_cluster, caller) = start();
     let lock = ["lock", "handed", "--ttl", "10m"];
     let with = |words: &[&'static str]| [&lock[..], words].concat();
     let script = "echo x > first; until test -e go; do sleep 0.01; done; exit 3";
-    let first = place.start(&with(&["--", "sh", "-c", script]));
-    place.wait_file("first");
-    place.check(&with(&["--wait", "0s", "--", "true"]), 124, "", "has the lock \"handed\"");
-    place.check(&with(&["--wait", "100ms", "--", "true"]), 124, "", "has the lock \"handed\"");
-    let second = place.start(&with(&["--", "echo", "second"]));
-    let waits = place.start(&with(&["--", "echo", "third"]));
-    write(place.directory.join("go"), "");
+    let first = caller.start(&with(&["--", "sh", "-c", script]));
+    caller.wait_file("first");
+    caller.check(&with(&["--wait", "0s", "--", "true"]), 124, "", "has the lock \"handed\"");
+    caller.check(&with(&["--wait", "100ms", "--", "true"]), 124, "", "has the lock \"handed\"");
+    let second = caller.start(&with(&["--", "echo", "second"]));
+    let waits = caller.start(&with(&["--", "echo", "third"]));
+    write(caller.directory.join("go"), "");
     check_end(first, 3, "", "");
     check_end(second, 0, "second\n", "");
     check_end(waits, 0, "third\n", "");
 
     // The same lock, taken with curl.
     let path = "/v1/storage/key/handed";
-    assert_eq!(place.ask("POST", &format!("{path}?if_absent&ttl=30s"), "by hand").0, 200);
-    place.check(&with(&["--wait", "0s", "--", "true"]), 124, "", "\"by hand\" has the lock \"handed\"");
-    let waits = place.start(&with(&["--", "sh", "-c", "echo x > held; sleep 60"]));
-    assert_eq!(place.ask("DELETE", path, "").0, 200);
-    place.wait_file("held");
-    assert_eq!(place.ask("POST", &format!("{path}?if_absent&ttl=30s"), "by hand").0, 412);
+    assert_eq!(caller.ask("POST", &format!("{path}?if_absent&ttl=30s"), "by hand").0, 200);
+    caller.check(&with(&["--wait", "0s", "--", "true"]), 124, "", "\"by hand\" has the lock \"handed\"");
+    let waits = caller.start(&with(&["--", "sh", "-c", "echo x > held; sleep 60"]));
+    assert_eq!(caller.ask("DELETE", path, "").0, 200);
+    caller.wait_file("held");
+    assert_eq!(caller.ask("POST", &format!("{path}?if_absent&ttl=30s"), "by hand").0, 412);
     waits.send(Signal::TERM);
     assert_eq!(waits.end(), (None, String::new(), "keva: ended by SIGTERM\n".into()));
-    assert_eq!(place.ask("GET", path, "").0, 204);
+    assert_eq!(caller.ask("GET", path, "").0, 204);
 }
 
 /// The exit code is the command's. Failures of `keva` itself have other codes, as with `env` and `timeout`.
-fn exit_codes(place: &Place) {
-    write(place.directory.join("plain"), "");
+#[test]
+fn exit_codes() {
+    let (_cluster, caller) = start();
+    write(caller.directory.join("plain"), "");
     for command in ["lock", "once"] {
-        place.check(&[command, "a", "--", "true"], 0, "", "");
+        caller.check(&[command, "a", "--", "true"], 0, "", "");
         for code in [1, 2, 7, 124, 255] {
             let key = format!("{command}-{code}");
-            place.check(&[command, &key, "--", "sh", "-c", &format!("exit {code}")], code, "", "");
+            caller.check(&[command, &key, "--", "sh", "-c", &format!("exit {code}")], code, "", "");
         }
-        place.check(&[command, "c", "--", "sh", "-c", "kill -9 $$"], 137, "", "sh was ended by SIGKILL");
-        place.check(&[command, "d", "--", "./missing"], 127, "", "cannot start ./missing: No such file");
-        place.check(&[command, "d", "--", "./plain"], 126, "", "cannot start ./plain: Permission denied");
-        assert_eq!(place.ask("GET", "/v1/storage/key/d", "").0, 204, "nothing was done");
-        place.check(&[command, "e"], 125, "", "<COMMAND>");
-        place.check(&[command, "", "--", "true"], 125, "", "key");
-        place.check(&[command, "f", "--ttl", "soon", "--", "true"], 125, "", "soon");
+        caller.check(&[command, "c", "--", "sh", "-c", "kill -9 $$"], 137, "", "sh was ended by SIGKILL");
+        caller.check(&[command, "d", "--", "./missing"], 127, "", "cannot start ./missing: No such file");
+        caller.check(&[command, "d", "--", "./plain"], 126, "", "cannot start ./plain: Permission denied");
+        assert_eq!(caller.ask("GET", "/v1/storage/key/d", "").0, 204, "nothing was done");
+        caller.check(&[command, "e"], 125, "", "<COMMAND>");
+        caller.check(&[command, "", "--", "true"], 125, "", "key");
+        caller.check(&[command, "f", "--ttl", "soon", "--", "true"], 125, "", "soon");
         let gone = ["--endpoint", "127.0.0.1:1", "--timeout", "50ms"];
-        place.check(&[&[command, "g"], &gone[..], &["--", "true"]].concat(), 125, "", "Connection refused");
+        caller.check(&[&[command, "g"], &gone[..], &["--", "true"]].concat(), 125, "", "Connection refused");
     }
-    place.check(&["delete", "--prefix", ""], 2, "", "prefix");
-    place.check(&["lock", "a", "--ttl", "999ms", "--", "true"], 125, "", "at least 1s");
+    caller.check(&["delete", "--prefix", ""], 2, "", "prefix");
+    caller.check(&["lock", "a", "--ttl", "999ms", "--", "true"], 125, "", "at least 1s");
 }
 
-fn signals_are_passed_on(place: &Place) {
+#[test]
+fn signals_are_passed_on() {
+    let (_cluster, caller) = start();
     let signals =
         [(Signal::TERM, "TERM"), (Signal::INT, "INT"), (Signal::HUP, "HUP"), (Signal::USR1, "USR1")];
     for (signal, name) in signals {
@@ -125,17 +108,17 @@ fn signals_are_passed_on(place: &Place) {
             let script = format!(
                 "exec 2>&-; trap 'echo {name}; exit 0' {name}; echo x > {ready}; while :; do sleep 0.01; done"
             );
-            let child = place.start(&[command, &key, "--ttl", "10m", "--", "sh", "-c", &script]);
-            place.wait_file(&ready);
+            let child = caller.start(&[command, &key, "--ttl", "10m", "--", "sh", "-c", &script]);
+            caller.wait_file(&ready);
             child.send(signal);
             check_end(child, 0, &format!("{name}\n"), "");
             let left = if command == "lock" { 204 } else { 200 };
-            assert_eq!(place.ask("GET", &format!("/v1/storage/key/{key}"), "").0, left, "{key}");
+            assert_eq!(caller.ask("GET", &format!("/v1/storage/key/{key}"), "").0, left, "{key}");
         }
     }
     // A process that waits for a lock holds nothing, so a signal ends it as usual.
-    assert_eq!(place.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
-    let child = place.start(&["lock", "busy", "--", "echo", "never"]);
+    assert_eq!(caller.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
+    let child = caller.start(&["lock", "busy", "--", "echo", "never"]);
     wait_until("its handlers", || has_handlers(child.0.id()));
     child.send(Signal::TERM);
     let (code, output, errors) = child.end();
@@ -143,25 +126,29 @@ fn signals_are_passed_on(place: &Place) {
 }
 
 /// These signals go only to the command: they would kill child processes that do not handle them.
-fn helpers_are_left_alone(place: &Place) {
+#[test]
+fn helpers_are_left_alone() {
+    let (_cluster, caller) = start();
     for (signal, name) in [(Signal::HUP, "HUP"), (Signal::USR1, "USR1"), (Signal::USR2, "USR2")] {
         let script = format!(
             "sh -c 'until test -e {name}-go; do sleep 0.01; done; echo helped' & \
              trap 'echo x > {name}-go; wait; exit 0' {name}; echo x > {name}; wait"
         );
-        let child = place.start(&["lock", name, "--", "sh", "-c", &script]);
-        place.wait_file(name);
+        let child = caller.start(&["lock", name, "--", "sh", "-c", &script]);
+        caller.wait_file(name);
         child.send(signal);
         check_end(child, 0, "helped\n", "");
     }
 }
 
 /// When a signal ends a command of `keva watch`, daemons that earlier commands have started keep running.
-fn daemons_outlive_later_commands(place: &Place) {
-    let watch = place.start(&["watch", "script", "--", "sh"]);
+#[test]
+fn daemons_outlive_later_commands() {
+    let (_cluster, caller) = start();
+    let watch = caller.start(&["watch", "script", "--", "sh"]);
     let run = |script: &str, file: &str| {
-        assert_eq!(place.ask("PUT", "/v1/storage/key/script", script).0, 200);
-        place.wait_file(file)
+        assert_eq!(caller.ask("PUT", "/v1/storage/key/script", script).0, 200);
+        caller.wait_file(file)
     };
     let daemon = "sh -c 'echo $$ > daemon; while test -e daemon; do sleep 0.1; done' > log 2>&1 &";
     let daemon = run(daemon, "daemon");
@@ -171,109 +158,122 @@ fn daemons_outlive_later_commands(place: &Place) {
     watch.send(Signal::TERM);
     watch.end();
     assert!(runs(&daemon));
-    std::fs::remove_file(place.directory.join("daemon")).expect("it is there");
+    std::fs::remove_file(caller.directory.join("daemon")).expect("it is there");
 }
 
 /// As under `nohup`, which keeps a program running when its terminal is closed.
-fn ignored_signals_stay_ignored(place: &Place) {
+#[test]
+fn ignored_signals_stay_ignored() {
+    let (_cluster, caller) = start();
     let keva = env!("CARGO_BIN_EXE_keva");
     let script = format!(
         "trap '' HUP; exec {keva} lock nohup -- sh -c 'echo x > ready; until test -e go; do sleep 0.01; done; echo done'"
     );
     let mut command = Command::new("setsid");
-    command.args(["sh", "-c", &script]).env("KEVA_ENDPOINT", &place.endpoints).current_dir(&place.directory);
+    command
+        .args(["sh", "-c", &script])
+        .env("KEVA_ENDPOINT", &caller.endpoints)
+        .current_dir(&caller.directory);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = Running(command.spawn().expect("it starts"));
-    place.wait_file("ready");
+    caller.wait_file("ready");
     child.send(Signal::HUP);
-    write(place.directory.join("go"), "");
+    write(caller.directory.join("go"), "");
     check_end(child, 0, "done\n", "");
 }
 
-fn a_lost_lock_ends_the_command(place: &Place) {
+#[test]
+fn a_lost_lock_ends_the_command() {
+    let (_cluster, caller) = start();
     // The shell exits at once. Its children must be ended, too.
     let script =
         "sh -c 'echo $$ > inner; sleep 60' & setsid sh -c 'echo $$ > away; sleep 60' & echo $$ > outer; wait";
-    let child = place.start(&["lock", "lost", "--ttl", TTL, "--", "sh", "-c", script]);
-    let pids = ["inner", "away", "outer"].map(|name| place.wait_file(name));
+    let child = caller.start(&["lock", "lost", "--ttl", TTL, "--", "sh", "-c", script]);
+    let pids = ["inner", "away", "outer"].map(|name| caller.wait_file(name));
     assert!(pids.iter().all(|pid| runs(pid)));
-    assert_eq!(place.ask("PUT", "/v1/storage/key/lost", "thief").0, 200);
+    assert_eq!(caller.ask("PUT", "/v1/storage/key/lost", "thief").0, 200);
     check_end(child, 125, "", "lost the lock \"lost\", and stopped the command");
     assert!(!pids.iter().any(|pid| runs(pid)), "whatever session it has put itself into");
-    assert_eq!(place.ask("GET", "/v1/storage/key/lost", "").1, "thief");
+    assert_eq!(caller.ask("GET", "/v1/storage/key/lost", "").1, "thief");
 
     // If no renewal has noticed the loss, the release does.
     let script = "echo x > short; until test -e go; do sleep 0.01; done";
-    let child = place.start(&["lock", "short", "--ttl", "10m", "--", "sh", "-c", script]);
-    place.wait_file("short");
-    assert_eq!(place.ask("DELETE", "/v1/storage/key/short", "").0, 200);
-    write(place.directory.join("go"), "");
+    let child = caller.start(&["lock", "short", "--ttl", "10m", "--", "sh", "-c", script]);
+    caller.wait_file("short");
+    assert_eq!(caller.ask("DELETE", "/v1/storage/key/short", "").0, 200);
+    write(caller.directory.join("go"), "");
     check_end(child, 125, "", "lost the lock \"short\" while the command ran");
 }
 
 /// The value of a lock stays the same across renewals, so a transaction can check it until the lock is released.
-fn the_value_fences(place: &Place) {
+#[test]
+fn the_value_fences() {
+    let (_cluster, caller) = start();
     let script = "echo $KEVA_LOCK_KEY $KEVA_LOCK_VALUE > names; until test -e go; do sleep 0.01; done";
-    let child = place.start(&["lock", "fence", "--ttl", TTL, "--", "sh", "-c", script]);
-    let names = place.wait_file("names");
+    let child = caller.start(&["lock", "fence", "--ttl", TTL, "--", "sh", "-c", script]);
+    let names = caller.wait_file("names");
     let (key, value) = names.trim().split_once(' ').expect("two words");
     let transaction =
         format!(r#"{{"if":[{{"key":"{key}","value":"{value}"}}],"then":[{{"add":"fenced","by":1}}]}}"#);
     let revision = || {
-        let answer = HttpClient::new(place.node).request("GET", "/v1/storage/key/fence", &[], b"");
+        let answer = HttpClient::new(caller.node).request("GET", "/v1/storage/key/fence", &[], b"");
         answer.expect("the node answers").etag().expect("the lock is there")
     };
     let mut renewals = vec![revision()];
     while renewals.len() < 3 {
-        let (status, text) = place.ask("POST", "/v1/storage/txn", &transaction);
+        let (status, text) = caller.ask("POST", "/v1/storage/txn", &transaction);
         assert_eq!(status, 200, "{text}");
         thread::sleep(Duration::from_millis(20));
         renewals.push(revision());
         renewals.dedup();
     }
     // This imitates a renewal whose response is lost.
-    assert_eq!(place.ask("PUT", "/v1/storage/key/fence?ttl=30s", value).0, 200);
+    assert_eq!(caller.ask("PUT", "/v1/storage/key/fence?ttl=30s", value).0, 200);
     let last = revision();
     wait_until("another renewal", || revision() > last);
-    write(place.directory.join("go"), "");
+    write(caller.directory.join("go"), "");
     check_end(child, 0, "", "");
-    assert_eq!(place.ask("POST", "/v1/storage/txn", &transaction).0, 412);
+    assert_eq!(caller.ask("POST", "/v1/storage/txn", &transaction).0, 412);
 }
 
-fn a_job_runs_once(place: &Place) {
+#[test]
+fn a_job_runs_once() {
+    let (_cluster, caller) = start();
     let all: Vec<Running> =
-        (0..8).map(|_| place.start(&["once", "job", "--", "sh", "-c", "echo x >> done"])).collect();
+        (0..8).map(|_| caller.start(&["once", "job", "--", "sh", "-c", "echo x >> done"])).collect();
     for child in all {
         check_end(child, 0, "", "");
     }
-    assert_eq!(place.file("done").as_deref(), Some("x\n"));
-    place.check(&["once", "job", "--", "echo", "again"], 0, "", "");
-    place.check(&["delete", "job"], 0, "", "");
-    place.check(&["once", "job", "--ttl", "100ms", "--", "echo", "again"], 0, "again\n", "");
+    assert_eq!(caller.file("done").as_deref(), Some("x\n"));
+    caller.check(&["once", "job", "--", "echo", "again"], 0, "", "");
+    caller.check(&["delete", "job"], 0, "", "");
+    caller.check(&["once", "job", "--ttl", "100ms", "--", "echo", "again"], 0, "again\n", "");
     // Each caller runs the job again, until it has succeeded once.
     let tries = ["once", "tried", "--until-success", "--", "sh", "-c", "echo x >> tries; test -e go"];
-    place.check(&tries, 1, "", "");
-    place.check(&tries, 1, "", "");
-    write(place.directory.join("go"), "");
-    place.check(&tries, 0, "", "");
-    place.check(&tries, 0, "", "");
-    assert_eq!(place.file("tries").as_deref(), Some("x\nx\nx\n"));
-    wait_until("the key goes away", || place.ask("GET", "/v1/storage/key/job", "").0 == 204);
+    caller.check(&tries, 1, "", "");
+    caller.check(&tries, 1, "", "");
+    write(caller.directory.join("go"), "");
+    caller.check(&tries, 0, "", "");
+    caller.check(&tries, 0, "", "");
+    assert_eq!(caller.file("tries").as_deref(), Some("x\nx\nx\n"));
+    wait_until("the key goes away", || caller.ask("GET", "/v1/storage/key/job", "").0 == 204);
 }
 
 /// As when a service is started again before its old process has exited.
-fn the_latest_hold_wins(place: &Place) {
+#[test]
+fn the_latest_hold_wins() {
+    let (_cluster, caller) = start();
     let hold = |value: &str, ttl: &str| {
         let script = format!("echo x > {value}; until test -e {value}-go; do sleep 0.01; done");
-        let child = place.start(&["hold", "held", value, "--ttl", ttl, "--", "sh", "-c", &script]);
-        place.wait_file(value);
+        let child = caller.start(&["hold", "held", value, "--ttl", ttl, "--", "sh", "-c", &script]);
+        caller.wait_file(value);
         child
     };
     let end = |child: Running, value: &str| {
-        write(place.directory.join(format!("{value}-go")), "");
+        write(caller.directory.join(format!("{value}-go")), "");
         check_end(child, 0, "", "");
     };
-    let value = || place.ask("GET", "/v1/storage/key/held", "").1;
+    let value = || caller.ask("GET", "/v1/storage/key/held", "").1;
     let (first, second) = (hold("first", TTL), hold("second", "10m"));
     // The first command would have renewed its value by then.
     let renewed = Instant::now() + Duration::from_secs(6);
@@ -291,10 +291,12 @@ fn the_latest_hold_wins(place: &Place) {
 }
 
 /// The node applies every request, but the first response is lost. This includes renewals and the release.
-fn answers_may_be_lost(place: &Place) {
+#[test]
+fn answers_may_be_lost() {
+    let (_cluster, caller) = start();
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = relay.local_addr().expect("it has one").to_string();
-    let (node, asked) = (place.node, Arc::new(AtomicUsize::new(0)));
+    let (node, asked) = (caller.node, Arc::new(AtomicUsize::new(0)));
     let count = Arc::clone(&asked);
     thread::spawn(move || {
         lose_answers(&relay, node, |number, _| {
@@ -304,46 +306,50 @@ fn answers_may_be_lost(place: &Place) {
     });
     let with = |words: &[&'static str]| [words, &["--endpoint", &endpoint]].concat();
     let once = [&with(&["once", "relayed-job"])[..], &["--", "echo", "won"]].concat();
-    place.check(&once, 0, "won\n", "");
-    place.check(&once, 0, "", "");
+    caller.check(&once, 0, "won\n", "");
+    caller.check(&once, 0, "", "");
     let before = asked.load(Ordering::SeqCst);
     assert!(before >= 4, "{before} requests");
     let command = ["--", "sh", "-c", "until test -e renewed; do sleep 0.01; done"];
     let lock = [&with(&["lock", "relayed", "--ttl", TTL, "--wait", "0s"])[..], &command].concat();
-    let lock = place.start(&lock);
+    let lock = caller.start(&lock);
     wait_until("two renewals", || asked.load(Ordering::SeqCst) >= before + 6);
-    write(place.directory.join("renewed"), "");
+    write(caller.directory.join("renewed"), "");
     check_end(lock, 0, "", "");
     assert!(asked.load(Ordering::SeqCst) >= before + 8, "given back");
-    assert_eq!(place.ask("GET", "/v1/storage/key/relayed", "").0, 204);
+    assert_eq!(caller.ask("GET", "/v1/storage/key/relayed", "").0, 204);
     let hold = [&with(&["hold", "relayed", "x", "--ttl", TTL])[..], &["--", "sleep", "1"]].concat();
-    place.check(&hold, 0, "", "");
-    assert_eq!(place.ask("GET", "/v1/storage/key/relayed", "").0, 204, "it has known its revision");
+    caller.check(&hold, 0, "", "");
+    assert_eq!(caller.ask("GET", "/v1/storage/key/relayed", "").0, 204, "it has known its revision");
 }
 
 /// The key is written, but the response is lost. The next caller must not conclude that the job is done.
-fn a_job_that_never_started_leaves_no_key(place: &Place) {
+#[test]
+fn a_job_that_never_started_leaves_no_key() {
+    let (_cluster, caller) = start();
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = relay.local_addr().expect("it has one").to_string();
-    let node = place.node;
+    let node = caller.node;
     thread::spawn(move || lose_answers(&relay, node, |_, method| method == b"PUT"));
     for command in ["once", "lock"] {
         let path = format!("/v1/storage/key/unrun-{command}");
         let words =
             |timeout| [command, &path[16..], "--ttl", "10m", "--endpoint", &endpoint, "--timeout", timeout];
         let run = ["--", "echo", "never"];
-        place.check(&[&words("2s")[..], &run].concat(), 125, "", "whether it was done is unknown");
-        assert_eq!(place.ask("GET", &path, "").0, 204, "{command}");
-        let child = place.start(&[&words("1h")[..], &run].concat());
-        wait_until("the key", || place.ask("GET", &path, "").0 == 200);
+        caller.check(&[&words("2s")[..], &run].concat(), 125, "", "whether it was done is unknown");
+        assert_eq!(caller.ask("GET", &path, "").0, 204, "{command}");
+        let child = caller.start(&[&words("1h")[..], &run].concat());
+        wait_until("the key", || caller.ask("GET", &path, "").0 == 200);
         child.send(Signal::TERM);
         assert_eq!(child.end(), (None, String::new(), "keva: ended by SIGTERM\n".into()));
-        assert_eq!(place.ask("GET", &path, "").0, 204, "{command}");
+        assert_eq!(caller.ask("GET", &path, "").0, 204, "{command}");
     }
 }
 
 /// As with sudo: a process of another user cannot be killed.
-fn processes_that_cannot_be_killed_are_reported(place: &Place) {
+#[test]
+fn processes_that_cannot_be_killed_are_reported() {
+    let (_cluster, caller) = start();
     // Without these options, root could kill any process.
     let without = ["--bounding-set", "-kill", "--inh-caps", "-kill"];
     let other = ["setpriv", "--reuid", "65534"];
@@ -357,15 +363,15 @@ fn processes_that_cannot_be_killed_are_reported(place: &Place) {
     let mut command = Command::new("setpriv");
     command.args(without).args(["setsid", env!("CARGO_BIN_EXE_keva")]);
     command.args(["lock", "foreign", "--ttl", TTL, "--", "sh", "-c", script]);
-    command.env("KEVA_ENDPOINT", &place.endpoints).current_dir(&place.directory);
+    command.env("KEVA_ENDPOINT", &caller.endpoints).current_dir(&caller.directory);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = Running(command.spawn().expect("it starts"));
-    place.wait_file("begun");
-    assert_eq!(place.ask("PUT", "/v1/storage/key/foreign", "thief").0, 200);
+    caller.wait_file("begun");
+    assert_eq!(caller.ask("PUT", "/v1/storage/key/foreign", "thief").0, 200);
     let mut line = String::new();
     BufReader::new(child.0.stderr.as_mut().expect("it is piped")).read_line(&mut line).expect("text");
     assert!(line.contains("belongs to another user and cannot be stopped"), "{line}");
-    write(place.directory.join("go"), "");
+    write(caller.directory.join("go"), "");
     check_end(child, 125, "", "could not stop all child processes");
 }
 
@@ -398,8 +404,10 @@ fn lose_answers(relay: &TcpListener, node: SocketAddr, is_lost: impl Fn(usize, &
     }
 }
 
-fn bench_deletes_its_keys(place: &Place) {
-    let output = place.keva(&["bench", "--seconds", "1", "--connections", "4"]).output().expect("it runs");
+#[test]
+fn bench_deletes_its_keys() {
+    let (_cluster, caller) = start();
+    let output = caller.keva(&["bench", "--seconds", "1", "--connections", "4"]).output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
     let lines: Vec<&str> = text.lines().collect();
@@ -410,7 +418,7 @@ fn bench_deletes_its_keys(place: &Place) {
     for line in lines {
         assert!(line.contains(" per second; half within ") && line.ends_with("; 0 errors"), "{text}");
     }
-    assert_eq!(place.ask("GET", "/v1/storage/keys?prefix=keva-bench/", "").1, "");
+    assert_eq!(caller.ask("GET", "/v1/storage/keys?prefix=keva-bench/", "").1, "");
 }
 
 /// The lock is renewed through any node while there is a majority. Without a majority, the command must be ended before
@@ -418,7 +426,7 @@ fn bench_deletes_its_keys(place: &Place) {
 #[test]
 fn a_lock_with_paused_nodes() {
     let mut cluster = Cluster::start(3);
-    let place = Place::new(&cluster, "frozen");
+    let caller = Caller::new(&cluster, "frozen");
     let leader = cluster.leader();
     // The follower that is asked first.
     let frozen = if leader == 0 { 1 } else { 0 };
@@ -427,8 +435,9 @@ fn a_lock_with_paused_nodes() {
     let endpoints = endpoints.join(",");
     // The command ignores SIGTERM.
     let script = "trap '' TERM; echo $$ > pid; while :; do echo x > alive; sleep 0.01; done";
-    let child = place.start(&["lock", "k", "--endpoint", &endpoints, "--ttl", TTL, "--", "sh", "-c", script]);
-    let pid = place.wait_file("pid");
+    let child =
+        caller.start(&["lock", "k", "--endpoint", &endpoints, "--ttl", TTL, "--", "sh", "-c", script]);
+    let pid = caller.wait_file("pid");
     cluster.node(frozen).pause();
     let mut client = cluster.client(leader);
     let mut revision = || client.ask("GET", "/v1/storage/key/k", &[], b"").etag().expect("the lock is there");
@@ -440,7 +449,7 @@ fn a_lock_with_paused_nodes() {
     let paused_at = SystemTime::now();
     check_end(child, 125, "", "lost the lock \"k\", and stopped the command");
     assert!(!runs(&pid));
-    let alive = std::fs::metadata(place.directory.join("alive")).and_then(|file| file.modified());
+    let alive = std::fs::metadata(caller.directory.join("alive")).and_then(|file| file.modified());
     let lived = alive.expect("a file").duration_since(paused_at).unwrap_or_default();
     assert!(lived.as_secs() < 15, "it has worked on for {lived:?}, and the lock had gone by then");
 }

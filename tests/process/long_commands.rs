@@ -6,9 +6,9 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
+use support::caller::{Caller, Running, check_end, runs};
 use support::cluster::{Cluster, wait_for, wait_until};
 use support::loopback::LoopbackAddress;
-use support::place::{Place, Running, check_end, runs};
 use support::relay::Relays;
 
 fn next_error_line(child: &mut Running) -> String {
@@ -49,9 +49,9 @@ fn commands_work_where_put_works() {
     let mut relays = Relays::default();
     relays.add(1, 0, slow, cluster.client_address(0));
     relays.delay(0, 600);
-    let place = Place { endpoints: vec![slow.to_string(); 9].join(","), ..Place::new(&cluster, "slow") };
+    let caller = Caller { endpoints: vec![slow.to_string(); 9].join(","), ..Caller::new(&cluster, "slow") };
 
-    let start = |words: &[&str]| place.start(&[&words[..1], &["--timeout", "4m"], &words[1..]].concat());
+    let start = |words: &[&str]| caller.start(&[&words[..1], &["--timeout", "4m"], &words[1..]].concat());
     let script = "echo x > held; until test -e go; do sleep 0.01; done";
     let hold = start(&["hold", "held", "x", "--ttl", "15s", "--", "sh", "-c", script]);
     let others =
@@ -60,11 +60,11 @@ fn commands_work_where_put_works() {
     for child in others {
         check_end(child, 0, "", "");
     }
-    assert_eq!(place.ask("GET", "/v1/storage/key/lock", "").0, 204, "it was released");
+    assert_eq!(caller.ask("GET", "/v1/storage/key/lock", "").0, 204, "it was released");
     let (code, output, errors) = status.end();
     assert!(code == Some(0) && output.starts_with("healthy"), "{output}{errors}");
 
-    place.wait_file("held");
+    caller.wait_file("held");
     let mut client = cluster.client(0);
     let mut revisions = Vec::new();
     wait_until("two renewals", || {
@@ -74,7 +74,7 @@ fn commands_work_where_put_works() {
         revisions.dedup();
         revisions.len() > 2
     });
-    crate::program::write(place.directory.join("go"), "");
+    crate::program::write(caller.directory.join("go"), "");
     check_end(hold, 0, "", "");
 }
 
@@ -83,10 +83,10 @@ fn commands_work_where_put_works() {
 #[test]
 fn a_waiting_lock_outlasts_an_outage() {
     let mut cluster = Cluster::start(1);
-    let place = Place::new(&cluster, "outage");
+    let caller = Caller::new(&cluster, "outage");
     cluster.node(0).kill();
-    let node = hanging_node(place.node);
-    let mut waiter = place.start(&["lock", "busy", "--timeout", "5s", "--", "echo", "mine"]);
+    let node = hanging_node(caller.node);
+    let mut waiter = caller.start(&["lock", "busy", "--timeout", "5s", "--", "echo", "mine"]);
     let mut first = next_request(&node);
     let taken = b"HTTP/1.1 412 Precondition Failed\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
     first.write_all(taken).expect("the client waits");
@@ -107,21 +107,21 @@ fn a_write_that_a_signal_abandons_leaves_no_key() {
     let cluster = Cluster::start(1);
     let node = hanging_node((cluster.ip(), 0).into());
     let endpoints = format!("{},{}", node.local_addr().expect("it listens"), cluster.client_address(0));
-    let place = Place { endpoints, ..Place::new(&cluster, "abandoned") };
+    let caller = Caller { endpoints, ..Caller::new(&cluster, "abandoned") };
 
     for words in [&["once", "job", "--until-success"][..], &["lock", "job"]] {
         let child =
-            place.start(&[words, &["--ttl", "20h", "--timeout", "4m", "--", "sleep", "600"]].concat());
+            caller.start(&[words, &["--ttl", "20h", "--timeout", "4m", "--", "sleep", "600"]].concat());
         let write = next_request(&node);
         child.send(Signal::TERM);
         let (code, _, errors) = child.end();
         assert_eq!(code, None, "{errors}");
 
-        let mut late = TcpStream::connect(place.node).expect("the node runs");
+        let mut late = TcpStream::connect(caller.node).expect("the node runs");
         late.write_all(read_all(write).as_bytes()).expect("the node reads");
         let mut status_line = [0; 12];
         late.read_exact(&mut status_line).expect("a reply");
-        assert_eq!(place.ask("GET", "/v1/storage/key/job", "").0, 204, "{words:?}");
+        assert_eq!(caller.ask("GET", "/v1/storage/key/job", "").0, 204, "{words:?}");
         assert_eq!(&status_line, b"HTTP/1.1 200");
     }
 }
@@ -129,13 +129,13 @@ fn a_write_that_a_signal_abandons_leaves_no_key() {
 #[test]
 fn a_signal_ends_the_cleanup_of_hold() {
     let mut cluster = Cluster::start(1);
-    let place = Place::new(&cluster, "cleanup");
+    let caller = Caller::new(&cluster, "cleanup");
     let script = "echo x > held; until test -e go; do sleep 0.01; done";
-    let hold = place.start(&["hold", "k", "x", "--ttl", "1h", "--timeout", "1m", "--", "sh", "-c", script]);
-    place.wait_file("held");
+    let hold = caller.start(&["hold", "k", "x", "--ttl", "1h", "--timeout", "1m", "--", "sh", "-c", script]);
+    caller.wait_file("held");
     cluster.node(0).kill();
-    let node = hanging_node(place.node);
-    crate::program::write(place.directory.join("go"), "");
+    let node = hanging_node(caller.node);
+    crate::program::write(caller.directory.join("go"), "");
 
     let _deletion = next_request(&node);
     hold.send(Signal::TERM);
@@ -147,11 +147,11 @@ fn a_signal_ends_the_cleanup_of_hold() {
 #[test]
 fn status_gives_up_on_a_node_that_hangs() {
     let cluster = Cluster::start(1);
-    let place = Place::new(&cluster, "hanging");
+    let caller = Caller::new(&cluster, "hanging");
     let checks = [("15s", 3_000), ("2s", 500)].map(|(timeout, view_ms_max)| {
         let node = hanging_node((cluster.ip(), 0).into());
         let endpoint = node.local_addr().expect("it listens").to_string();
-        (place.start(&["status", "--endpoint", &endpoint, "--timeout", timeout]), node, view_ms_max)
+        (caller.start(&["status", "--endpoint", &endpoint, "--timeout", timeout]), node, view_ms_max)
     });
 
     for (status, node, view_ms_max) in checks {
@@ -168,14 +168,15 @@ fn status_gives_up_on_a_node_that_hangs() {
 #[test]
 fn status_is_not_healthy_with_a_frozen_leader() {
     let mut cluster = Cluster::start(3);
-    let place = Place::new(&cluster, "frozen");
+    let caller = Caller::new(&cluster, "frozen");
     let leader = cluster.leader();
     let position = cluster.others(leader)[0];
     wait_until("a healthy report at the follower", || {
         cluster.client(position).ask("GET", "/v1/cluster", &[], b"").text().contains("healthy: ")
     });
     let follower = cluster.client_address(position).to_string();
-    let start = |timeout| place.start(&["status", "--strict", "--endpoint", &follower, "--timeout", timeout]);
+    let start =
+        |timeout| caller.start(&["status", "--strict", "--endpoint", &follower, "--timeout", timeout]);
 
     cluster.node(leader).pause();
     for status in [start("2s"), start("4m")] {
@@ -197,22 +198,22 @@ fn running_commands_read_their_access_file_again() {
         &ClusterOptions::new(1).settings("secret_file = 'keva.secret'\n[anonymous]\n"),
     );
     cluster.start_all();
-    let place = Place::new(&cluster, "rotation");
+    let caller = Caller::new(&cluster, "rotation");
     succeed(&cluster, "access add web rotation/web.access --write app/");
     let options = ["--access-file", "web.access", "--timeout", "4m", "--"];
-    let start = |words: &[&str], command: &[&str]| place.start(&[words, &options, command].concat());
+    let start = |words: &[&str], command: &[&str]| caller.start(&[words, &options, command].concat());
     let _watch = start(&["watch", "app/config"], &["sh", "-c", "{ cat; echo; } > seen"]);
     let script = "echo x > locked; until test -e go; do sleep 0.01; done";
     let lock = start(&["lock", "app/lock", "--ttl", "10m"], &["sh", "-c", script]);
     let put = |cluster: &Cluster, value: &str| {
         succeed(cluster, &format!("put app/config {value} --access-file rotation/web.access"));
-        wait_until(value, || place.file("seen").is_some_and(|seen| seen.trim() == value));
+        wait_until(value, || caller.file("seen").is_some_and(|seen| seen.trim() == value));
     };
     put(&cluster, "first");
-    place.wait_file("locked");
+    caller.wait_file("locked");
 
     succeed(&cluster, "access add web new.access --replace");
-    write(place.directory.join("web.access"), read(cluster.directory().join("new.access")));
+    write(caller.directory.join("web.access"), read(cluster.directory().join("new.access")));
     put(&cluster, "second");
 
     assert_eq!(outcome(keva(cluster.directory()).args(["secret", "--rotate", "keva.secret"])).0, 0);
@@ -224,7 +225,7 @@ fn running_commands_read_their_access_file_again() {
     cluster.start_node(0);
     put(&cluster, "third");
 
-    write(place.directory.join("go"), "");
+    write(caller.directory.join("go"), "");
     check_end(lock, 0, "", "");
 }
 
@@ -232,20 +233,20 @@ fn running_commands_read_their_access_file_again() {
 #[test]
 fn no_signal_that_can_be_caught_leaves_the_command() {
     let cluster = Cluster::start(1);
-    let place = Place::new(&cluster, "rare");
+    let caller = Caller::new(&cluster, "rare");
     for name in ["ABRT", "TRAP", "SYS", "ILL", "FPE", "SEGV", "BUS", "40", "64"] {
         let script = format!(
             "trap 'echo caught; exit 0' {name}; echo x > {name}; while test -e {name}; do sleep 0.01; done"
         );
         let child =
-            place.start(&["hold", name, "x", "--ttl", "10m", "--timeout", "4m", "--", "sh", "-c", &script]);
-        place.wait_file(name);
+            caller.start(&["hold", name, "x", "--ttl", "10m", "--timeout", "4m", "--", "sh", "-c", &script]);
+        caller.wait_file(name);
         // A suspended wrapper would let its key expire.
         child.send(Signal::TSTP);
         let sent = Command::new("sh").args(["-c", &format!("kill -{name} {}", child.0.id())]).status();
         assert!(sent.is_ok_and(|status| status.success()));
         wait_until("the end of the wrapper", || !runs(&child.0.id().to_string()));
-        assert_eq!(place.ask("GET", &format!("/v1/storage/key/{name}"), "").0, 204, "{name}");
+        assert_eq!(caller.ask("GET", &format!("/v1/storage/key/{name}"), "").0, 204, "{name}");
         check_end(child, 0, "caught\n", "");
     }
 }
@@ -253,19 +254,20 @@ fn no_signal_that_can_be_caught_leaves_the_command() {
 #[test]
 fn a_killed_lock_takes_its_command_along() {
     let cluster = Cluster::start(1);
-    let place = Place::new(&cluster, "killed");
+    let caller = Caller::new(&cluster, "killed");
     let start = |key: &str, last: &str| {
         let script = format!("exec >&- 2>&-; sleep 600 & echo $! > {key}; {last}");
-        let child = place.start(&["lock", key, "--ttl", "10m", "--timeout", "4m", "--", "sh", "-c", &script]);
-        (child, place.wait_file(key))
+        let child =
+            caller.start(&["lock", key, "--ttl", "10m", "--timeout", "4m", "--", "sh", "-c", &script]);
+        (child, caller.wait_file(key))
     };
 
     // The wrapper passes a signal on only when it has finished starting the command.
     let (child, inner) =
         start("killed", "trap 'echo x > ready' USR1; echo x > set; while test -e set; do sleep 0.01; done");
-    place.wait_file("set");
+    caller.wait_file("set");
     child.send(Signal::USR1);
-    place.wait_file("ready");
+    caller.wait_file("ready");
     child.send(Signal::KILL);
     wait_until("the end of the script's child", || !runs(&inner));
 

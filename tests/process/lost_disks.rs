@@ -55,7 +55,7 @@ fn a_damaged_log_is_repaired() {
     let directory = cluster.node(0).working_directory().to_owned();
     let (code, text) = check(&directory);
     assert_eq!(code, Some(0), "{text}");
-    let (file, place) = flip_bit(&directory, &needle);
+    let (file, position) = flip_bit(&directory, &needle);
     let (code, text) = check(&directory);
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains(&file), "{text}");
@@ -64,10 +64,10 @@ fn a_damaged_log_is_repaired() {
     let offset = cluster.node(0).log_length();
     cluster.node(0).start();
     let said = wait_said(&mut cluster, 0, offset, &["ERROR", &file, "is damaged at byte"]);
-    report(&format!("damage at byte {place}: {said}"));
+    report(&format!("damage at byte {position}: {said}"));
     let offset_said = said.split("is damaged at byte ").nth(1).and_then(|rest| rest.split(':').next());
-    let record: usize = offset_said.and_then(|text| text.parse().ok()).expect("a place in the file");
-    assert!(record <= place && place - record < 4096, "the record that holds byte {place}: {said}");
+    let record: usize = offset_said.and_then(|text| text.parse().ok()).expect("an offset in the file");
+    assert!(record <= position && position - record < 4096, "the record that holds byte {position}: {said}");
     for part in ["set aside", "the other nodes"] {
         assert!(said.contains(part), "{said}");
     }

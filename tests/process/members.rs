@@ -259,14 +259,14 @@ fn every_cluster_has_its_own_id() {
 #[test]
 fn hosts_get_new_addresses() {
     let addresses: Vec<LoopbackAddress> = (0..6).map(|_| LoopbackAddress::take()).collect();
-    let ip = |place: usize| addresses[place].ip().to_string();
+    let ip = |slot: usize| addresses[slot].ip().to_string();
     let scratch = tempfile::tempdir().expect("a scratch directory");
-    let start = |places: [usize; 3], host: usize, is_told_all: bool| {
+    let start = |slots: [usize; 3], host: usize, is_told_all: bool| {
         let (name, path) = (format!("host{host}"), scratch.path());
         let table = |host: usize| {
             format!(
                 "[[node]]\nidentity = 'host{host}'\naddress = '{}'\nkeva_port = 8370\nuser_port = 8380\nwait_time = 0.5\n",
-                ip(places[host])
+                ip(slots[host])
             )
         };
         let hosts = if is_told_all { 0..3 } else { host..host + 1 };
@@ -274,15 +274,15 @@ fn hosts_get_new_addresses() {
         write(&file, hosts.map(table).collect::<String>());
         let mut node = NodeProcess::new(&name, &file, &path.join(&name), &path.join(format!("{name}.log")));
         if !is_told_all {
-            let join = format!("KEVA_JOIN={}", places.map(ip).join(","));
+            let join = format!("KEVA_JOIN={}", slots.map(ip).join(","));
             node.set_launcher(vec!["env".into(), join]);
         }
         node.start();
         node
     };
-    let wait = |places: [usize; 3]| {
-        for place in places {
-            let mut client = HttpClient::new(format!("{}:8380", ip(place)).parse().expect("an address"));
+    let wait = |slots: [usize; 3]| {
+        for slot in slots {
+            let mut client = HttpClient::new(format!("{}:8380", ip(slot)).parse().expect("an address"));
             wait_for("a node at its address", || {
                 let answer = client.request("GET", "/readyz", &[], b"").ok()?;
                 (answer.status == 200).then_some(())

@@ -17,6 +17,7 @@ use keva::help::TOPICS;
 
 use support::cluster::{Cluster, report, wait_for};
 use support::http_client::HttpClient;
+#[cfg(feature = "tls")]
 use support::http_message::Answer;
 use support::loopback::LoopbackAddress;
 use support::node_process::NodeProcess;
@@ -144,7 +145,7 @@ fn execute(
     }
 }
 
-/// The cluster of the README's first configuration, with a secret. Each block of commands finds its nodes started anew,
+/// The cluster of the README's first configuration, with a secret. Each block of commands finds its nodes restarted,
 /// with what the block before it has written.
 #[cfg(feature = "tls")]
 #[test]
@@ -215,7 +216,7 @@ fn hosts_come_and_go_as_the_readme_says() {
         let command = command.split('#').next().expect("there is a first part").trim_end();
         if let Some(options) = command.strip_prefix("keva --join ") {
             let identity = options.split_once("--node-identity ").map_or(host, |(_, identity)| identity);
-            // Whoever ran alone begins anew, and a host that burns down is gone.
+            // The node that ran alone starts from scratch, and a destroyed host is gone.
             nodes.retain(|_, node| node.identity() != identity);
             let names = options.split(' ').next().expect("there is a first part");
             let contacts: Vec<String> = names.split(',').map(ip).collect();

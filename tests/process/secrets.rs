@@ -276,7 +276,7 @@ fn strangers_are_closed_for_clients_with_tokens() {
     };
     let connect = || TcpStream::connect(&endpoint).expect("it listens");
     let _idle = [(); 8].map(|()| {
-        wait_for("a place", || {
+        wait_for("a free connection", || {
             let mut stream = connect();
             ask(&mut stream).then_some(stream)
         })

@@ -9,9 +9,9 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::program::write;
+use support::caller::{Caller, Running, check_end, runs};
 use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
 use support::disks::wait_said;
-use support::place::{Place, Running, check_end, runs};
 
 fn send(pid: &str, signal: Signal) {
     let pid = pid.trim().parse().ok().and_then(Pid::from_raw).expect("a number");
@@ -19,10 +19,10 @@ fn send(pid: &str, signal: Signal) {
 }
 
 /// Runs a shell script with the program as `$KEVA`, at a terminal of its own.
-fn at_a_terminal(place: &Place, script: &str) -> Running {
+fn at_a_terminal(caller: &Caller, script: &str) -> Running {
     let mut command = Command::new("script");
     command.args(["-qec", script, "/dev/null"]).env("KEVA", env!("CARGO_BIN_EXE_keva"));
-    command.env("KEVA_ENDPOINT", &place.endpoints).env("SHELL", "/bin/sh").current_dir(&place.directory);
+    command.env("KEVA_ENDPOINT", &caller.endpoints).env("SHELL", "/bin/sh").current_dir(&caller.directory);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     Running(command.spawn().expect("util-linux is there"))
 }
@@ -31,8 +31,8 @@ fn at_a_terminal(place: &Place, script: &str) -> Running {
 #[test]
 fn every_command_ends_at_signals() {
     let cluster = Cluster::start(1);
-    let place = Place::new(&cluster, "ends");
-    assert_eq!(place.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
+    let caller = Caller::new(&cluster, "ends");
+    assert_eq!(caller.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
     let waiting: [&[&str]; 5] = [
         &["watch", "--prefix", ""],
         &["get", "absent", "--wait", "1h"],
@@ -42,7 +42,7 @@ fn every_command_ends_at_signals() {
     ];
     for words in waiting {
         for (signal, name) in [(Signal::TERM, "SIGTERM"), (Signal::INT, "SIGINT"), (Signal::HUP, "SIGHUP")] {
-            let child = place.start(words);
+            let child = caller.start(words);
             wait_until("its handlers", || has_handlers(child.0.id()));
             child.send(signal);
             let (code, _, errors) = child.end();
@@ -62,22 +62,22 @@ pub(crate) fn has_handlers(pid: u32) -> bool {
 #[test]
 fn a_backup_that_is_ended_leaves_nothing() {
     let cluster = Cluster::start(1);
-    let place = Place::new(&cluster, "backup");
-    place.check(&["backup", "whole"], 0, "0\n", "");
-    let mode = std::fs::metadata(place.directory.join("whole")).expect("it is there").permissions().mode();
+    let caller = Caller::new(&cluster, "backup");
+    caller.check(&["backup", "whole"], 0, "0\n", "");
+    let mode = std::fs::metadata(caller.directory.join("whole")).expect("it is there").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let node = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = node.local_addr().expect("it listens").to_string();
-    let child = place.start(&["backup", "part", "--endpoint", &endpoint]);
+    let child = caller.start(&["backup", "part", "--endpoint", &endpoint]);
     let (mut client, _) = node.accept().expect("it asks");
     client
         .write_all(b"HTTP/1.1 200 OK\r\n\r\n{\"keva_snapshot\":1,\"revision\":1,\"keys\":9}\n")
         .expect("it reads");
-    let draft = place.directory.join("part.part");
+    let draft = caller.directory.join("part.part");
     wait_until("the draft", || draft.exists());
     child.send(Signal::TERM);
     assert_eq!(child.end().2, "keva: ended by SIGTERM\n");
-    assert!(!draft.exists() && !place.directory.join("part").exists());
+    assert!(!draft.exists() && !caller.directory.join("part").exists());
 }
 
 /// Process 1 has no default action for signals, and must reap orphaned processes itself.
@@ -88,12 +88,12 @@ fn as_process_1_of_a_container() {
         return report("\n!!!! SKIPPED as_process_1_of_a_container: it may not make namespaces !!!!\n");
     }
     let mut cluster = Cluster::start(1);
-    let place = Place::new(&cluster, "container");
-    assert_eq!(place.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
+    let caller = Caller::new(&cluster, "container");
+    assert_eq!(caller.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
     let start = |words: &[&str]| {
         let mut command = Command::new("unshare");
         command.args(container).args(["--kill-child", env!("CARGO_BIN_EXE_keva")]).args(words);
-        command.env("KEVA_ENDPOINT", &place.endpoints).current_dir(&place.directory);
+        command.env("KEVA_ENDPOINT", &caller.endpoints).current_dir(&caller.directory);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = Running(command.spawn().expect("it starts"));
         let id = child.0.id();
@@ -120,7 +120,7 @@ fn as_process_1_of_a_container() {
     let script = "for i in 1 2 3; do sh -c 'sleep 0.01 &'; done; \
                   while grep -qs '^State:.Z' /proc/[0-9]*/status; do sleep 0.01; done; echo x > clean; sleep 60";
     let (child, inner) = start(&["lock", "free", "--", "sh", "-c", script]);
-    place.wait_file("clean");
+    caller.wait_file("clean");
     send(&inner, Signal::TERM);
     check_end(child, 143, "", "ended by SIGTERM");
 
@@ -137,37 +137,37 @@ fn as_process_1_of_a_container() {
 #[test]
 fn a_script_at_a_terminal_ends_as_a_whole() {
     let cluster = Cluster::start(1);
-    let place = Place::new(&cluster, "terminal");
-    write(place.directory.join("job.sh"), "sh -c 'echo $$ > inner; sleep 60'; true");
+    let caller = Caller::new(&cluster, "terminal");
+    write(caller.directory.join("job.sh"), "sh -c 'echo $$ > inner; sleep 60'; true");
     for (number, signal) in [Signal::TERM, Signal::HUP].into_iter().enumerate() {
         // In the background, as a job that outlives the command line.
         let script = "\"$KEVA\" lock seat --ttl 10m -- sh job.sh & echo $! > outer; wait $!; echo $? > code";
-        let terminal = at_a_terminal(&place, script);
-        let inner = place.wait_file("inner");
-        send(&place.wait_file("outer"), signal);
+        let terminal = at_a_terminal(&caller, script);
+        let inner = caller.wait_file("inner");
+        send(&caller.wait_file("outer"), signal);
         let code = 128 + signal.as_raw();
-        assert_eq!(place.wait_file("code"), format!("{code}\n"), "{number}");
+        assert_eq!(caller.wait_file("code"), format!("{code}\n"), "{number}");
         assert!(!runs(&inner), "{signal:?}");
-        place.check(&["lock", "seat", "--wait", "0s", "--", "true"], 0, "", "");
+        caller.check(&["lock", "seat", "--wait", "0s", "--", "true"], 0, "", "");
         drop(terminal);
         for name in ["inner", "outer", "code"] {
-            std::fs::remove_file(place.directory.join(name)).expect("it is there");
+            std::fs::remove_file(caller.directory.join(name)).expect("it is there");
         }
     }
     // Ctrl-C reaches a job in the foreground, but not the background processes of its script.
-    write(place.directory.join("job.sh"), "sh -c 'echo $$ > inner; sleep 60' & wait");
-    let mut terminal = at_a_terminal(&place, "\"$KEVA\" lock seat --ttl 10m -- sh job.sh; echo $? > code");
-    let inner = place.wait_file("inner");
+    write(caller.directory.join("job.sh"), "sh -c 'echo $$ > inner; sleep 60' & wait");
+    let mut terminal = at_a_terminal(&caller, "\"$KEVA\" lock seat --ttl 10m -- sh job.sh; echo $? > code");
+    let inner = caller.wait_file("inner");
     terminal.0.stdin.as_mut().expect("it is piped").write_all(b"\x03").expect("it reads");
     wait_until("the end of what Ctrl-C does not reach", || !runs(&inner));
-    place.check(&["lock", "seat", "--", "true"], 0, "", "");
+    caller.check(&["lock", "seat", "--", "true"], 0, "", "");
 }
 
 /// At a terminal, a command says what it is waiting for.
 #[test]
 fn a_terminal_shows_why_a_command_waits() {
     let cluster = Cluster::start(1);
-    let place = Place::new(&cluster, "silence");
+    let caller = Caller::new(&cluster, "silence");
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = silent.local_addr().expect("it listens").to_string();
     let rows = [
@@ -177,12 +177,12 @@ fn a_terminal_shows_why_a_command_waits() {
         ("unknown.invalid:8380", "unknown.invalid:8380"),
     ];
     let first_line = |words: &str| {
-        let mut terminal = at_a_terminal(&place, &format!("exec \"$KEVA\" {words}"));
+        let mut terminal = at_a_terminal(&caller, &format!("exec \"$KEVA\" {words}"));
         let (mut line, output) = (String::new(), terminal.0.stdout.take().expect("it is piped"));
         BufReader::new(output).read_line(&mut line).expect("text");
         line
     };
-    assert_eq!(place.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
+    assert_eq!(caller.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
     assert_eq!(first_line("lock busy -- true"), "keva: \"me\" has the lock \"busy\"; waiting for it\r\n");
     // The value has no line end, but the next prompt needs one.
     assert_eq!(first_line("get busy"), "me\r\n");
@@ -201,18 +201,18 @@ fn a_lock_does_not_last_longer_on_a_host_that_sleeps() {
         if (clock != CLOCK_MONOTONIC) return syscall(SYS_clock_gettime, clock, time);\n\
         time->tv_sec = 1000000; time->tv_nsec = 0; return 0; }\n";
     let mut cluster = Cluster::start(1);
-    let place = Place::new(&cluster, "sleep");
-    write(place.directory.join("clock.c"), CLOCK);
+    let caller = Caller::new(&cluster, "sleep");
+    write(caller.directory.join("clock.c"), CLOCK);
     let built = Command::new("cc")
         .args(["-shared", "-fPIC", "-o", "clock.so", "clock.c"])
-        .current_dir(&place.directory)
+        .current_dir(&caller.directory)
         .status();
     assert!(built.is_ok_and(|status| status.success()), "Rust's own linker is cc");
     let mut command =
-        place.keva(&["lock", "k", "--ttl", "6s", "--", "sh", "-c", "echo $$ > pid; exec sleep 600"]);
+        caller.keva(&["lock", "k", "--ttl", "6s", "--", "sh", "-c", "echo $$ > pid; exec sleep 600"]);
     let child =
-        Running(command.env("LD_PRELOAD", place.directory.join("clock.so")).spawn().expect("it starts"));
-    let pid = place.wait_file("pid");
+        Running(command.env("LD_PRELOAD", caller.directory.join("clock.so")).spawn().expect("it starts"));
+    let pid = caller.wait_file("pid");
     cluster.node(0).pause();
     check_end(child, 125, "", "lost the lock \"k\", and stopped the command");
     assert!(!runs(&pid));
@@ -246,13 +246,13 @@ fn a_node_handles_signals() {
     assert!(std::process::Command::new("kill").args(["-37", &pid]).status().expect("kill").success());
     assert!(cluster.node(0).wait_exit().success());
     // Closing the terminal stops its node cleanly.
-    let place = Place::new(&cluster, "terminal");
+    let caller = Caller::new(&cluster, "terminal");
     let script = "\"$KEVA\" --config-file ../keva.toml --node-identity host1 --working-directory ../workdir1 2> log & \
                   echo $! > pid; wait $!; echo $? > code";
-    let _terminal = at_a_terminal(&place, script);
-    let pid = place.wait_file("pid");
+    let _terminal = at_a_terminal(&caller, script);
+    let pid = caller.wait_file("pid");
     wait_until("the node", || cluster.is_ready(0));
     send(&pid, Signal::HUP);
-    assert_eq!(place.wait_file("code"), "0\n");
-    assert!(place.file("log").expect("it has said something").contains("stopping"));
+    assert_eq!(caller.wait_file("code"), "0\n");
+    assert!(caller.file("log").expect("it has said something").contains("stopping"));
 }

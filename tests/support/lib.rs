@@ -8,6 +8,7 @@
 
 pub mod browser;
 pub mod built;
+pub mod caller;
 pub mod cluster;
 pub mod commands;
 pub mod disks;
@@ -28,7 +29,6 @@ pub mod metrics;
 pub mod node_process;
 pub mod parallel;
 pub mod pipe;
-pub mod place;
 pub mod raft_checks;
 pub mod raft_cluster;
 pub mod raft_story;

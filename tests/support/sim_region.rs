@@ -264,10 +264,10 @@ impl Writer for SimFile {
     fn check(&self, offset: usize, len: usize, crc: u32) -> io::Result<bool> {
         let state = self.disk.state();
         let file = &state.files[&self.id];
-        let is_inside = |place: &usize| (offset..offset + len).contains(place);
+        let is_inside = |position: &usize| (offset..offset + len).contains(position);
         let mut bytes = file.cached[offset..offset + len].to_vec();
-        if let Some(place) = file.bad.filter(is_inside) {
-            bytes[place - offset] ^= 1;
+        if let Some(position) = file.bad.filter(is_inside) {
+            bytes[position - offset] ^= 1;
         }
         Ok(file.unreadable.filter(is_inside).is_none() && crc32c::crc32c(&bytes) == crc)
     }

@@ -1,4 +1,4 @@
-//! A life is one run of the workload, on a file system over the recorded disk. Afterwards the power is cut at many
+//! A cycle is one run of the workload, on a file system over the recorded disk. Afterwards the power is cut at many
 //! moments of the recording. Each cut leaves an image, which is mounted and inspected.
 
 use std::io::{BufRead, BufReader, Write};
@@ -16,22 +16,22 @@ use crate::note::Note;
 use crate::promises::Promises;
 use crate::recorder::{Event, Recorder};
 
-/// Steps of the workload in a life.
+/// Steps of the workload in a cycle.
 const STEPS: u64 = 36;
-/// Sizes of a usual segment, one per life.
+/// Sizes of a usual segment, one per cycle.
 const SEGMENT_BYTES: [u64; 3] = [8192, 16384, 65536];
 /// The node's working directory in its file system.
 const NODE_DIRECTORY: &str = "node";
 
 /// The directories of a run, below a scratch directory on a file system in memory.
-pub(crate) struct Places {
+pub(crate) struct Paths {
     scratch: PathBuf,
 }
 
 /// The run so far.
 #[derive(Default)]
 pub(crate) struct Tally {
-    pub(crate) lives: u64,
+    pub(crate) cycles: u64,
     pub(crate) images: u64,
     pub(crate) writes: usize,
     pub(crate) flushes: usize,
@@ -48,9 +48,9 @@ pub(crate) struct Disk {
     pub(crate) promises: Promises,
 }
 
-/// The parameters of one life.
-pub(crate) struct Life<'a> {
-    pub(crate) places: &'a Places,
+/// The parameters of one cycle.
+pub(crate) struct Cycle<'a> {
+    pub(crate) paths: &'a Paths,
     pub(crate) recorder: &'a Recorder,
     pub(crate) seed: u64,
     /// The most images to inspect.
@@ -66,13 +66,13 @@ struct Recorded {
     start: usize,
 }
 
-impl Places {
+impl Paths {
     /// Makes the directories.
-    pub(crate) fn make(scratch: &Path) -> std::io::Result<Places> {
+    pub(crate) fn make(scratch: &Path) -> std::io::Result<Paths> {
         for name in ["fuse", "recorded", "cut"] {
             std::fs::create_dir_all(scratch.join(name))?;
         }
-        Ok(Places { scratch: scratch.to_path_buf() })
+        Ok(Paths { scratch: scratch.to_path_buf() })
     }
 
     /// The recorder's file system.
@@ -97,8 +97,8 @@ impl Places {
 }
 
 /// Makes an empty file system over the disk's old content, so that unused blocks keep their old bytes.
-pub(crate) fn make_file_system(places: &Places, old: &Image) -> Result<Disk, String> {
-    let path = places.image();
+pub(crate) fn make_file_system(paths: &Paths, old: &Image) -> Result<Disk, String> {
+    let path = paths.image();
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
     old.save(&path, &[]).map_err(failed)?;
     let options = ["-q", "-F", "-b", "4096", "-J", "size=4", "-O", "^fast_commit", "-E"];
@@ -109,16 +109,16 @@ pub(crate) fn make_file_system(places: &Places, old: &Image) -> Result<Disk, Str
     Ok(Disk { image: Image::load(&path).map_err(failed)?, promises: Promises::none() })
 }
 
-impl Life<'_> {
+impl Cycle<'_> {
     /// Runs the workload on `disk`, inspects the cuts, and returns the disk that one of them left.
     ///
     /// # Errors
     /// With the promise that was broken, and where.
-    pub(crate) fn live(&self, disk: Disk, tally: &mut Tally) -> Result<Disk, String> {
+    pub(crate) fn run(&self, disk: Disk, tally: &mut Tally) -> Result<Disk, String> {
         let mut rng = Rng::new(self.seed);
         let segment_bytes = SEGMENT_BYTES[rng.range(0, SEGMENT_BYTES.len() as u64) as usize] as usize;
         let recorded = self.record(&disk.image, segment_bytes)?;
-        tally.lives += 1;
+        tally.cycles += 1;
         for event in &recorded.events {
             tally.writes += usize::from(matches!(event, Event::Write { .. }));
             tally.flushes += usize::from(matches!(event, Event::Flush));
@@ -154,7 +154,7 @@ impl Life<'_> {
     }
 
     fn explain(&self, player: &Player<'_>, cut: Option<&Cut<'_>>, error: &str) -> String {
-        let mut text = format!("life {}, event {}: {error}", self.seed, player.position());
+        let mut text = format!("cycle {}, event {}: {error}", self.seed, player.position());
         if let Some(cut) = cut {
             text += &format!("\n  the cut left {}", cut.how);
             text += &format!("\n  its image is kept: mount -o loop {} DIRECTORY", self.keep.display());
@@ -165,7 +165,7 @@ impl Life<'_> {
     /// Runs the workload on the recorded disk.
     fn record(&self, image: &Image, segment_bytes: usize) -> Result<Recorded, String> {
         self.recorder.load(image.bytes().to_vec());
-        let mount = Mount::new(&Recorder::file(&self.places.fuse()), &self.places.recorded())?;
+        let mount = Mount::new(&Recorder::file(&self.paths.fuse()), &self.paths.recorded())?;
         let start = self.recorder.position();
         let mut child = self.start_workload(segment_bytes)?;
         let listened = self.listen(&mut child);
@@ -174,7 +174,7 @@ impl Life<'_> {
         mount.close()?;
         listened?;
         if !status.success() {
-            return Err(format!("life {}: the workload failed: {status}", self.seed));
+            return Err(format!("cycle {}: the workload failed: {status}", self.seed));
         }
         Ok(Recorded { events, start })
     }
@@ -183,7 +183,7 @@ impl Life<'_> {
         let program =
             std::env::current_exe().map_err(|error| format!("this program has no path: {error}"))?;
         let mut command = Command::new(program);
-        command.arg("workload").arg(self.places.recorded().join(NODE_DIRECTORY));
+        command.arg("workload").arg(self.paths.recorded().join(NODE_DIRECTORY));
         for (option, number) in
             [("--seed", self.seed), ("--steps", STEPS), ("--segment-bytes", segment_bytes as u64)]
         {
@@ -209,10 +209,10 @@ impl Life<'_> {
 
     /// Mounts what a cut left and looks at the node in it.
     fn inspect(&self, player: &Player<'_>, cut: &Cut<'_>, segment_bytes: usize) -> Result<(), String> {
-        let path = self.places.image();
+        let path = self.paths.image();
         player.durable().save(&path, &cut.kept).map_err(|error| format!("{}: {error}", path.display()))?;
-        let mount = Mount::new(&path, &self.places.cut())?;
-        let verdict = inspect(&self.places.cut().join(NODE_DIRECTORY), player.promises(), segment_bytes);
+        let mount = Mount::new(&path, &self.paths.cut())?;
+        let verdict = inspect(&self.paths.cut().join(NODE_DIRECTORY), player.promises(), segment_bytes);
         let faults = mount.faults();
         mount.close()?;
         verdict?;
@@ -226,11 +226,11 @@ impl Life<'_> {
 /// The moments of the cuts, in order: one before every flush, and as many others, half of them right after a note.
 fn choose_moments(recorded: &Recorded, limit: u64, rng: &mut Rng) -> Vec<usize> {
     let events = &recorded.events;
-    let places = |is_wanted: fn(&Event) -> bool| -> Vec<usize> {
+    let positions = |is_wanted: fn(&Event) -> bool| -> Vec<usize> {
         (recorded.start..events.len()).filter(|position| is_wanted(&events[*position])).collect()
     };
-    let mut moments = places(|event| matches!(event, Event::Flush));
-    let notes = places(|event| matches!(event, Event::Note(_)));
+    let mut moments = positions(|event| matches!(event, Event::Flush));
+    let notes = positions(|event| matches!(event, Event::Note(_)));
     for number in 0..moments.len() {
         moments.push(if number % 2 == 0 {
             notes[rng.range(0, notes.len() as u64) as usize] + 1

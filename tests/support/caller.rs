@@ -10,20 +10,20 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::cluster::{Cluster, wait_for, wait_until};
 use super::http_client::HttpClient;
 
-/// What one check works with: a cluster that it shares, and a directory of its own.
-pub struct Place {
+/// Calls client commands: it knows the nodes of a cluster, and has a directory of its own.
+pub struct Caller {
     pub endpoints: String,
     pub node: SocketAddr,
     pub directory: PathBuf,
 }
 
-impl Place {
-    pub fn new(cluster: &Cluster, name: &str) -> Place {
+impl Caller {
+    pub fn new(cluster: &Cluster, name: &str) -> Caller {
         let directory = cluster.directory().join(name);
         std::fs::create_dir(&directory).expect("a scratch directory");
         let endpoints: Vec<String> =
             (0..cluster.len()).map(|node| cluster.client_address(node).to_string()).collect();
-        Place { endpoints: endpoints.join(","), node: cluster.client_address(0), directory }
+        Caller { endpoints: endpoints.join(","), node: cluster.client_address(0), directory }
     }
 
     /// The program with these arguments. It has no terminal, even if the tests have one.
