@@ -52,19 +52,10 @@ usage_error() {
     exit 2
 }
 
+check_options "$@"
 arguments=() programs=(rust cc)
 while (($# > 0)); do
     case $1 in
-    -h | --help)
-        usage
-        exit
-        ;;
-    --only | --seconds | --idle-seconds | --connections | --value-bytes | --rounds | \
-        --overwrites | --overwritten-keys | --keys | --key-value-bytes | --watchers | --followers)
-        (($# > 1)) || usage_error "$1 takes a value"
-        arguments+=("$1" "$2")
-        shift
-        ;;
     --beside)
         [[ ${2:-} =~ ^(etcd|redis|etcd,redis|redis,etcd)$ ]] || usage_error "$1 takes etcd, redis or etcd,redis"
         if [[ $2 == *etcd* ]]; then programs+=(etcd); fi
@@ -79,7 +70,7 @@ while (($# > 0)); do
         arguments+=("$1" "$(realpath -- "$2")")
         shift
         ;;
-    *) usage_error "there is no option $1" ;;
+    *) arguments+=("$1") ;;
     esac
     shift
 done

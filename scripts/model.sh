@@ -77,7 +77,7 @@ done
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 build=(cargo build --locked --quiet --example model)
 if $short; then
-    # Shares what the other tests have compiled.
+    # Without planted bugs, no copy of the source is needed.
     target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
     "${build[@]}" --manifest-path tests/model/Cargo.toml --target-dir "$target"
     exec "$target/debug/examples/model" --short

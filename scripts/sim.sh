@@ -4,6 +4,8 @@
 set -euo pipefail
 # With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
+# shellcheck source=scripts/tools.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/tools.bash"
 
 usage() {
     cat <<'TEXT'
@@ -41,35 +43,13 @@ Examples:
 TEXT
 }
 
-usage_error() {
-    printf 'sim.sh: %s; see scripts/sim.sh --help\n' "$1" >&2
+check_options "$@"
+# The simulator would ignore it, as the name of a test.
+if (($# > 0)) && [[ $1 != -* ]]; then
+    printf 'sim.sh: there is no option %s; see scripts/sim.sh --help\n' "$1" >&2
     exit 2
-}
+fi
 
-arguments=()
-seeds=(--seeds 2000)
-jobs=(--jobs 2)
-while (($# > 0)); do
-    case $1 in
-    -h | --help)
-        usage
-        exit
-        ;;
-    --trace | --shrink | --marks) arguments+=("$1") ;;
-    --seeds | --jobs | --start | --seed | --with | --without | --nodes | --users | --keys | --operations)
-        (($# > 1)) || usage_error "$1 takes a value"
-        case $1 in
-        --seeds) seeds=("$1" "$2") ;;
-        --jobs) jobs=("$1" "$2") ;;
-        *) arguments+=("$1" "$2") ;;
-        esac
-        shift
-        ;;
-    *) usage_error "there is no option $1" ;;
-    esac
-    shift
-done
-
-cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
-exec cargo test --locked --quiet --profile sim --test simulation -- \
-    "${seeds[@]}" "${jobs[@]}" ${arguments[@]+"${arguments[@]}"}
+cd -- "$ROOT"
+# A later option replaces an earlier one.
+exec cargo test --locked --quiet --profile sim --test simulation -- --seeds 2000 --jobs 2 "$@"

@@ -110,3 +110,40 @@ install_packages() {
         apt-get -qq update
         exec apt-get -qq -y -o DPkg::Lock::Timeout=300 --no-install-recommends install "$@"' - "$@" >/dev/null
 }
+
+# check_options WORD...: for a script that passes its arguments on to a program, which checks their values. Prints the
+# script's `usage` for --help, and refuses an option that `usage` does not list. Neither has to wait for a build.
+check_options() {
+    local word text
+    text=$(usage)
+    for word in "$@"; do
+        if [[ $word == -h || $word == --help ]]; then
+            printf '%s\n' "$text"
+            exit
+        elif [[ $word == -* && $text != *" $word"[\ ,]* ]]; then
+            printf '%s: there is no option %s; see scripts/%s --help\n' "${0##*/}" "$word" "${0##*/}" >&2
+            exit 2
+        fi
+    done
+}
+
+# install_python_tools REQUIREMENTS DIRECTORY: installs the listed versions from PyPI into a virtual environment, unless
+# it has them already. If that fails, it says why.
+install_python_tools() {
+    local problem=''
+    if [[ -x $2/bin/python ]] && cmp --silent -- "$1" "$2/installed.txt"; then return; fi
+
+    rm -rf -- "$2"
+    if ! has python3; then
+        problem='python3 is missing; install it (apt-get install python3 python3-venv)'
+    elif ! python3 -m venv -- "$2"; then
+        problem='python3 cannot make a virtual environment (apt-get install python3-venv)'
+    elif ! "$2/bin/pip" install --quiet --disable-pip-version-check --retries 1 --timeout 10 --requirement "$1"; then
+        problem="cannot install the tools in $1; check that PyPI is reachable"
+    fi
+    if [[ -n $problem ]]; then
+        printf '%s: %s\n' "${0##*/}" "$problem" >&2
+        return 1
+    fi
+    cp -- "$1" "$2/installed.txt"
+}

@@ -15,43 +15,46 @@ mod wire;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use clap::Parser;
+use clap::builder::PossibleValuesParser;
 use stateright::{Checker, HasDiscoveries, Model};
 
 use crate::scenarios::{SCENARIOS, Scenario};
 
-const USAGE: &str = "Usage: model [--short] [--seconds N] [SCENARIO]...";
+/// Explores every state of small clusters. scripts/model.sh builds and runs it.
+#[derive(Parser)]
+struct Arguments {
+    /// Only the smallest scenarios
+    #[arg(long)]
+    short: bool,
+    /// Give up a scenario after this time
+    #[arg(long, default_value_t = 3600)]
+    seconds: u64,
+    /// Only these scenarios
+    #[arg(value_parser = PossibleValuesParser::new(SCENARIOS.iter().map(|scenario| scenario.name)))]
+    scenarios: Vec<String>,
+}
+
+impl Arguments {
+    fn includes(&self, scenario: &Scenario) -> bool {
+        if self.scenarios.is_empty() {
+            return scenario.is_short == self.short;
+        }
+        self.scenarios.iter().any(|name| name == scenario.name)
+    }
+}
 
 fn main() -> ExitCode {
-    let (mut is_short, mut names, mut time_limit) = (false, Vec::new(), Duration::from_secs(3600));
-    let mut arguments = std::env::args().skip(1);
-    while let Some(argument) = arguments.next() {
-        match argument.as_str() {
-            "--short" => is_short = true,
-            "--seconds" => {
-                let seconds = arguments.next().and_then(|text| text.parse().ok());
-                let Some(seconds) = seconds else {
-                    eprintln!("model: --seconds takes a number\n{USAGE}");
-                    return ExitCode::from(2);
-                };
-                time_limit = Duration::from_secs(seconds);
-            }
-            name if SCENARIOS.iter().any(|scenario| scenario.name == name) => names.push(argument),
-            _ => {
-                eprintln!("model: there is no scenario or option {argument}\n{USAGE}");
-                return ExitCode::from(2);
-            }
-        }
-    }
+    let arguments = Arguments::parse();
+    let time_limit = Duration::from_secs(arguments.seconds);
+
     // What the nodes' assertions say is reported with the path that leads there.
     std::panic::set_hook(Box::new(|_| {}));
     // A planted bug must be found: see scripts/mutants.sh.
     let is_mutant = std::env::var_os("KEVA_MUTANT").is_some();
-    let chosen = |scenario: &&Scenario| {
-        let is_named = names.iter().any(|name| name == scenario.name);
-        is_named || (names.is_empty() && scenario.is_short == is_short)
-    };
+
     let mut is_good = true;
-    for scenario in SCENARIOS.iter().filter(chosen) {
+    for scenario in SCENARIOS.iter().filter(|scenario| arguments.includes(scenario)) {
         is_good &= if is_mutant { find(scenario, time_limit) } else { prove(scenario, time_limit) };
     }
     if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }

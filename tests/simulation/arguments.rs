@@ -1,74 +1,75 @@
-//! The command line.
+//! The command line. `scripts/sim.sh --help` explains the options.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use clap::{Args, Parser};
+
 use crate::plan::{Class, Overrides};
 
-/// The parsed options.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// The simulator. Without options it runs the seeds of `cargo test`. scripts/sim.sh --help explains the options.
+#[derive(Parser, Debug)]
+#[command(name = "simulation", no_binary_name = true, args_override_self = true)]
 pub(crate) struct Arguments {
-    /// Run the fixed set of seeds, as `cargo test` does.
-    pub(crate) is_test: bool,
-    /// Run only this seed.
+    #[command(flatten)]
+    pub(crate) options: Option<Options>,
+    /// An option of the standard test harness, which cargo passes on. It has no effect.
+    #[arg(long, short, aliases = ["nocapture", "show-output"], hide = true)]
+    quiet: bool,
+    /// Names of tests, which cargo passes on. They have no effect.
+    #[arg(hide = true)]
+    filters: Vec<String>,
+}
+
+/// Which seeds to run, and how.
+#[derive(Args, Debug)]
+pub(crate) struct Options {
+    #[arg(long)]
     pub(crate) seed: Option<u64>,
+    #[arg(long, default_value_t = seed_from_clock(), hide_default_value = true)]
     pub(crate) start: u64,
+    #[arg(long, default_value_t = 40)]
     pub(crate) seeds: u64,
+    #[arg(long, default_value_t = 1)]
     pub(crate) jobs: usize,
+    #[arg(long = "trace")]
     pub(crate) is_tracing: bool,
+    #[arg(long = "shrink")]
     pub(crate) is_shrinking: bool,
-    /// Whether every mark must be seen.
+    #[arg(long = "marks")]
     pub(crate) wants_marks: bool,
-    pub(crate) overrides: Overrides,
+    #[arg(long, value_name = "KIND", value_parser = parse_class)]
+    with: Vec<Class>,
+    #[arg(long, value_name = "KIND", value_parser = parse_class)]
+    without: Vec<Class>,
+    #[arg(long)]
+    nodes: Option<usize>,
+    #[arg(long)]
+    users: Option<usize>,
+    #[arg(long)]
+    keys: Option<u32>,
+    #[arg(long)]
+    operations: Option<u32>,
 }
 
-fn number<T: std::str::FromStr>(name: &str, value: Option<String>) -> Result<T, String> {
-    let value = value.ok_or_else(|| format!("{name} takes a value"))?;
-    value.parse().map_err(|_| format!("{name} takes a number, not {value}"))
-}
-
-impl Arguments {
-    pub(crate) fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let mut arguments = Arguments {
-            is_test: true,
-            seed: None,
-            start: since_epoch.as_nanos() as u64 % 1_000_000_000_000,
-            seeds: 40,
-            jobs: 1,
-            is_tracing: false,
-            is_shrinking: false,
-            wants_marks: false,
-            overrides: Overrides::default(),
-        };
-        let mut words = words;
-        while let Some(word) = words.next() {
-            let overrides = &mut arguments.overrides;
-            arguments.is_test &= !word.starts_with("--");
-            match word.as_str() {
-                "--seed" => arguments.seed = Some(number(&word, words.next())?),
-                "--start" => arguments.start = number(&word, words.next())?,
-                "--seeds" => arguments.seeds = number(&word, words.next())?,
-                "--jobs" => arguments.jobs = number(&word, words.next())?,
-                "--nodes" => overrides.nodes = Some(number(&word, words.next())?),
-                "--users" => overrides.users = Some(number(&word, words.next())?),
-                "--keys" => overrides.keys = Some(number(&word, words.next())?),
-                "--operations" => overrides.operations = Some(number(&word, words.next())?),
-                "--with" => overrides.with.push(class(words.next())?),
-                "--without" => overrides.without.push(class(words.next())?),
-                "--trace" => arguments.is_tracing = true,
-                "--shrink" => arguments.is_shrinking = true,
-                "--marks" => arguments.wants_marks = true,
-                // Options of the standard test harness, which cargo passes on.
-                "--nocapture" | "--quiet" | "-q" | "--show-output" => arguments.is_test = true,
-                other if other.starts_with('-') => return Err(format!("there is no option {other}")),
-                _filter => {}
-            }
+impl Options {
+    pub(crate) fn overrides(&self) -> Overrides {
+        Overrides {
+            with: self.with.clone(),
+            without: self.without.clone(),
+            nodes: self.nodes,
+            users: self.users,
+            keys: self.keys,
+            operations: self.operations,
         }
-        Ok(arguments)
     }
 }
 
-fn class(name: Option<String>) -> Result<Class, String> {
-    let name = name.ok_or("a kind of fault is missing")?;
-    Class::parse(&name).ok_or_else(|| format!("there is no kind of fault {name}"))
+/// A seed that earlier runs have probably not tried.
+pub(crate) fn seed_from_clock() -> u64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    since_epoch.as_nanos() as u64 % 1_000_000_000_000
+}
+
+fn parse_class(name: &str) -> Result<Class, &'static str> {
+    Class::parse(name).ok_or("there is no such kind of fault; see scripts/sim.sh --help")
 }

@@ -87,15 +87,19 @@ mod world;
 
 use std::process::ExitCode;
 
+use clap::Parser as _;
+
+use crate::arguments::Arguments;
+
 fn main() -> ExitCode {
-    let arguments = match arguments::Arguments::parse(std::env::args().skip(1)) {
-        Ok(arguments) => arguments,
-        Err(message) => {
-            eprintln!("simulation: {message}; see scripts/sim.sh --help");
-            return ExitCode::from(2);
-        }
-    };
+    let options = Arguments::parse_from(std::env::args().skip(1)).options;
+
     runner::catch_quietly();
-    full_disk::count_lines(arguments.is_tracing);
-    runner::main(&arguments)
+    full_disk::count_lines(options.as_ref().is_some_and(|options| options.is_tracing));
+
+    let is_good = match options {
+        Some(options) => runner::run_chosen_seeds(&options),
+        None => runner::run_test_seeds(),
+    };
+    if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -3,12 +3,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook};
-use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-use crate::arguments::Arguments;
+use clap::Parser as _;
+
+use crate::arguments::{Arguments, Options, seed_from_clock};
 use crate::marks::{MARKS, Marks};
 use crate::plan::{Overrides, Plan};
 use crate::shrink::shrink;
@@ -28,8 +29,8 @@ thread_local! {
 pub(crate) fn catch_quietly() {
     set_hook(Box::new(|info| {
         let message = info.payload_as_str().unwrap_or("a panic without a text");
-        let place = info.location().map(ToString::to_string).unwrap_or_default();
-        LAST_PANIC.with_borrow_mut(|last| *last = format!("{message}\n  at {place}"));
+        let location = info.location().map(ToString::to_string).unwrap_or_default();
+        LAST_PANIC.with_borrow_mut(|last| *last = format!("{message}\n  at {location}"));
     }));
 }
 
@@ -39,7 +40,7 @@ pub(crate) fn run_seed(seed: u64, overrides: &Overrides, is_tracing: bool) -> Re
     catch_unwind(AssertUnwindSafe(|| run(plan, is_tracing))).map_err(|_| LAST_PANIC.with_borrow(Clone::clone))
 }
 
-fn tell(seed: u64, overrides: &Overrides, error: &str) {
+fn print_failure(seed: u64, overrides: &Overrides, error: &str) {
     println!("FAILED: seed {seed}\n  {error}\n  {}", Plan::new(seed, overrides));
     println!("  again, with all that happens: {} --trace", command(seed, overrides));
     println!("  make it smaller: {} --shrink", command(seed, overrides));
@@ -58,19 +59,19 @@ pub(crate) fn command(seed: u64, overrides: &Overrides) -> String {
     }
 }
 
-pub(crate) fn main(arguments: &Arguments) -> ExitCode {
-    let is_good = match arguments.seed {
-        Some(seed) if arguments.is_shrinking => shrink(seed, &arguments.overrides),
-        Some(seed) => one(seed, arguments),
-        None if arguments.is_test => test(),
-        None => many(arguments),
-    };
-    if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+/// Runs what the command line asks for. Returns whether all checks passed.
+pub(crate) fn run_chosen_seeds(options: &Options) -> bool {
+    let overrides = options.overrides();
+    match options.seed {
+        Some(seed) if options.is_shrinking => shrink(seed, &overrides),
+        Some(seed) => run_and_print(seed, &overrides, options.is_tracing),
+        None => run_range(options, &overrides),
+    }
 }
 
-fn one(seed: u64, arguments: &Arguments) -> bool {
-    println!("seed {seed}: {}", Plan::new(seed, &arguments.overrides));
-    match run_seed(seed, &arguments.overrides, arguments.is_tracing) {
+fn run_and_print(seed: u64, overrides: &Overrides, is_tracing: bool) -> bool {
+    println!("seed {seed}: {}", Plan::new(seed, overrides));
+    match run_seed(seed, overrides, is_tracing) {
         Ok(report) => {
             println!(
                 "passed: {} events, {} operations, {} entries committed, trace {:016x}",
@@ -82,7 +83,7 @@ fn one(seed: u64, arguments: &Arguments) -> bool {
             true
         }
         Err(error) => {
-            tell(seed, &arguments.overrides, &error);
+            print_failure(seed, overrides, &error);
             false
         }
     }
@@ -92,16 +93,16 @@ fn one(seed: u64, arguments: &Arguments) -> bool {
 fn corpus() -> Vec<(u64, Overrides)> {
     let lines = CORPUS.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty());
     let parse = |line: &str| {
-        let words = line.split_whitespace().take_while(|word| *word != "#").map(str::to_owned);
-        let arguments = Arguments::parse(words).expect("the corpus holds options of sim.sh");
-        (arguments.seed.expect("every line names a seed"), arguments.overrides)
+        let words = line.split_whitespace().take_while(|word| *word != "#");
+        let options = Arguments::parse_from(words).options.expect("every line has options");
+        (options.seed.expect("every line names a seed"), options.overrides())
     };
     lines.map(parse).collect()
 }
 
 /// What `cargo test` runs, on all cores: the corpus, fixed seeds, and new seeds. Some run twice, to check determinism.
-fn test() -> bool {
-    let start = Arguments::parse(std::iter::empty()).expect("an empty command line is valid").start;
+pub(crate) fn run_test_seeds() -> bool {
+    let start = seed_from_clock();
     println!("simulation: the corpus, seeds {FIXED_SEEDS:?}, and {start} to {}", start + 19);
     let mut runs = corpus();
     let seeds = FIXED_SEEDS.chain(FIXED_SEEDS.step_by(4)).chain(start..start + 20);
@@ -117,7 +118,7 @@ fn test() -> bool {
             if first == report.hash { Ok(()) } else { Err(String::from("two runs of this seed differ")) }
         });
         if let Err(error) = result {
-            tell(*seed, overrides, &error);
+            print_failure(*seed, overrides, &error);
             is_good.store(false, Ordering::Relaxed);
         }
 
@@ -143,54 +144,66 @@ struct Totals {
     marks: Marks,
 }
 
-fn many(arguments: &Arguments) -> bool {
+/// Runs a range of seeds on several threads, until one fails.
+fn run_range(options: &Options, overrides: &Overrides) -> bool {
     let started = Instant::now();
-    let (next, failed) = (AtomicU64::new(arguments.start), AtomicBool::new(false));
-    let end = arguments.start.saturating_add(arguments.seeds);
+    let next = AtomicU64::new(options.start);
+    let failed = AtomicBool::new(false);
     let totals = Mutex::new(Totals::default());
-    let work = || {
-        let mut mine = Totals::default();
-        let began = Instant::now();
-        while !failed.load(Ordering::Relaxed) {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= end {
-                break;
-            }
-            mine.seeds += 1;
-            match run_seed(seed, &arguments.overrides, false) {
-                Ok(report) => {
-                    mine.events += report.events;
-                    mine.operations += report.operations as u64;
-                    mine.commits += report.commits;
-                    mine.marks_in_runs.add_run(&report.marks);
-                    mine.marks.add(&report.marks);
-                }
-                Err(error) => {
-                    failed.store(true, Ordering::Relaxed);
-                    tell(seed, &arguments.overrides, &error);
-                    if mutant().is_some() {
-                        println!("caught after {} seeds", seed - arguments.start + 1);
-                    }
-                }
-            }
-        }
-        mine.cpu_seconds = began.elapsed().as_secs_f64();
-        totals.lock().expect("no thread panics here").add(&mine);
-    };
     std::thread::scope(|scope| {
-        for _ in 0..arguments.jobs.max(1) {
-            scope.spawn(work);
+        for _ in 0..options.jobs.max(1) {
+            scope.spawn(|| {
+                let part = run_next_seeds(options, overrides, &next, &failed);
+                totals.lock().expect("no thread panics here").add(&part);
+            });
         }
     });
+
     let totals = totals.into_inner().expect("no thread panics here");
     totals.print(started.elapsed().as_secs_f64());
+
     let missing = totals.marks.0.iter().zip(MARKS).filter(|(count, _)| **count == 0);
     let missing: Vec<&str> = missing.map(|(_, name)| *name).collect();
-    let lacks_marks = arguments.wants_marks && !missing.is_empty();
-    if lacks_marks {
+    if options.wants_marks && !missing.is_empty() {
         println!("FAILED: never seen: {}", missing.join(", "));
+        return false;
     }
-    !failed.into_inner() && !lacks_marks
+    !failed.into_inner()
+}
+
+/// The work of one thread: takes seeds from `next` until the range ends or any thread has failed.
+fn run_next_seeds(options: &Options, overrides: &Overrides, next: &AtomicU64, failed: &AtomicBool) -> Totals {
+    let started = Instant::now();
+    let end = options.start.saturating_add(options.seeds);
+    let mut totals = Totals::default();
+
+    while !failed.load(Ordering::Relaxed) {
+        let seed = next.fetch_add(1, Ordering::Relaxed);
+        if seed >= end {
+            break;
+        }
+
+        totals.seeds += 1;
+        match run_seed(seed, overrides, false) {
+            Ok(report) => {
+                totals.events += report.events;
+                totals.operations += report.operations as u64;
+                totals.commits += report.commits;
+                totals.marks_in_runs.add_run(&report.marks);
+                totals.marks.add(&report.marks);
+            }
+            Err(error) => {
+                failed.store(true, Ordering::Relaxed);
+                print_failure(seed, overrides, &error);
+                if mutant().is_some() {
+                    println!("caught after {} seeds", seed - options.start + 1);
+                }
+            }
+        }
+    }
+
+    totals.cpu_seconds = started.elapsed().as_secs_f64();
+    totals
 }
 
 impl Totals {
