@@ -4,6 +4,8 @@
 set -euo pipefail
 # With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
+# shellcheck source=scripts/tools.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/tools.bash"
 
 usage() {
     cat <<'TEXT'
@@ -71,25 +73,9 @@ while (($# > 0)); do
 done
 ((nodes <= 9)) || die "--nodes takes 1 to 9, not '$nodes'; see scripts/api.sh --help" 2
 
-cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
-root=$PWD
-target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
-readonly root target venv=$target/api/venv
-
-# Installs the required versions if necessary.
-install_tools() {
-    local wanted=$root/tests/api/requirements.txt
-    if [[ -x $venv/bin/schemathesis ]] && cmp --silent -- "$wanted" "$venv/installed.txt"; then
-        return
-    fi
-    command -v python3 >/dev/null || die "python3 is missing; install it (apt-get install python3 python3-venv)" 3
-    rm -rf -- "$venv"
-    mkdir -p -- "$target/api"
-    python3 -m venv -- "$venv" || die "python3 cannot make a virtual environment (apt-get install python3-venv)" 3
-    "$venv/bin/pip" install --quiet --disable-pip-version-check --retries 1 --timeout 10 --requirement "$wanted" ||
-        die "cannot install Schemathesis and openapi-python-client; check that PyPI is reachable" 3
-    cp -- "$wanted" "$venv/installed.txt"
-}
+cd -- "$ROOT"
+readonly target=$CARGO_TARGET_DIR
+readonly venv=$target/api/venv
 
 # Stops the nodes through cluster.sh, and deletes their data.
 clean_up() {
@@ -110,9 +96,9 @@ run() {
     if [[ $2 == all ]]; then unchecked=(--exclude-checks positive_data_acceptance); fi
     (
         cd -- "$scratch"
-        export KEVA_SEED=$1 KEVA_PARAMETERS=$2 SCHEMATHESIS_HOOKS=$root/tests/api/hooks.py
+        export KEVA_SEED=$1 KEVA_PARAMETERS=$2 SCHEMATHESIS_HOOKS=$ROOT/tests/api/hooks.py
         timeout --signal INT --kill-after 30 "${minutes}m" "$venv/bin/schemathesis" \
-            --config-file "$root/tests/api/schemathesis.toml" --no-color run "$url/v1/openapi.json" \
+            --config-file "$ROOT/tests/api/schemathesis.toml" --no-color run "$url/v1/openapi.json" \
             --seed "$1" --max-examples "$examples" --continue-on-failure ${unchecked[@]+"${unchecked[@]}"}
     ) >"$log" 2>&1 || code=$?
     if ((code == 124)); then
@@ -138,7 +124,7 @@ try_generated_client() {
     echo 'the generated client works'
 }
 
-install_tools
+install_python_tools tests/api/requirements.txt "$venv" || exit 3
 scratch=$(mktemp -d -- "$target/api/run-XXXXXX")
 trap clean_up EXIT
 trap 'exit 130' INT TERM

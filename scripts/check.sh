@@ -31,10 +31,12 @@ Options:
 
 Stages, in the order in which they run. Where a script is named, it has --help and options for longer runs.
   quick:   format         rustfmt
-           scripts        shellcheck, and the options of the scripts (tests/scripts.sh)
+           scripts        shellcheck, actionlint, and the options of the scripts (tests/scripts.sh)
+           python         ruff and mypy
            lints          clippy
            units          the quick tests, which need neither a cluster nor a disk; "tests" includes them
-  commit:  documentation  links in the documentation of the code
+  commit:  night-lints    clippy for the separate packages that only the night tier runs
+           documentation  links in the documentation of the code
            tests          all that "cargo test" runs: units, Raft stories, real processes, the examples of README and
                           help, short runs of the simulator and of chaos
            api            /v1/openapi.json: generated requests, and a generated client (api.sh)
@@ -63,10 +65,12 @@ EOF
 }
 
 # Each stage is a function named check_STAGE.
-readonly LINTS=(format scripts lints)
-readonly COMMIT=("${LINTS[@]}" documentation tests api browser alerts doors upgrade)
+readonly LINTS=(format scripts python lints)
+readonly COMMIT=("${LINTS[@]}" night-lints documentation tests api browser alerts doors upgrade)
 readonly NIGHT=("${COMMIT[@]}" simulator mutants states oracle chaos hosts patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release demo package container fresh)
+# Not in the workspace: see the Cargo.toml of each.
+readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut)
 readonly CARGO_TEST=(cargo test --locked --no-fail-fast)
 # The test programs that take seconds, with the tests inside src.
 readonly QUICK_TESTS=(--lib --test=config --test=http --test=kv --test=layering --test=raft --test=watch)
@@ -83,7 +87,7 @@ readonly FETCHED=$target/programs
 readonly RELEASES=(c0db91e0cc6d429ddb086ea3bedb8297f6b6785b ecee644d9e34357c98efcdadf56e1d131d3b28e7)
 # What a machine may lack even with --strict, and why.
 declare -rA MAY_LACK=(
-    [micromamba]='Debian has neither Terraform nor OpenTofu, nor the micromamba that installs them'
+    [micromamba]='Debian has neither Terraform nor OpenTofu nor actionlint, nor the micromamba that installs them'
 )
 
 # skip MESSAGE [LACK]: reports a check that cannot run, at once and again at the end. LACK names what the machine lacks.
@@ -124,26 +128,61 @@ follow() {
 }
 
 check_format() {
+    local package
     cargo fmt --check --all
-    # Packages of their own: see scripts/model.sh, scripts/oracle.sh and scripts/powercut.sh.
-    cargo fmt --check --manifest-path tests/model/Cargo.toml
-    cargo fmt --check --manifest-path tests/oracle/Cargo.toml
-    cargo fmt --check --manifest-path tests/powercut/Cargo.toml
+    for package in "${SEPARATE_PACKAGES[@]}"; do
+        cargo fmt --check --manifest-path "$package/Cargo.toml"
+    done
 }
 
 check_scripts() {
+    local PATH=$PATH:$FETCHED/actionlint/bin
     tests/scripts.sh
-    if ! get shellcheck; then
+
+    if get shellcheck; then
+        shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.sh tests/hosts/* tests/doors/*.{sh,bash} .ci/run
+    else
         skip "shellcheck is missing: the shell scripts were NOT checked; install it (apt-get install shellcheck)"
+    fi
+
+    if from_conda actionlint actionlint; then
+        actionlint .github/workflows/*.yml
+    elif has micromamba; then
+        skip "actionlint is missing: the workflows were NOT checked; install it"
+    else
+        skip "actionlint is missing: the workflows were NOT checked; install it, or micromamba" micromamba
+    fi
+}
+
+check_python() {
+    local tools=$FETCHED/python files
+    if ! install_python_tools tests/requirements.txt "$tools"; then
+        skip "ruff and mypy cannot be installed: the Python files were NOT checked; see above"
         return 0
     fi
-    shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.sh tests/hosts/* tests/doors/*.{sh,bash} .ci/run
+
+    mapfile -t files < <(find scripts src tests -name target -prune -o -name '*.py' -print)
+    "$tools/bin/ruff" format --config tests/pyproject.toml --no-cache --check "${files[@]}"
+    "$tools/bin/ruff" check --config tests/pyproject.toml --no-cache "${files[@]}"
+    "$tools/bin/mypy" --config-file tests/pyproject.toml --cache-dir "$tools/cache" "${files[@]}"
 }
 
 # Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.
 check_lints() {
     cargo clippy --locked --workspace --all-targets -- --deny warnings
-    cargo clippy --locked --no-default-features -- --deny warnings
+    cargo clippy --locked --no-default-features --all-targets -- --deny warnings
+}
+
+check_night-lints() {
+    local package setting profile=()
+    # Nothing runs here, so optimize nothing. With the same settings, the packages also share checked dependencies.
+    for setting in opt-level 'package."*".opt-level' package.keva.opt-level; do
+        profile+=(--config "profile.dev.$setting=0")
+    done
+
+    for package in "${SEPARATE_PACKAGES[@]}"; do
+        cargo clippy --locked --manifest-path "$package/Cargo.toml" --all-targets "${profile[@]}" -- --deny warnings
+    done
 }
 
 # Shares the checked dependencies with the lints.

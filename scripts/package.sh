@@ -19,6 +19,7 @@ Options:
   --all                a whole release, in one directory with SHA256SUMS: package, image and program for each
                        architecture that --static knows, the source, and example configurations. All changes must
                        be committed. Whatever cannot be built here is listed at the end
+  --strict             with --all: fail if something cannot be built
   --program FILE       the program to put in [default: built now, for this machine]
   --static             build one that needs no library of the system, for --architecture amd64, arm64 or armhf. As
                        root on Debian, with debootstrap. The first time it fetches a compiler, of 2 GB, into
@@ -35,7 +36,7 @@ usage_error() {
     exit 2
 }
 
-program='' architecture='' out='' is_static=false is_release=false
+program='' architecture='' out='' is_static=false is_release=false is_strict=false
 while (($# > 0)); do
     case $1 in
     -h | --help)
@@ -43,6 +44,7 @@ while (($# > 0)); do
         exit
         ;;
     --all) is_release=true ;;
+    --strict) is_strict=true ;;
     --static) is_static=true ;;
     --program | --architecture | --out)
         (($# > 1)) || usage_error "$1 takes a value"
@@ -232,7 +234,10 @@ make_release() {
     mkdir -p "$out"
     cp -- "$directory"/* "$out"
     printf '%s\n' "$out"
-    ((${#missing[@]} == 0)) || printf 'package.sh: NOT in the release, see the errors above: %s\n' "${missing[@]}" >&2
+    if ((${#missing[@]} > 0)); then
+        printf 'package.sh: NOT in the release, see the errors above: %s\n' "${missing[@]}" >&2
+        if $is_strict; then exit 1; fi
+    fi
 }
 
 umask 022

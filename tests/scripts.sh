@@ -213,6 +213,24 @@ case_names_of_earlier_releases_exist() {
     for name in "${names[@]:2}"; do grep -qF "name: \"$name\"" "$ROOT/tests/model/scenarios.rs"; done
 }
 
+case_options_are_passed_on_to_the_simulator_and_the_benchmark() {
+    ends_with 0 scripts/sim.sh --seeds 7 --without Rot --marks
+    ends_with 0 scripts/bench.sh --no-install --only size --directory .
+    grep -q -e '--test simulation -- --seeds 2000 --jobs 2 --seeds 7 --without Rot --marks$' calls
+    grep -qxF "bench --locked --quiet --bench load -- --only size --directory $(pwd -P)" calls
+
+    ends_with 2 scripts/sim.sh --see 1
+    ends_with 2 scripts/sim.sh 4711
+    ends_with 2 scripts/bench.sh --second 1
+    (($(wc -l <calls) == 2))
+}
+
+case_the_workflows_use_the_oldest_supported_rust() {
+    local version
+    version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+    [[ $(sed -n 's/^ *image: rust:\(.*\)-.*/\1/p' "$ROOT"/.github/workflows/*.yml | sort -u) == "$version" ]]
+}
+
 case_quick_mutants_are_those_for_the_simulator() {
     printf '[[%s]]\n' for-the-simulator for-a-test >tests/mutants/rules.toml
     install -D <(printf '%s\n' 'for-the-simulator||' 'for-a-test|kv|') target/tmp/planted.list

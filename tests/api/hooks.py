@@ -9,13 +9,16 @@ a compatible set stays in the document, chosen with the seed KEVA_SEED.
 
 import os
 import random
+from typing import Any
 
 import schemathesis
+
+JsonObject = dict[str, Any]
 
 STREAM_PARAMETERS = {"Watch", "Since", "LastEventId", "UntilAbsent"}
 
 # Of each of these lists one set of parameters stays.
-CHOICES = {
+CHOICES: dict[str, list[list[str]]] = {
     "putKey": [["IfRev"], ["IfAbsent"], ["IfMatch"], ["IfNoneMatch"], []],
     "postKey": [
         ["Append", "Ttl", "IfAbsent"],
@@ -33,12 +36,12 @@ CHOICES = {
 ALWAYS = {"Key", "Timeout", "IdempotencyKey", "Prefix", "Start", "End", "After"}
 
 
-def name_of(parameter):
+def name_of(parameter: dict[str, str]) -> str:
     return parameter["$ref"].rsplit("/", 1)[-1]
 
 
 @schemathesis.hook
-def before_load_schema(context, raw_schema):
+def before_load_schema(context: object, raw_schema: JsonObject) -> None:
     operations = [
         (method, operation)
         for item in raw_schema["paths"].values()
@@ -48,7 +51,7 @@ def before_load_schema(context, raw_schema):
     for method, operation in operations:
         parameters = operation.get("parameters", [])
         if method == "get":
-            parameters = [one for one in parameters if name_of(one) not in STREAM_PARAMETERS]
+            parameters = [parameter for parameter in parameters if name_of(parameter) not in STREAM_PARAMETERS]
         operation["parameters"] = parameters
     parameters = raw_schema["components"]["parameters"]
     for name in ("Wait", "WaitForAny"):
@@ -66,15 +69,17 @@ def before_load_schema(context, raw_schema):
         keep_apart(raw_schema, operations)
 
 
-def keep_apart(raw_schema, operations):
+def keep_apart(raw_schema: JsonObject, operations: list[tuple[str, JsonObject]]) -> None:
     seed = random.Random(int(os.environ["KEVA_SEED"]))
     for _, operation in operations:
         choices = CHOICES.get(operation["operationId"])
         if choices:
             kept = ALWAYS.union(seed.choice(choices))
-            operation["parameters"] = [one for one in operation["parameters"] if name_of(one) in kept]
+            operation["parameters"] = [parameter for parameter in operation["parameters"] if name_of(parameter) in kept]
         if operation["operationId"] == "deleteKeys":
-            operation["parameters"] = [one for one in operation["parameters"] if name_of(one) != "All"]
+            operation["parameters"] = [
+                parameter for parameter in operation["parameters"] if name_of(parameter) != "All"
+            ]
     components = raw_schema["components"]
     components["parameters"]["PrefixToDelete"]["required"] = True
     # Schemathesis takes 0 for a list of tags.

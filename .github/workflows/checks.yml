@@ -1,0 +1,58 @@
+name: Checks
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: '23 2 * * *'
+  # Starts the night tier by hand.
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+# A new commit in a pull request ends the run for the previous one.
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event.pull_request.number || github.run_id }}
+  cancel-in-progress: true
+
+# With --strict, no check may be skipped. The checks need root, mounts, network namespaces and Debian 12's packages
+# (Ubuntu has Chromium only as a snap). So both jobs run in a privileged container, and get no secrets.
+jobs:
+  commit:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1.95-bookworm
+      # --init collects the processes whose parents the tests kill.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          # The stage "upgrade" builds earlier releases from the history.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: .ci/run
+
+  night:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    container:
+      image: rust:1.95-bookworm
+      # The stage "powercut" creates loop devices, which appear only in the host's /dev.
+      options: --privileged --init --volume /dev:/dev
+    env:
+      CARGO_INCREMENTAL: 0
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - name: Install Patroni and PostgreSQL
+        run: apt-get -qq -y --no-install-recommends install patroni python3-etcd python3-idna postgresql-15
+      - run: scripts/check.sh --night --strict
