@@ -1,4 +1,7 @@
-"""Uses a node through the package keva_client, which scripts/api.sh has generated. The argument is the node's URL."""
+"""Uses a node through the package keva_client, which scripts/api.sh has generated.
+
+The argument is the node's URL.
+"""
 
 import importlib.util
 import re
@@ -35,7 +38,9 @@ def check_every_operation_exists(url: str) -> None:
 
 def check_values_are_unchanged(client: Client, tag: str, write: str, read: str) -> None:
     for value in VALUES:
-        written = operation(tag, write).sync_detailed("generated/name", client=client, body=File(BytesIO(value)))
+        written = operation(tag, write).sync_detailed(
+            "generated/name", client=client, body=File(BytesIO(value))
+        )
         assert written.status_code == 200, f"{write}: {written}"
 
         found = operation(tag, read).sync("generated/name", client=client)

@@ -1,10 +1,10 @@
 """Adapts the OpenAPI document before Schemathesis generates requests from it, for scripts/api.sh.
 
-A watch never ends, so it is tested with HEAD and not with GET. Parameters that only work with wait are left out. Waits
-are short, and timeouts are long enough never to expire.
+A watch never ends, so it is tested with HEAD and not with GET. Parameters that only work with wait are left
+out. Waits are short, and timeouts are long enough never to expire.
 
-Some parameters exclude one another, which makes almost every random request invalid. With KEVA_PARAMETERS=apart, only
-a compatible set stays in the document, chosen with the seed KEVA_SEED.
+Some parameters exclude one another, which makes almost every random request invalid. With
+KEVA_PARAMETERS=apart, only a compatible set stays in the document, chosen with the seed KEVA_SEED.
 """
 
 import os
@@ -29,7 +29,12 @@ CHOICES: dict[str, list[list[str]]] = {
         ["Ttl", "IfAbsent"],
     ],
     "deleteKey": [["IfRev"], ["IfAbsent"], ["IfMatch"], ["IfNoneMatch"], []],
-    "headKey": [["Watch"], ["Watch", "Consistency"], ["Wait", "IfNoneMatch", "Missing"], ["IfMatch", "Consistency"]],
+    "headKey": [
+        ["Watch"],
+        ["Watch", "Consistency"],
+        ["Wait", "IfNoneMatch", "Missing"],
+        ["IfMatch", "Consistency"],
+    ],
     "listKeys": [["Count", "IfMatch"], ["Limit", "IfNoneMatch"], ["Limit", "WaitForAny"]],
     "headKeys": [["Count", "IfMatch"], ["Limit", "IfNoneMatch"], ["Watch"]],
 }
@@ -51,7 +56,9 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
     for method, operation in operations:
         parameters = operation.get("parameters", [])
         if method == "get":
-            parameters = [parameter for parameter in parameters if name_of(parameter) not in STREAM_PARAMETERS]
+            parameters = [
+                parameter for parameter in parameters if name_of(parameter) not in STREAM_PARAMETERS
+            ]
         operation["parameters"] = parameters
     parameters = raw_schema["components"]["parameters"]
     for name in ("Wait", "WaitForAny"):
@@ -75,7 +82,9 @@ def keep_apart(raw_schema: JsonObject, operations: list[tuple[str, JsonObject]])
         choices = CHOICES.get(operation["operationId"])
         if choices:
             kept = ALWAYS.union(seed.choice(choices))
-            operation["parameters"] = [parameter for parameter in operation["parameters"] if name_of(parameter) in kept]
+            operation["parameters"] = [
+                parameter for parameter in operation["parameters"] if name_of(parameter) in kept
+            ]
         if operation["operationId"] == "deleteKeys":
             operation["parameters"] = [
                 parameter for parameter in operation["parameters"] if name_of(parameter) != "All"

@@ -19,7 +19,9 @@ WRITE_PAUSE = 0.05
 PROBE_PAUSE = 0.2
 TIMELINE = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int"
 # Without the TCP settings, a client waits for a dead host for many minutes.
-OPTIONS = "dbname=app user=app connect_timeout=2 tcp_user_timeout=2000 keepalives_idle=1 keepalives_interval=1"
+OPTIONS = (
+    "dbname=app user=app connect_timeout=2 tcp_user_timeout=2000 keepalives_idle=1 keepalives_interval=1"
+)
 
 # The words of each line of a file.
 Lines = list[list[str]]
@@ -38,7 +40,8 @@ class Server:
                 self.connection.autocommit = True
             with self.connection.cursor() as cursor:
                 cursor.execute(query)
-                # PostgreSQL reports success with a warning if it stops waiting for the standby. That counts, too.
+                # PostgreSQL reports success with a warning if it stops waiting for the standby.
+                # That counts, too.
                 row = cursor.fetchone()
                 assert row, f"no row for: {query}"
                 value: int | None = row[0]
@@ -68,7 +71,11 @@ def probe() -> None:
         while True:
             started = time.time()
             timelines = {host: server.ask(query) for host, server in servers.items()}
-            print(started, *(f"{host}:{timeline}" for host, timeline in timelines.items() if timeline), file=file)
+            print(
+                started,
+                *(f"{host}:{timeline}" for host, timeline in timelines.items() if timeline),
+                file=file,
+            )
             time.sleep(PROBE_PAUSE)
 
 
@@ -116,7 +123,9 @@ def print_times(rows: Lines, faults: Lines) -> None:
     for (kind, *_), start, end in zip(faults, starts, starts[1:] + [float("inf")], strict=False):
         acknowledged = [at for sent, at in writes if start < sent < end]
         times.setdefault(kind, []).append(acknowledged[0] - start)
-        pauses.setdefault(kind, []).extend(after - before for before, after in itertools.pairwise(acknowledged))
+        pauses.setdefault(kind, []).extend(
+            after - before for before, after in itertools.pairwise(acknowledged)
+        )
     print("seconds to the next acknowledged write, and the longest pause between later writes:")
     print(f"{'fault':20} count    min median    max  pause")
     for kind, seconds in times.items():
