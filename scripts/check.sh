@@ -206,18 +206,17 @@ check_tests() {
         fi
     done
 
-    follow run_tests "${computing_tests[@]}"
-}
-
-# run_tests COMPUTING_TEST...: the quick tests first. Then the simulator, the other computing tests and the waiting tests
-# run side by side.
-run_tests() {
-    local code=0
     # One more than there are processors: tests of whole clusters wait most of the time.
     local -x RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) + 1))}
+    # The simulator computes longer than all others, so it gets every idle processor from the start.
+    follow beside --test=simulation run_quick_then_slow "${computing_tests[@]}"
+}
 
+# run_quick_then_slow COMPUTING_TEST...: after the quick tests, the computing and the waiting ones run side by side.
+run_quick_then_slow() {
+    local code=0
     "${CARGO_TEST[@]}" "${QUICK_TESTS[@]}" || code=$?
-    beside --test=simulation beside "$*" "${CARGO_TEST[@]}" "${WAITING_TESTS[@]}" || code=$?
+    beside "$*" "${CARGO_TEST[@]}" "${WAITING_TESTS[@]}" || code=$?
     return "$code"
 }
 

@@ -144,7 +144,7 @@ timeout $PATIENCE sh -c "until grep -q -e --test=\$other calls; do sleep 0.1; do
 TEXT
     )"
     FAILING=none ends_with 0 scripts/check.sh
-    [[ $(grep -m 1 -e --no-fail-fast calls) == *' --lib '*--test=kv* ]]
+    [[ $(grep -v simulation calls | grep -m 1 -e --no-fail-fast) == *' --lib '*--test=kv* ]]
     grep -qx 'test --locked --no-fail-fast --test=storage --test=unknown' calls
 
     for failing in kv process simulation storage; do
