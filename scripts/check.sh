@@ -130,6 +130,8 @@ follow() {
 check_format() {
     local package
     cargo fmt --check --all
+    # A macro declares these modules, so cargo does not find them.
+    rustfmt --check --edition 2024 src/api/tools/*.rs
     for package in "${SEPARATE_PACKAGES[@]}"; do
         cargo fmt --check --manifest-path "$package/Cargo.toml"
     done

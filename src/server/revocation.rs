@@ -197,7 +197,7 @@ impl<S: NodeStorage> Node<S> {
                 self.replica.refuse_write(ticket, &write, *reason);
             }
             (action, outcome) if action.effect() != Effect::None => {
-                self.refuse(ticket, failure(outcome, self))
+                self.refuse(ticket, failure(outcome, self));
             }
             (action, _) if self.is_stuck() => self.start_request(ticket, action),
             _ => self.refuse(ticket, tokens_unconfirmed()),

@@ -49,7 +49,7 @@ def compare(old: list[str], new: list[str], new_fields: set[str]) -> list[str]:
         return diff_of("\n".join(old), "\n".join(new))
 
     diff = []
-    for old_part, new_part in zip(old, new):
+    for old_part, new_part in zip(old, new, strict=True):
         diff += diff_of(*without_new_fields(old_part, new_part, new_fields))
     return diff
 
@@ -84,7 +84,7 @@ def without_new_fields(old: str, new: str, new_fields: set[str]) -> tuple[str, s
         new_lines = new.split("\n")
         if len(old_lines) != len(new_lines) or len(old_lines) == 1:
             return old, new
-        pairs = [without_new_fields(*pair, new_fields) for pair in zip(old_lines, new_lines)]
+        pairs = [without_new_fields(*pair, new_fields) for pair in zip(old_lines, new_lines, strict=True)]
         return "\n".join(pair[0] for pair in pairs), "\n".join(pair[1] for pair in pairs)
 
     removed = remove_new_fields(old_value, new_value, "")
@@ -104,6 +104,6 @@ def remove_new_fields(old: object, new: object, path: str) -> list[str]:
                 del new[name]
                 removed.append(f"{path}.{name}")
     elif isinstance(old, list) and isinstance(new, list):
-        for old_element, new_element in zip(old, new):
+        for old_element, new_element in zip(old, new, strict=False):
             removed += remove_new_fields(old_element, new_element, f"{path}[]")
     return removed

@@ -2,7 +2,7 @@
 //!
 //! To add one, add its name to the last line of this file. Its file, `NAME.rs`, defines the three functions
 //! of `Tool`. A route builds ordinary requests, so rights, tokens, timeouts and limits apply to it like to
-//! any other. `cargo fmt` does not find these files: run `rustfmt src/api/tools/*.rs`.
+//! any other. `cargo fmt` does not find these files: run `rustfmt --edition 2024 src/api/tools/*.rs`.
 
 pub(crate) mod live_keys;
 
