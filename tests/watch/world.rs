@@ -84,7 +84,7 @@ impl Truth {
 pub(crate) struct Pipe {
     pub(crate) unsent: Vec<u8>,
     pub(crate) is_open: bool,
-    drain_notice: DrainNotice,
+    pub(crate) drain_notice: DrainNotice,
     pub(crate) is_closed: bool,
     pub(crate) events: usize,
 }
