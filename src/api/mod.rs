@@ -18,16 +18,19 @@
 //!
 //! # How to add a route
 //!
-//! 1. Write a function that parses the request, in the folder of its subject. `keys/transaction.rs` is a
-//!    short example. It returns [`Action::once`], [`Action::stream`] or [`Action::wait`] with a
-//!    [`Request`](crate::replica::io::Request). For a body it returns [`Routed::needs_body`]. The rights
-//!    follow from the request.
+//! 1. Write a function that parses the request, in the folder of its subject. `api/keys/transaction.rs` is a
+//!    short example. For a body, it returns [`Routed::needs_body`]. It ends with one of these actions:
+//!    - [`Action::once`], [`Action::stream`] or [`Action::wait`], with a
+//!      [`Request`](crate::replica::io::Request). The rights follow from that request. A response that also
+//!      shows the status or the tokens says so in its [`Subject`](action::Subject).
+//!    - [`Action::Describe`] for the status of the node. It needs any token.
+//!    - [`Action::Answer`] for a constant response. It needs no right.
 //! 2. Next to it, implement [`Responder`], or use `WriteResponder` or `ValueResponder`.
-//! 3. Add the path to `find` in `route.rs`.
+//! 3. Add the path to `find` in `api/route.rs`.
 //! 4. Document it in `api/openapi.json`, `api/root.txt` and `help/api.md`.
-//! 5. Add a test to `tests/http`, which runs a node without sockets. A new path or method also needs a line
-//!    in `ROWS` in `tests/http/rights.rs`, and one in `tests/replica/availability/requests.rs`. Both are
-//!    compared with `openapi.json`.
+//! 5. Add a test to `tests/http`, which runs a node without sockets. A new path or method also needs a row in
+//!    `tests/http/rights.rs`, and one in `tests/replica/availability/requests.rs`. Both are compared with
+//!    `api/openapi.json`.
 //!
 //! # How to add a command
 //!
@@ -39,11 +42,11 @@
 //! 2. Nodes of an older release cannot apply the command. Raise [`LEVEL`](crate::raft::members::LEVEL) and
 //!    the `VERSION` in `kv/payload.rs`, and return the new level from
 //!    [`Command::level`](crate::kv::command::Command::level). `replica/level.rs` then refuses the command
-//!    while a member is too old, and raises the cluster's level for the first one. Add to `level_refusal`
-//!    there what makes the command fail, so that a failed request raises nothing. New state must leave
-//!    snapshots as they are until it is used, as the tokens do in `kv/snapshot.rs`.
-//! 3. `auth/rights.rs`: name the keys that it changes in `check_command`. If it has a new kind of result,
-//!    build the response in `keys/write.rs`.
+//!    while a member is too old, and raises the cluster's level for the first one. If the command can fail
+//!    by the current state, check that in `level_refusal` too, so that it then does not raise the level. New
+//!    state must leave snapshots as they are until it is used, as the tokens do in `kv/snapshot.rs`.
+//! 3. `api/auth/rights.rs`: name the keys that it changes in `check_command`. If it has a new kind of result,
+//!    build the response in `api/keys/write.rs`.
 //! 4. Add samples of the new level as `tests/decoders/formats.rs` describes. `cargo check --all-targets`
 //!    shows the models in the tests that must learn the command.
 

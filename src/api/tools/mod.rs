@@ -2,7 +2,10 @@
 //!
 //! To add one, add its name to the last line of this file. Its file, `NAME.rs`, defines the three functions
 //! of `Tool`. A route builds ordinary requests, so rights, tokens, timeouts and limits apply to it like to
-//! any other. `cargo fmt` does not find these files: run `rustfmt --edition 2024 src/api/tools/*.rs`.
+//! any other. Its rows for the rights are `UNDESCRIBED` in `tests/http/rights.rs`. If it has locks without a
+//! time to live, `live_keys.rs` protects them from a restore.
+//!
+//! `cargo fmt` does not find these files: run `rustfmt --edition 2024 src/api/tools/*.rs`.
 
 pub(crate) mod live_keys;
 
@@ -20,7 +23,7 @@ struct Tool {
     /// Whether the path is one of the tool's.
     serves: fn(&str) -> bool,
     route: Route,
-    /// How errors are written, if the request is the tool's and it does not understand problem details.
+    /// How errors are written for a request of the tool. `None`: as problem details, or not its request.
     error_form: fn(&RequestHead<'_, '_>) -> Option<ErrorForm>,
 }
 
