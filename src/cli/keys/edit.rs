@@ -65,24 +65,29 @@ impl Edit {
 
     fn edit_with_command(&self, client: &mut Client, signals: &Signals) -> Result<(), Failure> {
         let deadline = BootTime::now() + client.timeout;
-        while !self.attempt(client, |value| self.filter(value, signals))? {
+        loop {
+            let is_done = self.attempt(client, |value| self.filter(value, signals))?;
+            if is_done {
+                return Ok(());
+            }
             if deadline.has_passed() {
                 let reason = "other clients keep changing the key, so nothing was written; try again with a \
                               longer --timeout";
                 return Err(Failure::failed(reason));
             }
         }
-        Ok(())
     }
 
     fn edit_with_editor(&self, client: &mut Client, signals: &Signals) -> Result<(), Failure> {
         let temp = self.temp_path();
-        let mut failure = match self.attempt(client, |value| open_editor(&temp, value, signals)) {
-            Ok(true) => {
-                let _ = fs::remove_file(&temp);
-                return Ok(());
-            }
-            Ok(false) => Failure::failed("another client changed the key meanwhile, so nothing was written"),
+        let outcome = self.attempt(client, |value| open_editor(&temp, value, signals));
+        if outcome == Ok(true) {
+            let _ = fs::remove_file(&temp);
+            return Ok(());
+        }
+
+        let mut failure = match outcome {
+            Ok(_) => Failure::failed("another client changed the key meanwhile, so nothing was written"),
             Err(failure) => failure,
         };
 
@@ -96,28 +101,31 @@ impl Edit {
     /// A file for the editor. Its name ends like the key, so that editors can detect the file type.
     fn temp_path(&self) -> PathBuf {
         let name = self.key.replace(|character: char| character == '/' || character.is_control(), "-");
-        let ending = name.get(name.len().saturating_sub(NAME_BYTES_MAX)..).unwrap_or_default();
+        let excess = name.len().saturating_sub(NAME_BYTES_MAX);
+        let start = name.ceil_char_boundary(excess);
+        let ending = &name[start..];
         env::temp_dir().join(format!("keva-{}-{ending}", random_name()))
     }
 
     /// Pipes a value through the command.
     fn filter(&self, value: &[u8], signals: &Signals) -> Result<Vec<u8>, Failure> {
         let input = memory_file(value)?;
-        let cannot = |error| Failure::failed(format!("cannot read the command's output: {error}"));
+        let cannot_read = |error| Failure::failed(format!("cannot read the command's output: {error}"));
         // Use a pipe: with a file, a command that opens /dev/stdout would overwrite its earlier output.
-        let (reader, writer) = pipe().map_err(cannot)?;
+        let (reader, writer) = pipe().map_err(cannot_read)?;
 
         let has_ended = AtomicBool::new(false);
-        let (command, changed) = thread::scope(|scope| {
+        let (finished, output) = thread::scope(|scope| {
             let reading = scope.spawn(|| read_output(reader, &has_ended));
-            let command =
-                RunningCommand::run(&self.command, signals, |command| command.stdin(input).stdout(writer));
+            let finished =
+                RunningCommand::run(&self.command, signals, |process| process.stdin(input).stdout(writer));
             has_ended.store(true, Ordering::SeqCst);
-            (command, reading.join().expect("reading does not panic"))
+            let output = reading.join().expect("reading does not panic");
+            (finished, output)
         });
 
-        check_success(&command?)?;
-        let changed = changed.map_err(cannot)?;
+        check_success(&finished?)?;
+        let changed = output.map_err(cannot_read)?;
         if !self.allow_empty && !value.is_empty() {
             refuse_empty(&changed, &self.key)?;
         }
@@ -130,25 +138,28 @@ impl Edit {
         client: &mut Client,
         change: impl FnOnce(&[u8]) -> Result<Vec<u8>, Failure>,
     ) -> Result<bool, Failure> {
-        let since = BootTime::now();
+        let read_at = BootTime::now();
         let before = client.execute(&Request::get(&key_path(&self.key)))?;
         client.disconnect();
 
         let value = change(&before.body)?;
         let etag = before.head.header("etag");
-        if etag.is_none() && value.is_empty() && !self.allow_empty {
+        let exists = etag.is_some();
+        let is_refused_as_empty = value.is_empty() && !self.allow_empty;
+        if !exists && is_refused_as_empty {
             return Err(Failure::failed(format!("there is no key \"{}\"; nothing was written", self.key)));
         }
-        if etag.is_some() && value == before.body {
+        if exists && value == before.body {
             return Ok(true);
         }
 
         let mut request = Request::write("PUT", &key_path(&self.key), value)
-            .flag_if("if_absent", etag.is_none())
+            .flag_if("if_absent", !exists)
             .maybe_header("If-Match", etag);
         if let Some(seconds) = before.head.number("keva-ttl") {
-            let end = since + Duration::from_secs(seconds);
-            request = request.parameter("ttl", in_millis(end.time_left().max(Duration::from_millis(1))));
+            let expires_at = read_at + Duration::from_secs(seconds);
+            let ttl = expires_at.time_left().max(Duration::from_millis(1));
+            request = request.parameter("ttl", in_millis(ttl));
         }
         if let Some(content_type) = before.head.header("content-type")
             && !GUESSED_TYPES.contains(&content_type)
@@ -187,8 +198,8 @@ fn open_editor(temp: &Path, value: &[u8], signals: &Signals) -> Result<Vec<u8>, 
 fn run_editor(file: &Path, signals: &Signals) -> Result<(), Failure> {
     let script = format!("{} \"$1\"", editor());
     let words: [OsString; 5] = ["sh".into(), "-c".into(), script.into(), "sh".into(), file.into()];
-    let command = RunningCommand::run(&words, signals, |command| command)?;
-    check_success(&command)
+    let finished = RunningCommand::run(&words, signals, |process| process)?;
+    check_success(&finished)
 }
 
 /// The user's editor.
@@ -211,9 +222,26 @@ fn remove_final_newline(text: &mut Vec<u8>) {
     }
 }
 
-fn check_success(command: &RunningCommand) -> Result<(), Failure> {
-    if !command.has_succeeded() {
+fn check_success(finished: &RunningCommand) -> Result<(), Failure> {
+    if !finished.has_succeeded() {
         return Err(Failure::failed("the command failed, so nothing was written"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Without the ending, an editor cannot detect the file type.
+    #[test]
+    fn a_long_key_keeps_its_ending_when_the_cut_is_inside_a_character() {
+        // Each "é" takes two bytes, so the last 100 bytes begin in the middle of one.
+        let key = format!("{}.json", "é".repeat(60));
+        let edit = Edit { key, allow_empty: false, command: Vec::new() };
+
+        let path = edit.temp_path();
+        let ending = format!("-{}.json", "é".repeat(47));
+        assert!(path.to_string_lossy().ends_with(&ending), "{path:?}");
+    }
 }
